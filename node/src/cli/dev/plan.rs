@@ -2,12 +2,18 @@
 //!
 //! Invariants: everything listens on loopback. All ports derive from the first one. Each run has a new cluster key.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::{cli::DevArgs, config::Url};
+
+/// The variables of worker mode that the user may set otherwise. A breakpoint in a handler must not end a link.
+const WORKER_DEFAULTS: [(&str, &str); 2] =
+    [("STARLING_WORKERS__HISTORY", "chat:*"), ("STARLING_WORKERS__TIMEOUT", "1h")];
+/// What Git must ignore in the data directory. The user may have named one that has other files too.
+const IGNORED: &str = "/cluster.key\n/node-[0-9]*/\n";
 
 /// The number of nodes, their first port and their data directory.
 #[derive(Debug)]
@@ -71,11 +77,22 @@ impl Plan {
 
     /// Creates the data directory and a new cluster key for this run.
     pub(super) fn prepare(&self) -> anyhow::Result<()> {
-        fs::create_dir_all(&self.dir)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        self.hide_from_git()?;
         let mut options = OpenOptions::new();
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(self.key_file())?;
         file.write_all(secret::<32>()?.as_bytes())?;
         Ok(())
+    }
+
+    fn hide_from_git(&self) -> std::io::Result<()> {
+        let path = self.dir.join(".gitignore");
+        let addition = match fs::read(&path) {
+            Ok(text) if String::from_utf8_lossy(&text).contains(IGNORED) => return Ok(()),
+            Ok(_) => format!("\n{IGNORED}"),
+            Err(_) => format!("/.gitignore\n{IGNORED}"),
+        };
+        OpenOptions::new().append(true).create(true).open(path)?.write_all(addition.as_bytes())
     }
 
     /// The command line of one node.
@@ -97,9 +114,8 @@ impl Plan {
 
     /// The environment variables that a node gets in addition. A value that the user has set stays.
     pub(super) fn environment(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let history =
-            Some(("STARLING_WORKERS__HISTORY", "chat:*")).filter(|(name, _)| std::env::var_os(name).is_none());
-        let workers = history.into_iter().chain([("STARLING_WORKERS__ENABLED", "true")]).filter(|_| self.workers);
+        let defaults = WORKER_DEFAULTS.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
+        let workers = defaults.chain([("STARLING_WORKERS__ENABLED", "true")]).filter(|_| self.workers);
         let upstream = self.upstream.as_ref().map(|url| ("STARLING_SERVER__UPSTREAM", url.uri().to_string()));
         workers.map(|(name, value)| (name, value.to_owned())).chain(upstream)
     }
@@ -116,10 +132,10 @@ impl Plan {
         }
         if self.workers {
             lines.push(String::new());
-            lines.push("  Clients receive 503 until a worker links. Add this line to your application:".to_owned());
-            lines.push(format!("    await useStarling(io, {{ url: \"{}\", resume: true }});", self.admin_url(0)));
+            lines.push("  Clients need a worker. Add this line to your application:".to_owned());
+            lines.push(format!("    await useStarling(io, {{ url: \"{}\" }});", self.admin_url(0)));
             lines.push(
-                "  Then edit a handler and restart the application: with `resume`, its clients stay connected."
+                "  Its clients reconnect when it restarts. To miss no event then, see `recover` in docs/how-to/workers.md."
                     .to_owned(),
             );
         } else if self.nodes > 1 && self.upstream.is_none() {
@@ -181,6 +197,18 @@ mod tests {
     fn ports_beyond_the_last_one_are_refused() {
         assert!(plan(20, 65_000).is_ok());
         assert!(plan(20, 65_400).is_err());
+    }
+
+    #[test]
+    fn git_ignores_the_key_and_the_rules_of_the_user_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let (new, used) = (dir.path().join("new"), dir.path().to_owned());
+        fs::write(used.join(".gitignore"), "dist").unwrap();
+        for (dir, start) in [(new, "/.gitignore\n"), (used, "dist\n")] {
+            let plan = Plan { nodes: 1, port: 3000, dir, workers: false, upstream: None };
+            (0..2).for_each(|_| plan.prepare().unwrap());
+            assert_eq!(fs::read_to_string(plan.dir.join(".gitignore")).unwrap(), format!("{start}{IGNORED}"));
+        }
     }
 
     #[test]
