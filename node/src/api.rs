@@ -27,6 +27,7 @@ mod permits;
 mod publish;
 mod rebalance;
 mod refusal;
+mod reload;
 mod response;
 mod rights;
 mod rooms;

@@ -2,7 +2,7 @@
 //!
 //! `start` builds the state and spawns the threads, and `join` waits for the cluster. `shard_thread` is the event loop
 //! of a shard, and `mesh_events` routes what peers send to the shards. `reload` applies a changed configuration.
-//! `drain` and `handover` are the graceful shutdown.
+//! `drain` and `handover` are the graceful shutdown. `supervisor` runs the application of `starling run`.
 //!
 //! Invariants:
 //! - Startup errors occur before any client is served, each with a one-sentence message.
@@ -16,6 +16,7 @@ mod mesh_events;
 mod reload;
 mod shard_thread;
 mod start;
+mod supervisor;
 
 use std::{
     any::Any,
@@ -58,6 +59,7 @@ use crate::{
 use start::{Node, Services, Serving, Started};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
+use supervisor::Supervisor;
 
 /// How often the admin thread sends a heartbeat and checks the store's status.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -165,11 +167,12 @@ async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
     context.handler.on_start(&handler::Node::new(context.clone()));
     auth::issuer::wait_for_first_keys(&context.authenticator).await;
     let serving = start::serve_clients(node)?;
+    let application = Supervisor::start(&context);
     tokio::select! {
         () = context.shutdown.reaches(Urgency::Paced) => {}
         () = serving.ended.cancelled() => tracing::error!("a thread exited unexpectedly; stopping"),
     }
-    stop(&context, webhooks.as_deref(), serving).await
+    stop(&context, webhooks.as_deref(), serving, application).await
 }
 
 /// Shuts down a node that has not joined its cluster. Its shards never start, so its slots keep their epochs.
@@ -260,9 +263,15 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: toki
 }
 
 /// Shuts the node down, in the reverse order of startup.
-async fn stop(context: &Arc<Context>, webhooks: Option<&Webhooks>, serving: Serving) -> anyhow::Result<()> {
+async fn stop(
+    context: &Arc<Context>,
+    webhooks: Option<&Webhooks>,
+    serving: Serving,
+    application: Supervisor,
+) -> anyhow::Result<()> {
     let Serving { shards, mesh, bridge, end, .. } = serving;
     let handed_over = drain::leave(context).await;
+    let started = application.stop().await;
     context.workers.close().await;
     end.shards.cancel();
     let saved = join_shards(shards);
@@ -285,7 +294,7 @@ async fn stop(context: &Arc<Context>, webhooks: Option<&Webhooks>, serving: Serv
     };
     drain::flush_store(context).await;
     let closed = context.store.close().context("the store was not closed cleanly");
-    stored.and(closed).and(left).and(handed_over)?;
+    started.and(stored).and(closed).and(left).and(handed_over)?;
     tracing::info!("stopped");
     Ok(())
 }

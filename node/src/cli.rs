@@ -20,8 +20,10 @@ mod fatal;
 mod history;
 mod publish;
 mod rebalance;
+mod reload;
 mod resolve;
 mod rooms;
+mod run;
 mod sockets;
 mod sources;
 mod status;
@@ -84,6 +86,10 @@ struct Cli {
 enum Command {
     /// Run a node (the default). Without a configuration file it serves development defaults on loopback.
     Serve(ServeArgs),
+    /// Run a Socket.IO application behind a node, as in `starling run -- node server.js`.
+    Run(run::RunArgs),
+    /// Replace the processes of the application that `starling run` has started; exits 0 only if the new ones serve.
+    Reload(reload::ReloadArgs),
     /// Run a cluster of several nodes on this machine, with a demo page that can kill them.
     Dev(DevArgs),
     /// Check, print or create the configuration.
@@ -324,7 +330,9 @@ pub fn run(serve: Serve) -> ExitCode {
 pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> ExitCode {
     let cli = Cli::parse();
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
-        Command::Serve(arguments) => run_serve(&arguments, overrides, serve),
+        Command::Serve(arguments) => run_serve(sources::load(&arguments, overrides), serve),
+        Command::Run(arguments) => run_serve(run::load(arguments, overrides), serve),
+        Command::Reload(arguments) => arguments.node.exit_code(reload::run(&arguments)),
         Command::Dev(arguments) => dev::run(arguments).unwrap_or_else(|error| fail(format_args!("{error:#}"))),
         Command::Config(command) => config::run(&command, overrides),
         Command::Status(node) => node.exit_code(status::run(&node)),
@@ -364,8 +372,8 @@ fn directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| check_path(&path).map(|()| path))
 }
 
-fn run_serve(arguments: &ServeArgs, overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> Exit {
-    let loaded = match sources::load(arguments, overrides) {
+fn run_serve(loaded: Result<NodeConfig, Vec<Problem>>, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> Exit {
+    let loaded = match loaded {
         Ok(loaded) => loaded,
         Err(problems) => {
             print_error(fatal::problems(&problems));

@@ -2,7 +2,7 @@
 //!
 //! - Configuration in force: `settings`, `client_limits`.
 //! - Admission of clients: `admission` and `ip_limits` (connection limits).
-//! - Condition of the process: `health`, `peers`, `threads`, `memory`, `shutdown`, `forwarding`.
+//! - Condition of the process: `health`, `peers`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
@@ -17,6 +17,7 @@ pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod old_peers;
 pub(crate) mod peers;
+pub(crate) mod reloads;
 pub(crate) mod repair;
 pub(crate) mod repair_queue;
 pub(crate) mod replicated_set;

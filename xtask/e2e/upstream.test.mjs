@@ -190,7 +190,7 @@ test("a stalled upload and too many requests are refused, and the root path can 
 
 test("an https application gets requests as soon as it runs, and until then the reply is 502", async (t) => {
   const [port, certificate] = [await freePort(), issue("root")];
-  const cluster = await startCluster(1, [], { STARLING_SERVER__UPSTREAM: `https://localhost:${port}`, SSL_CERT_FILE: certificate.certFile });
+  const cluster = await startCluster(1, [], { STARLING_SERVER__UPSTREAM: `https://localhost:${port}`, STARLING_SERVER__UPSTREAM_WAIT: "0s", SSL_CERT_FILE: certificate.certFile });
   t.after(() => cluster.stop());
   const [node] = cluster.nodes;
   assert.equal((await fetchRaw(node.url)).status, 502);

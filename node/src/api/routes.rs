@@ -26,6 +26,7 @@ use super::{
     body::BodyReader,
     edits, operations, publish,
     refusal::ApiError,
+    reload,
     response::{ApiResponse, ResponseBody},
     rights, rooms,
     schemas::Schemas,
@@ -44,8 +45,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(40);
 /// The calls that need no shard, and so work while the node waits for its peers.
 const SERVED_WHILE_WAITING: [&str; 5] = ["cluster", "bootstrap", "workers", "draining", "drain"];
 
-/// The admin calls that a backup or a restore makes thousands of times. Both begin with `slots`, which is logged.
-const UNLOGGED: [&str; 2] = ["scan", "restore"];
+/// The admin calls that a command repeats many times, after a first call that is logged.
+const UNLOGGED: [&str; 3] = ["scan", "restore", "reloading"];
 
 /// One endpoint of the HTTP API.
 pub(super) struct Call {
@@ -118,6 +119,8 @@ calls! {
         "Lists the workers that are linked to each node.";
     GET "/api/drain" "draining" Read operations::draining: "Reports the progress of this node's graceful shutdown.";
     POST "/api/drain" "drain" Admin operations::drain: "Starts a graceful shutdown of this node, as SIGTERM does.";
+    GET "/api/reload" "reloading" Admin reload::reloading: "Reports the progress of a reload of the application.";
+    POST "/api/reload" "reload" Admin reload::reload: "Replaces the processes of the application that `starling run` has started.";
     GET "/api/rebalance" "rebalancing" Read operations::rebalancing: "Reports the progress of connection rebalancing.";
     POST "/api/rebalance" "rebalance" Admin operations::rebalance: "Moves connections from nodes with more than their share to the others.";
     POST "/api/explain" "explain" Read rights::explain: "Explains whether a client may perform an action in a room, and which rule decides.";

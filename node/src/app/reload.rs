@@ -93,9 +93,10 @@ impl ConfigReloader {
 
     fn reload(&self, context: &NodeState, sources: &Sources) -> Result<Reloaded, Vec<String>> {
         let before = context.settings().clone();
-        let found = NodeConfig::load(&sources.reread(), &before.config.overrides);
+        let found = NodeConfig::load_for(before.config.launch.clone(), &sources.reread(), &before.config.overrides);
         let found = found.map_err(|problems| error_lines(&problems))?;
-        let config = merge_reloadable(&before.config, &found).map_err(|problems| error_lines(&problems))?;
+        let mut config = merge_reloadable(&before.config, &found).map_err(|problems| error_lines(&problems))?;
+        config.sources.clone_from(&found.sources);
         // Run all fallible steps before applying the rest.
         preflight::descriptors(&config, &found.origins).map_err(|why| vec![why.to_string()])?;
         self.api_keys.set_files(&KeyRow::of(&config)).map_err(|why| vec![format!("admin.keys: {why}")])?;

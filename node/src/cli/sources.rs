@@ -16,7 +16,14 @@ const CUSTOMARY_FILE: &str = "./starling.toml";
 
 /// Loads the configuration that the arguments describe, with a warning if `./starling.toml` exists but was not named.
 pub(super) fn load(arguments: &ServeArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
-    let mut loaded = NodeConfig::load(&gather(arguments), overrides);
+    warn_if_unread(arguments, NodeConfig::load(&gather(arguments), overrides))
+}
+
+/// Adds that warning to a result.
+pub(super) fn warn_if_unread(
+    arguments: &ServeArgs,
+    mut loaded: Result<NodeConfig, Vec<Problem>>,
+) -> Result<NodeConfig, Vec<Problem>> {
     if arguments.config.is_none() && Path::new(CUSTOMARY_FILE).is_file() {
         let warning = Problem::new(Code::Ignored, format!("{CUSTOMARY_FILE} was not read: none of its settings apply"));
         let problems = match &mut loaded {

@@ -9,7 +9,9 @@ use std::{
     time::Duration,
 };
 
-use super::{Config, Loaded, Origin, Problem, Size, Sources, TlsFiles, Url, advertise::Advertise, workers::Workers};
+use super::{
+    Config, Launch, Loaded, Origin, Problem, Size, Sources, TlsFiles, Url, advertise::Advertise, workers::Workers,
+};
 
 /// The cookies of Engine.IO, and of common analytics services and load balancers. They change without a sign-in.
 const IGNORED_COOKIES: &str = "io _ga _ga_* _gid _gat* _gcl_* _fbp _fbc _uet* _clck _clsk _hj* _pk_* _dd_s __hs* ajs_* \
@@ -47,6 +49,8 @@ pub struct NodeConfig {
     pub(crate) recovery_ignored_cookies: Vec<String>,
     pub(crate) compression: Compression,
     pub(crate) workers: Workers,
+    /// The application, under `starling run`.
+    pub(crate) launch: Option<Launch>,
     /// The origin of each value by key path. Keys that are absent have their default.
     pub(crate) origins: BTreeMap<String, Origin>,
     pub(crate) warnings: Vec<Problem>,
@@ -88,6 +92,7 @@ impl NodeConfig {
             recovery_ignored_cookies: IGNORED_COOKIES.split_whitespace().map(str::to_owned).collect(),
             compression: Compression { enabled: false, threshold: Size(1 << 10) },
             workers: Workers::default(),
+            launch: None,
             origins: BTreeMap::new(),
             warnings: Vec::new(),
             sources: None,

@@ -31,7 +31,7 @@ use super::{
     remote_addr::RemoteAddr,
     reserve::{Reserve, Verdict},
     tls::Tls,
-    upstream::Upstream,
+    upstream::{Upstream, suit_pages},
 };
 use crate::{
     metrics::RejectReason,
@@ -64,9 +64,9 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    fn new(port: Arc<ClientPort>) -> Acceptor {
+    fn new(port: Arc<ClientPort>, context: &Context) -> Acceptor {
         let reserve = Reserve::of(platform::open_file_limit().unwrap_or(u64::MAX));
-        let upstream = port.upstream.as_ref().map(|origin| Upstream::new(origin, reserve));
+        let upstream = Upstream::new(port.upstream.as_ref(), &context.settings().config, reserve);
         let (handshakes, refusals) = (Semaphore::new(HANDSHAKES_MAX), Semaphore::new(REFUSALS_MAX));
         Acceptor { port, upstream, handshakes, refusals, reserve, last_warning: Cell::new(None) }
     }
@@ -89,7 +89,7 @@ impl Acceptor {
 /// Accepts connections until the shard stops. This continues during graceful shutdown, because remaining local and
 /// forwarded sessions need connections, and new clients must receive the reason for their refusal.
 pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: TcpListener) {
-    let acceptor = Rc::new(Acceptor::new(port));
+    let acceptor = Rc::new(Acceptor::new(port, shard.context()));
     loop {
         let accepted = tokio::select! {
             () = shard.ending() => return,
@@ -98,6 +98,9 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
         match accepted {
             Ok((tcp, peer)) => {
                 set_socket_options(&tcp, user_timeout(shard.context()));
+                if acceptor.upstream.is_some() {
+                    suit_pages(&tcp, user_timeout(shard.context()));
+                }
                 handle_accepted(&shard, &acceptor, tcp, peer.ip().to_canonical());
             }
             Err(error) => {

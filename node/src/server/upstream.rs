@@ -1,6 +1,8 @@
-//! `server.upstream`: forwards the requests that the node does not serve to the application.
+//! Forwards the requests that the node does not serve to the application: to `server.upstream`, or with
+//! `workers.serve_http` to a worker.
 //!
-//! `headers` rewrites both heads, `upload` streams the request's body, and `tunnel` relays a WebSocket.
+//! `headers` rewrites both heads, `target` delivers the request, `upload` streams its body, and `tunnel` relays a
+//! WebSocket. `timeouts` has the time limits.
 //!
 //! Invariants:
 //! - Bodies are streamed with backpressure. One that breaks off never looks complete to its receiver.
@@ -8,6 +10,8 @@
 //! - A response has no time limit, because it may be a long poll or an event stream. It ends when its client leaves.
 
 mod headers;
+mod target;
+mod timeouts;
 mod tunnel;
 mod upload;
 
@@ -16,22 +20,26 @@ use std::{
     os::fd::{AsFd, AsRawFd},
 };
 
-use http::{Method, Request, Response, StatusCode, Version};
+use http::{Method, Request, Response, StatusCode, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prometheus_client::metrics::gauge::Gauge;
 
-pub(super) use self::tunnel::Tunnel;
-use self::upload::Upload;
+use self::{
+    target::Target,
+    upload::{SharedUpload, Upload},
+};
+pub(super) use self::{timeouts::suit_pages, tunnel::Tunnel};
 use super::{
     remote_addr::RemoteAddr,
     reserve::{Reserve, Verdict},
     websocket::is_upgrade,
 };
 use crate::{
+    config::NodeConfig,
     logging::log_limit::warn_limited,
     metrics::UpstreamResult,
-    net::http_client::streaming::{Origin, Stream, StreamingClient},
+    net::http_client::streaming::{Origin, Stream},
     runtime::pressure::Level,
     state::{NodeState, admission::AdmissionError},
 };
@@ -41,13 +49,21 @@ type Failure = (StatusCode, &'static str);
 
 /// One shard's connections to the application.
 pub(super) struct Upstream {
-    client: StreamingClient,
+    target: Target,
     reserve: Reserve,
 }
 
 impl Upstream {
-    pub(super) fn new(origin: &Origin, reserve: Reserve) -> Upstream {
-        Upstream { client: StreamingClient::new(origin), reserve }
+    /// `origin` is that of `server.upstream`. Returns `None` if the node forwards no requests.
+    pub(super) fn new(origin: Option<&Origin>, config: &NodeConfig, reserve: Reserve) -> Option<Upstream> {
+        let target = match origin {
+            Some(origin) => Target::fixed(origin),
+            None if config.workers.serve_http => {
+                Target::workers().inspect_err(|error| tracing::error!(error, "workers.serve_http is off")).ok()?
+            }
+            None => return None,
+        };
+        Some(Upstream { target, reserve })
     }
 
     /// Returns the application's response. After a 101, the caller must run the tunnel.
@@ -60,13 +76,13 @@ impl Upstream {
         let (settings, metrics) = (node.settings().clone(), &node.metrics);
         let refused = |failure: Failure| {
             metrics.upstream_requests.of(UpstreamResult::Refused).inc();
-            warn_limited!(reason = failure.1.trim_end(), "refused a request for server.upstream");
+            warn_limited!(reason = failure.1.trim_end(), "refused a request for the application");
             failure
         };
         let failed = |error: &dyn std::fmt::Display| {
             metrics.upstream_requests.of(UpstreamResult::Failed).inc();
-            warn_limited!(%error, "a request to server.upstream failed; is the application running?");
-            (StatusCode::BAD_GATEWAY, "the application (server.upstream) did not respond\n")
+            warn_limited!(%error, "a forwarded request failed; is the application running?");
+            (StatusCode::BAD_GATEWAY, "the application did not respond\n")
         };
         self.admit(node, &request).map_err(refused)?;
         let open = Open::count(&metrics.upstream_open_requests);
@@ -76,9 +92,13 @@ impl Upstream {
         let (mut head, body) = request.into_parts();
         headers::rewrite_request(&mut head.headers, remote, &settings.config.server.trusted_proxies, is_websocket);
         head.version = Version::HTTP_11;
-        let (upload, mut upload_failure) = Upload::new(body, settings.config.limits.body_timeout);
-        let sent = self.client.send(Request::from_parts(head, upload.boxed_unsync())).await;
-        let mut response = sent.map_err(|error| upload_failure.try_recv().map_or_else(|_| failed(&error), refused))?;
+        let (upload, mut upload_failure) = Upload::new(body, timeouts::upload_pause(&settings.config));
+        let sent = self.target.deliver(node, head, SharedUpload::new(upload)).await;
+        let (mut response, mut at_worker) =
+            sent.map_err(|error| upload_failure.try_recv().map_or_else(|_| failed(&error), refused))?;
+        // A stopping worker waits for its responses, but an event stream never ends, and its client reconnects.
+        let kind = response.headers().get(header::CONTENT_TYPE);
+        at_worker.take_if(|_| kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream")));
         let tunnel = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let client = upgrade.ok_or_else(|| failed(&"it replied 101 to a request for no upgrade"))?;
             Some(Tunnel::new(client, hyper::upgrade::on(&mut response), Open::count(&metrics.upstream_websockets)))
@@ -89,9 +109,9 @@ impl Upstream {
         headers::replace_hop_by_hop(response.headers_mut(), tunnel.is_some());
         *response.version_mut() = Version::HTTP_11;
         let broken = move |error| {
-            // The body owns the guard, so the request counts as open until its end.
-            let _ = &open;
-            warn_limited!(%error, "a response of server.upstream broke off");
+            // The body owns the guards, so the request counts as open until its end.
+            let _ = (&open, &at_worker);
+            warn_limited!(%error, "a response of the application broke off");
             io::Error::other(error)
         };
         Ok((response.map(|body| body.map_err(broken).boxed_unsync()), tunnel))

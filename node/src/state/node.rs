@@ -16,6 +16,7 @@ use super::{
     admission::{AdmissionError, NewSession, Permits},
     health::Health,
     old_peers::OldPeers,
+    reloads::Reloads,
     repair_queue::Repairs,
     settings::{Settings, SharedSettings},
     shutdown::Shutdown,
@@ -55,6 +56,7 @@ pub(crate) struct NodeState {
     pub(crate) mesh: Option<Mesh>,
     pub(crate) old_peers: OldPeers,
     pub(crate) workers: Registry,
+    pub(crate) reloads: Reloads,
 
     // Monitoring.
     pub(crate) metrics: Arc<Metrics>,

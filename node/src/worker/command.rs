@@ -98,6 +98,9 @@ pub(crate) struct Hello {
     /// The same on all links of one process.
     pub(crate) id: String,
     pub(crate) name: String,
+    /// The worker's address and this node's, as the link's connection shows them.
+    #[serde(skip)]
+    pub(crate) addresses: Option<(std::net::IpAddr, std::net::IpAddr)>,
     /// The initial credit in bytes.
     pub(crate) window: u64,
     pub(crate) standby: bool,

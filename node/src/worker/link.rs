@@ -10,6 +10,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
+use prometheus_client::metrics::gauge::Gauge;
 use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -37,6 +38,7 @@ pub(crate) struct Link {
     credit: AtomicI64,
     connections: AtomicUsize,
     admissions: Admissions,
+    page_requests: Gauge,
     silent: AtomicBool,
     stopping: AtomicBool,
     ready: AtomicBool,
@@ -180,6 +182,17 @@ impl Link {
 
     pub(crate) fn admissions(&self) -> &Admissions {
         &self.admissions
+    }
+
+    /// The HTTP requests that this node has open at the worker (`workers.serve_http`).
+    pub(crate) fn page_requests(&self) -> &Gauge {
+        &self.page_requests
+    }
+
+    /// Where the worker serves HTTP: the port that it names, at the address from which it has linked.
+    pub(crate) fn http_address(&self) -> Option<std::net::SocketAddr> {
+        let port = self.profile.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.http_port()?;
+        Some((self.hello.addresses?.0, port).into())
     }
 
     /// Sets whether the worker has missed its pings.

@@ -28,6 +28,14 @@ pub(crate) struct Profile {
     clients: Option<bool>,
     /// A node has reported [`Fact::Handlers`] to it. A cluster without disks learns that again from its workers.
     guarded: bool,
+    /// The port of its pages, at the address from which it has linked.
+    http_port: Option<u16>,
+}
+
+impl Profile {
+    pub(crate) fn http_port(&self) -> Option<u16> {
+        self.http_port.filter(|port| *port != 0)
+    }
 }
 
 /// Something that a cluster remembers about its workers for good.

@@ -6,6 +6,7 @@ import { StarlingError } from "./errors.js";
 import { checkInternals, serverInternals } from "./internals.js";
 import { seedsOf } from "./link/address.js";
 import { adoptParser } from "./parser.js";
+import { supervised } from "./preload/supervised.js";
 import type { StarlingOptions } from "./types.js";
 import { Worker } from "./worker.js";
 
@@ -15,6 +16,10 @@ const IN_USE = Symbol.for("starling-worker.in-use");
 const RECOVERY_MS = 120_000;
 
 export function createWorker(io: Server, options: StarlingOptions): Worker {
+  return supervised(io, options, build);
+}
+
+function build(io: Server, options: StarlingOptions): Worker {
   checkInternals(io);
   const seeds = seedsOf(options);
   checkEngine(io.engine);

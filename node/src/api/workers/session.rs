@@ -63,7 +63,8 @@ pub(super) async fn serve(context: &Context, socket: LinkSocket) {
         () = context.workers.closing().cancelled() => return,
     };
     let (reason, message) = match hello {
-        Ok(hello) => {
+        Ok(mut hello) => {
+            hello.addresses = Some((remote.ip(), local.ip()));
             tracing::info!(worker = hello.id, name = hello.name, %remote, standby = hello.standby, "worker linked");
             run(context, hello, Directory::new(local.ip()), &mut reader, &mut writer).await
         }

@@ -1,14 +1,11 @@
-//! Opens the connections of the HTTP client. Names are resolved without the C library (`mesh::dns`).
+//! Opens the connections of the HTTP client.
 
 use std::{
-    future::Future,
     io::{self, IoSlice},
-    net::SocketAddr,
     path::Path,
     pin::Pin,
     task::{Context, Poll},
     time::{Duration, Instant},
-    vec,
 };
 
 use futures_util::{TryFutureExt as _, future::BoxFuture};
@@ -16,13 +13,13 @@ use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::{
-    client::legacy::connect::{Connected, Connection, HttpConnector, dns::Name},
+    client::legacy::connect::{Connected, Connection, HttpConnector},
     rt::TokioIo,
 };
 use tokio::net::TcpStream;
 use tower_service::Service;
 
-use super::trust;
+use super::{resolver::Resolver, trust};
 use crate::{net::url::Url, runtime::clock};
 
 /// Opens TCP or TLS connections, and records when each was opened.
@@ -32,10 +29,24 @@ pub(super) struct Connector(HttpsConnector<HttpConnector<Resolver>>);
 impl Connector {
     /// Creates a connector. Reads `ca_file` immediately, and only if `url` needs TLS.
     pub(super) fn new(url: &Url, ca_file: Option<&Path>, timeout: Option<Duration>) -> Result<Connector, String> {
-        let tls = if url.is_secure() { trust::tls(ca_file)? } else { trust::untrusting()? };
-        let mut tcp = HttpConnector::new_with_resolver(Resolver);
-        tcp.set_nodelay(true);
+        let mut tcp = HttpConnector::new_with_resolver(Resolver::default());
         tcp.set_connect_timeout(timeout);
+        Connector::over(tcp, url.is_secure(), ca_file)
+    }
+
+    /// A connector for a proxy, which opens many connections, and some that stay quiet for long. It caches DNS answers
+    /// and turns on TCP keep-alive.
+    pub(super) fn for_proxy(is_secure: bool, timeout: Duration, keep_alive: Duration) -> Result<Connector, String> {
+        let mut tcp = HttpConnector::new_with_resolver(Resolver::caching());
+        tcp.set_connect_timeout(Some(timeout));
+        tcp.set_keepalive(Some(keep_alive));
+        tcp.set_keepalive_interval(Some(keep_alive / 4));
+        Connector::over(tcp, is_secure, None)
+    }
+
+    fn over(mut tcp: HttpConnector<Resolver>, is_secure: bool, ca_file: Option<&Path>) -> Result<Connector, String> {
+        let tls = if is_secure { trust::tls(ca_file)? } else { trust::untrusting()? };
+        tcp.set_nodelay(true);
         tcp.enforce_http(false);
         let builder = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
         Ok(Connector(builder.wrap_connector(tcp)))
@@ -100,27 +111,5 @@ impl Write for Stream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_shutdown(cx)
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Resolver;
-
-impl Service<Name> for Resolver {
-    type Response = vec::IntoIter<SocketAddr>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, name: Name) -> Self::Future {
-        Box::pin(async move {
-            let addresses = mesh::dns::lookup(name.as_str()).await?;
-            // hyper replaces port 0 with the URL's port.
-            let addresses: Vec<_> = addresses.into_iter().map(|address| SocketAddr::new(address, 0)).collect();
-            Ok(addresses.into_iter())
-        })
     }
 }

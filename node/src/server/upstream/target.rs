@@ -1,0 +1,127 @@
+//! Delivers a request to the application: to `server.upstream`, or to a worker that serves HTTP.
+//!
+//! Invariants:
+//! - A request is offered again only after a failed connect, so none that may have had an effect is repeated.
+//! - Requests wait only during the first `server.upstream_wait` of an outage. Later ones fail at once.
+//! - A worker is reached only at the address from which it has linked, and never at one of this node's own ports.
+
+use std::{
+    cell::Cell,
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use http::{Request, Response, Uri, request::Parts};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use tokio::time::sleep;
+
+use super::{Open, upload::SharedUpload};
+use crate::{
+    config::Server,
+    logging::log_limit::warn_limited,
+    net::http_client::{
+        HttpError,
+        streaming::{Origin, StreamingClient},
+    },
+    runtime::clock,
+    state::NodeState,
+    worker::link::{Link, LinkId},
+};
+
+/// The pause between attempts doubles from the first value to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Failures that lie further apart belong to different outages.
+const OUTAGE_GAP: Duration = Duration::from_secs(6);
+
+/// One shard's connections to the application.
+pub(super) struct Target {
+    client: StreamingClient,
+    /// `None` if the workers serve HTTP.
+    fixed: Option<Uri>,
+    /// The first and the last failed attempt since the last response.
+    outage: Cell<Option<(Instant, Instant)>>,
+    rotation: Cell<usize>,
+}
+
+/// A response, and its unit of the worker's open requests.
+pub(super) type Delivered = (Response<Incoming>, Option<Open>);
+
+impl Target {
+    pub(super) fn fixed(origin: &Origin) -> Target {
+        Target::new(StreamingClient::new(origin), Some(origin.uri().clone()))
+    }
+
+    pub(super) fn workers() -> Result<Target, String> {
+        Ok(Target::new(StreamingClient::plain()?, None))
+    }
+
+    fn new(client: StreamingClient, fixed: Option<Uri>) -> Target {
+        Target { client, fixed, outage: Cell::new(None), rotation: Cell::new(0) }
+    }
+
+    /// Sends a request, and waits while the application is unreachable. Fails with a reason for the log.
+    pub(super) async fn deliver(&self, node: &NodeState, head: Parts, body: SharedUpload) -> Result<Delivered, String> {
+        let (wait, mut pause) = (node.settings().config.upstream_wait, PAUSE_MIN);
+        let deadline = clock::now() + wait;
+        loop {
+            let mut unreachable = Vec::new();
+            let mut reason = "no worker serves HTTP (workers.serve_http)".to_owned();
+            while let Some((origin, link)) = self.choose(node, &unreachable) {
+                let open = link.as_ref().map(|link| Open::count(link.page_requests()));
+                match self.client.send(&origin, Request::from_parts(head.clone(), body.clone().boxed_unsync())).await {
+                    Ok(response) => {
+                        self.outage.set(None);
+                        return Ok((response, open));
+                    }
+                    Err(error @ HttpError::Unreachable(_)) => reason = error.to_string(),
+                    Err(error) => return Err(error.to_string()),
+                }
+                let Some(link) = link.filter(|_| clock::now() < deadline || wait.is_zero()) else { break };
+                unreachable.push(link.id());
+            }
+            let now = clock::now();
+            if now >= deadline.min(self.note_failure(now) + wait) || node.shutdown.last_call().is_cancelled() {
+                return Err(reason);
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Returns when the outage began.
+    fn note_failure(&self, now: Instant) -> Instant {
+        let since = self.outage.get().filter(|(_, last)| now < *last + OUTAGE_GAP).map_or(now, |(since, _)| since);
+        self.outage.set(Some((since, now)));
+        since
+    }
+
+    /// The fixed origin, or else the ready worker with the fewest open requests. Equal workers are taken in turn.
+    fn choose(&self, node: &NodeState, unreachable: &[LinkId]) -> Option<(Uri, Option<Arc<Link>>)> {
+        if let Some(origin) = &self.fixed {
+            return Some((origin.clone(), None));
+        }
+        let (settings, mut links) = (node.settings(), node.workers.links());
+        links.retain(|link| link.is_open() && link.is_serving() && !link.is_starting());
+        let first = self.rotation.replace(self.rotation.get().wrapping_add(1)).checked_rem(links.len())?;
+        links.rotate_left(first);
+        let untried = links.into_iter().filter(|link| !unreachable.contains(&link.id()));
+        let (address, link) = untried
+            .filter_map(|link| Some((address_of(&link, &settings.config.server)?, link)))
+            .min_by_key(|(_, link)| (link.hello().standby, link.is_silent(), link.page_requests().get()))?;
+        Some((format!("http://{address}").parse().ok()?, Some(link)))
+    }
+}
+
+/// Where a worker serves HTTP. Forwarding to this node's admin port would open it to every visitor.
+fn address_of(link: &Link, server: &Server) -> Option<SocketAddr> {
+    let (address, (_, local)) = (link.http_address()?, link.hello().addresses?);
+    let is_local = address.ip().is_loopback() || address.ip() == local;
+    if is_local && [server.listen.port(), server.admin_listen.port()].contains(&address.port()) {
+        warn_limited!(%address, "a worker gets no HTTP requests, because its http_port is a port of this node");
+        return None;
+    }
+    Some(address)
+}

@@ -1,0 +1,70 @@
+// The module that `starling run` loads into every Node.js process of an application, with `--require`.
+//
+// It takes over the first Socket.IO server whose HTTP server listens. A process without one, such as npm or a build
+// tool, is left alone.
+
+import { createRequire, Module } from "node:module";
+import { dirname, join } from "node:path";
+import type { Server } from "socket.io";
+import { StarlingError, warningPrinter } from "./errors.js";
+import { currentRun, type Run } from "./preload/run.js";
+import { until } from "./wait.js";
+
+const SOCKET_IO = /[\\/]socket\.io[\\/](dist|lib)[\\/]index\.js$/;
+/** How long an application that has loaded this package has for its own call, after it listens. */
+const OWN_CALL_MS = 3000;
+
+type Attach = (this: Server, ...args: unknown[]) => unknown;
+interface Loadable {
+  exports: { Server?: { prototype: unknown }; prototype: unknown };
+  load(filename: string): void;
+}
+
+/** socket.io is CommonJS also for an ES module that imports it. */
+function watchModules(run: Run): void {
+  const prototype = Module.prototype as unknown as Loadable;
+  const load = prototype.load;
+  prototype.load = function (filename) {
+    load.call(this, filename);
+    if (SOCKET_IO.test(filename)) watchServers(run, (this.exports.Server ?? this.exports).prototype, filename);
+  };
+}
+
+function watchServers(run: Run, prototype: unknown, filename: string): void {
+  const methods = prototype as { attach: Attach; listen: Attach };
+  const attach = methods.attach;
+  run.ports.expectSocketIo();
+  const watched: Attach = function (...args) {
+    const result = attach.apply(this, args);
+    takeOver(run, this, run.ports.place(this.httpServer), filename).catch(fail);
+    return result;
+  };
+  // Before version 3, `listen` is the same function instead of a call of it.
+  if (methods.listen === attach) methods.listen = watched;
+  methods.attach = watched;
+}
+
+async function takeOver(run: Run, io: Server, listening: Promise<void>, filename: string): Promise<void> {
+  await listening;
+  const { version } = createRequire(filename)(join(dirname(filename), "../package.json")) as { version: string };
+  const [major = 0, minor = 0] = version.split(".").map(Number);
+  if (major < 4 || (major === 4 && minor < 6)) {
+    throw new StarlingError("unsupported", `starling run needs socket.io 4.6 or later, and found ${version}`);
+  }
+  if (run.isPackageLoaded) await until(() => Boolean(run.takeover), OWN_CALL_MS);
+  const { createWorker } = await import("./create.js");
+  if (run.takeover?.io === io) return;
+  // As on a stock server, what the application emits before it serves reaches no client, and is no fault.
+  const [warn, quiet] = [warningPrinter(), new Set(["node_unreachable"])];
+  await createWorker(io, { onWarning: (warning) => quiet.has(warning.code) || warn(warning) }).start();
+  quiet.clear();
+}
+
+/** An application's handler for unhandled rejections must not keep a process that cannot serve. */
+function fail(error: unknown): void {
+  console.error(error);
+  process.exit(1);
+}
+
+const run = currentRun();
+if (run) watchModules(run);

@@ -1,0 +1,117 @@
+// Makes a worker follow the supervisor of `starling run`, whether the preload or the application creates it.
+
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Server as NetServer } from "node:net";
+import type { Server } from "socket.io";
+import { type Report, StarlingError, warningPrinter } from "../errors.js";
+import { setImmediate } from "../timers.js";
+import type { StarlingOptions } from "../types.js";
+import { until } from "../wait.js";
+import type { Worker } from "../worker.js";
+import { Control } from "./control.js";
+import { ADOPTED, enforceCors, settingsOf } from "./options.js";
+import { currentRun, type Run } from "./run.js";
+
+/** The supervisor waits no longer for HTTP responses. */
+const RESPONSES_MS = 30_000;
+
+const run = currentRun();
+if (run) run.isPackageLoaded = true;
+
+/** Outside `starling run` this is `build`. */
+export function supervised(
+  io: Server,
+  given: StarlingOptions,
+  build: (io: Server, options: StarlingOptions) => Worker,
+): Worker {
+  if (!run) return build(io, given);
+  const warn = given.onWarning ?? warningPrinter();
+  if (run.takeover) return reuse(run.takeover, io, given, warn);
+  const { STARLING_URL: url = "", STARLING_KEY: key, STARLING_RECOVER, STARLING_RESUME } = process.env;
+  const options: StarlingOptions = {
+    ...given,
+    url,
+    key,
+    tls: undefined,
+    recover: given.recover ?? STARLING_RECOVER === "1",
+    resume: given.resume ?? STARLING_RESUME === "1",
+    onWarning: (warning) => {
+      if (warning.code !== "settings_differ" || !ADOPTED.test(warning.message)) warn(warning);
+    },
+  };
+  const worker = build(io, options);
+  run.takeover = { io, worker, options };
+  // The processes that the application starts from now on are its jobs.
+  delete process.env.STARLING_RUN;
+  keepAdapter(io, warn);
+  follow(run, io, worker);
+  return worker;
+}
+
+/** Serves a call of the application that comes after the preload's. */
+function reuse(first: NonNullable<Run["takeover"]>, io: Server, given: StarlingOptions, warn: Report): Worker {
+  if (first.io !== io) {
+    const message = "starling run serves one Socket.IO server, and this is a second one: make it a namespace";
+    throw new StarlingError("unsupported", message);
+  }
+  const names = ["recover", "resume", "standby", "serveClients", "httpPort", "ready"] as const;
+  const late = names.filter((name) => given[name] !== undefined && given[name] !== (first.options[name] ?? false));
+  if (late.length > 0) {
+    const message = `useStarling came too late for ${late.join(", ")}: call it before the HTTP server listens`;
+    warn(new StarlingError("settings_differ", message));
+  }
+  return first.worker;
+}
+
+/** An unmodified application may set its Redis adapter at any time. */
+function keepAdapter(io: Server, warn: Report): void {
+  const current = io.adapter();
+  io.adapter = ((...args: unknown[]) => {
+    if (args.length === 0) return current;
+    warn(new StarlingError("adapter_replaced", "Starling ignores io.adapter(...): remove it from the application"));
+    return io;
+  }) as Server["adapter"];
+}
+
+/** Announces the worker before it links, admits clients only once it listens, and drains it on request. */
+function follow({ control: address, ports }: Run, io: Server, worker: Worker): void {
+  const responses = new Set<ServerResponse>();
+  const control = new Control(address, worker.id, async (window) => {
+    // The links stay open, because a response or the application's signal handler may still emit.
+    await worker.drain(window);
+    await until(() => responses.size === 0, RESPONSES_MS);
+    await worker.flush();
+  });
+  let listening: Promise<void> | undefined;
+  const noteServer = () => {
+    const server = io.httpServer as NetServer | undefined;
+    listening ??= (server && ports.place(server))?.then(() => {
+      enforceCors(io);
+      server?.prependListener("request", ({ headers }: IncomingMessage, response: ServerResponse) => {
+        // An event stream never ends, and its client reconnects.
+        if (headers.accept === "text/event-stream") return;
+        responses.add(response.once("close", () => responses.delete(response)));
+      });
+      return control.announce(settingsOf(io));
+    });
+    return listening;
+  };
+  const bind = io.bind.bind(io);
+  io.bind = (engine) => {
+    bind(engine);
+    void noteServer();
+    return io;
+  };
+  void noteServer();
+  const start = worker.start.bind(worker);
+  let started: Promise<void> | undefined;
+  worker.start = (timeout, ready) =>
+    (started ??= (async () => {
+      await control.announce(settingsOf(io));
+      let setUp = () => {};
+      // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.
+      const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(() => listening);
+      await start(timeout, Promise.all([ready, admitting]));
+      setImmediate(setUp);
+    })());
+}

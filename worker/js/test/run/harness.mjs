@@ -1,0 +1,115 @@
+// An application's folder, and `starling run` in it.
+
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync, readdirSync, readFileSync, readlinkSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { io } from "socket.io-client";
+import { starling } from "../../../../xtask/e2e/lib/cluster.mjs";
+import { reserveBlock } from "../../../../xtask/e2e/lib/ports.mjs";
+import { freshFolder } from "../../../../xtask/e2e/lib/scratch.mjs";
+import { until } from "../../../../xtask/e2e/lib/wait.mjs";
+
+const WAIT_MS = 90_000;
+export const inPackage = (relative) => fileURLToPath(new URL(`../../${relative}`, import.meta.url));
+
+/** A CommonJS chat that knows nothing of Starling. `extra` runs before it listens on the fixed `port`. */
+export const chat = (version, port, extra = "") => `
+const app = require("express")();
+app.get("/", (_, response) => response.send("version ${version}"));
+app.get("/chat", (_, response) => response.send(${JSON.stringify(
+  `<title>${version}</title><ul></ul><script src="/socket.io/socket.io.js"></script><script>
+  window.socket = io().on("said", (text) => document.querySelector("ul").insertAdjacentHTML("beforeend", "<li>" + text));
+  </script>`,
+)}));
+app.post("/say/:text", ({ params }, response) => setTimeout(() => response.send(io.emit("said", params.text)), 200));
+${extra}
+const server = app.listen(${port}, () => console.log("started ${version} as " + process.pid));
+const io = require("socket.io")(server);
+io.on("connection", (socket) => socket.emit("hello", ${version}) && socket.on("say", (text) => io.emit("said", text)));`;
+
+export class Application {
+  folder = freshFolder();
+  output = "";
+  #clients = [];
+
+  /** `port` has 98 free ones above it. */
+  static async create() {
+    const [port] = await reserveBlock();
+    const application = Object.assign(new Application(), { port, url: `http://127.0.0.1:${port}` });
+    const packages = join(application.folder, "node_modules");
+    mkdirSync(packages);
+    symlinkSync(inPackage(""), join(packages, "starling-worker"));
+    for (const name of ["socket.io", "express"]) symlinkSync(inPackage(`node_modules/${name}`), join(packages, name));
+    return application;
+  }
+
+  write(name, text) {
+    writeFileSync(join(this.folder, name), text);
+  }
+
+  /** Runs `starling run` with these words. `exited` resolves to its exit code. */
+  start(words, variables = {}) {
+    const env = { ...process.env, npm_config_update_notifier: "false", ...variables };
+    this.child = spawn(starling(), ["run", "--port", this.port, ...words], { cwd: this.folder, env });
+    for (const stream of [this.child.stdout, this.child.stderr]) stream.on("data", (text) => (this.output += text));
+    this.exited = once(this.child, "close").then(([code]) => code);
+    return this;
+  }
+
+  until(condition) {
+    return until(condition, WAIT_MS, () => `${condition} in\n${this.output}`);
+  }
+
+  /** Waits until this many processes have begun to serve since the start. */
+  serving(count = 1) {
+    return this.until(() => {
+      if (this.child.exitCode !== null) throw new Error(`starling run has ended:\n${this.output}`);
+      return this.output.split("the application serves").length > count;
+    });
+  }
+
+  /** Resolves to the exit code and the output of `starling reload`. */
+  async reload(...flags) {
+    const timeout = flags.includes("--timeout") ? [] : ["--timeout", WAIT_MS / 1000];
+    const child = spawn(starling(), ["reload", "--admin", `127.0.0.1:${this.port + 1}`, ...timeout, ...flags]);
+    let output = "";
+    for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (output += text));
+    const [code] = await once(child, "close");
+    return { code, output };
+  }
+
+  async page(path = "/", options = {}) {
+    const response = await fetch(this.url + path, options);
+    return `${response.status} ${await response.text()}`;
+  }
+
+  /** A client that records the first argument of its events by name in `seen`. */
+  client(options = {}) {
+    const socket = io(this.url, { forceNew: true, reconnectionDelay: 50, reconnectionDelayMax: 500, ...options });
+    socket.seen = { hello: [], said: [], disconnect: [] };
+    for (const [name, values] of Object.entries(socket.seen)) socket.on(name, (value) => values.push(value));
+    this.#clients.push(socket);
+    return socket;
+  }
+
+  /** The ids of the processes that run in the folder. */
+  processes() {
+    const isHere = (pid) => {
+      try {
+        return readlinkSync(`/proc/${pid}/cwd`) === this.folder && readFileSync(`/proc/${pid}/cmdline`).length > 0;
+      } catch {
+        return false;
+      }
+    };
+    return readdirSync("/proc").map(Number).filter(isHere);
+  }
+
+  /** Kills `starling`, and fails unless all its processes end with it. */
+  async kill() {
+    for (const socket of this.#clients) socket.disconnect();
+    this.child?.kill("SIGKILL");
+    await this.until(() => this.processes().length === 0);
+  }
+}
