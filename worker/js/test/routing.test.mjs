@@ -4,6 +4,9 @@ import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { describe, test } from "node:test";
 import { setInterval as every } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Server } from "socket.io";
+import { useStarling } from "../dist/index.js";
 import * as harness from "./lib/harness.mjs";
 
 const { connect, eventually, next, range } = harness;
@@ -16,6 +19,12 @@ const CLIENT_OPTIONS = {
   "cookie:doc": (key, n) => ({ extraHeaders: { cookie: `docs=${n}; doc=${key}` } }),
   "header:X-Doc": (key) => ({ extraHeaders: { "x-doc": String(key) } }),
   namespace: (key) => ({ namespace: `/doc-${key}` }),
+};
+const WORKER_OPTIONS = {
+  "query:doc": [{}, { resume: true }],
+  "cookie:doc": [{ recover: true }],
+  "header:X-Doc": [{}],
+  namespace: [{}, { resume: true }],
 };
 
 /** A worker whose `ids` are those of its sockets. */
@@ -55,7 +64,80 @@ for (const [by, optionsFor] of Object.entries(CLIENT_OPTIONS)) {
         await eventually(() => String(owners()) === String(before));
       });
     }
+
+    for (const options of WORKER_OPTIONS[by]) {
+      test(`a key is open in one worker at a time, with ${JSON.stringify(options)}`, async () => {
+        const documents = { open: new Map(), faults: [], numbers: new Map() };
+        const old = await startEditor(nodes, options, documents);
+        const open = (key) => (node, n) =>
+          harness.client(node, {
+            ...optionsFor(key, n),
+            auth: { key, n },
+            reconnection: !options.resume,
+            transports: [n ? "websocket" : "polling"],
+          });
+        const clients = KEYS.flatMap((key) => nodes.map(open(key)));
+        await eventually(() => old.sockets() === clients.length);
+        const added = await startEditor(nodes, options, documents);
+        await eventually(() => added.sockets() > 0);
+        await old.starling.close({ window: 0 });
+        await eventually(() => added.sockets() === clients.length && clients.every(({ connected }) => connected));
+        assert.deepEqual(documents.faults, []);
+      });
+    }
   });
+}
+
+describe("route_by, with a worker that is frozen or killed", () => {
+  const nodes = harness.sharedNodes(1, 'workers.route_by = "query:doc"');
+
+  test("its keys wait until its link has ended", async () => {
+    const old = await harness.startProcess(nodes, "old", { resume: true });
+    const open = (doc) => harness.client(nodes[0], { query: { doc } });
+    const present = KEYS.map(open);
+    await eventually(() => present.every(({ connected }) => connected));
+    old.kill("SIGSTOP");
+    const { ids } = await start(nodes, true);
+    const arriving = KEYS.map(open);
+    await eventually(async () => (await nodes[0].metric("starling_worker_connections_held")) > 0);
+    await sleep(500);
+    assert.equal(ids.size, 0);
+    old.kill("SIGKILL");
+    await eventually(() => [...present, ...arriving].every(({ id }) => ids.has(id)));
+    assert.equal(await nodes[0].metric("starling_worker_handovers_forced_total"), 0);
+  });
+});
+
+/**
+ * A worker that has a document open from its first socket until a slow save after its last. `open` maps each
+ * document to the worker that has it, and `faults` lists those that a second worker opened meanwhile.
+ */
+async function startEditor(nodes, options, { open, faults, numbers }) {
+  const users = new Map();
+  const serve = (socket) => {
+    const { key } = socket.handshake.auth;
+    if (!users.get(key)) {
+      const number = worker.starling.handover(socket);
+      if (open.has(key) && open.get(key) !== worker) faults.push(`${key} is open twice`);
+      if (open.get(key) !== worker && !(number > (numbers.get(key) ?? 0))) faults.push(`${key} got ${number}`);
+      open.set(key, worker);
+      numbers.set(key, number);
+    }
+    users.set(key, (users.get(key) ?? 0) + 1);
+    socket.on("disconnect", async () => {
+      await sleep(socket.handshake.auth.n * 100);
+      users.set(key, users.get(key) - 1);
+      if (users.get(key) === 0 && open.get(key) === worker) open.delete(key);
+    });
+  };
+  const worker = { sockets: () => [...users.values()].reduce((sum, count) => sum + count, 0) };
+  const setUp = (io) => [io, io.of(/^\/doc-/)].forEach((namespace) => namespace.on("connection", serve));
+  const io = new Server();
+  setUp(io);
+  worker.starling = await useStarling(io, { url: nodes[0].admin, ...options });
+  harness.defer(() => worker.starling.close({ window: 0 }));
+  await harness.readyOnAllNodes({ io });
+  return worker;
 }
 
 describe("route_by namespace, in applications", () => {
