@@ -175,6 +175,30 @@ describe("setting up a server", () => {
   }
 });
 
+describe("a NestJS gateway with recover", () => {
+  const nodes = sharedNodes(1);
+
+  test("its clients recover what an async handleDisconnect emits while the application closes", async () => {
+    class Gateway {
+      async handleDisconnect(socket) {
+        await sleep(200);
+        socket.nsp.emit("left", socket.id);
+      }
+    }
+    WebSocketGateway()(Gateway);
+    const app = await nestApplication(Gateway);
+    const adapter = new StarlingIoAdapter(app, { url: nodes[0].admin, recover: true });
+    await app.useWebSocketAdapter(adapter).init();
+    defer(() => app.close());
+    await adapter.starling;
+    const ann = await connect(nodes[0]);
+    const { id } = ann;
+    await Promise.all([app.close(), next(ann, "disconnect")]);
+    await startWorker(nodes, echo, { recover: true });
+    assert.equal((await next(ann.connect(), "left"))[0], id);
+  });
+});
+
 describe("a node with keys", () => {
   const [key, readKey] = [randomBytes(32).toString("hex"), randomBytes(32).toString("hex")];
   const row = (role, secret) => `[[admin.keys]]\nrole = "${role}"\nkey_file = ${JSON.stringify(saved(secret))}\n`;
