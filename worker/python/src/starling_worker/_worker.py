@@ -153,7 +153,10 @@ class Worker:
             self._links.remove(link)
             if link.node is not None and not self._closing.is_unlinking:
                 self._outages.link_ended(self._links.sync())
-            return self._dispatcher.link_ended(link)
+            jobs = self._dispatcher.link_ended(link)
+            if self._closing.is_unlinking:
+                self._closing.advance()
+            return jobs
 
     def tick(self) -> list[Job]:
         with self.lock:
