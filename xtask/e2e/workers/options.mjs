@@ -27,10 +27,15 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
 
 WORKER_PACKAGES names a built worker/ folder to test instead of this tree's.`;
 export const ORDERS = ["nodes-first", "workers-first"];
-const SHORT_SIZE = "--clients 30 --in-flight 3000";
-const SHORT = {
-  js: ["--level both --own-recovery --kinds replace-worker,kill-worker,silent-drop,remove-offline,kill-node"],
-  python: ["--level resume --kinds replace-worker,kill-worker,silent-drop,kill-node"],
+const SHORT_SIZE = ["--clients", "30", "--in-flight", "3000"];
+const SHORT = [
+  "--level both --kinds replace-worker,kill-worker,silent-drop,remove-offline,switch-user,kill-node",
+  "--level default --sign-in event --round-trip 80 --kinds restart-workers",
+];
+/** The node does most of the work of these steps, so each runs in one language. */
+const SHORT_BY_LANGUAGE = {
+  js: ["--level recover --route-by query --kinds restart-node+replace-worker", "--level both --own-recovery --kinds silent-drop,broken-version"],
+  python: ["--level recover --route-by namespace --kinds deploy"],
 };
 const STRINGS = "language level sign-in route-by round-trip seed clients steps kinds in-flight from order dir check examples";
 const FLAGS = "own-recovery short upgrade help";
@@ -73,7 +78,11 @@ export class Options {
   expand() {
     const { short, level, upgrade, order } = this.#values;
     const words = this.#words.filter((word) => word !== "--short");
-    if (short) return SHORT[this.choice("language", ["js", "python"])].map((trial) => [...`${SHORT_SIZE} ${trial}`.split(" "), ...words]);
+    if (short) {
+      const trials = [...SHORT, ...SHORT_BY_LANGUAGE[this.choice("language", ["js", "python"])]];
+      // A command that names its own steps is one trial of the short size.
+      return (this.#values.kinds || this.#values.steps || upgrade ? [[]] : trials.map((trial) => trial.split(" "))).map((own) => [...SHORT_SIZE, ...own, ...words]);
+    }
     if (level?.includes(",")) return level.split(",").map((one) => [...words, "--level", one]);
     if (upgrade && !order) return ORDERS.map((one) => [...words, "--order", one]);
     return undefined;

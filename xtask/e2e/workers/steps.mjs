@@ -172,7 +172,8 @@ export const STEPS = {
   "scale-workers": { run: scaleWorkers },
   "no-worker": { run: (trial) => offline(trial, trial.someClients(), () => restartAllWorkers(trial)) },
   "restart-workers": { run: (trial) => restartAllWorkers(trial, () => trial.someClients().forEach((client) => client.open())) },
-  "broken-version": { needs: ({ routeBy }) => !routeBy, run: brokenVersion },
+  // By namespace, the new clients would all have one key.
+  "broken-version": { needs: ({ routeBy }) => routeBy !== "namespace", run: brokenVersion },
   "restart-node": { run: restartNode },
   "restart-node+replace-worker": { run: restartNodeAndWorker },
   roll: { run: roll(restartNode) },
