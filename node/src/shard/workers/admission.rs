@@ -59,7 +59,7 @@ impl<'a, G: Host> Admission<'a, G> {
         }
         let reserved = connections.get_mut(key).and_then(|owned| owned.take_reserved(namespace, admit.packet.body()));
         let Some(socket) = reserved else { return };
-        let credentials = self.gateway.parts().workers.sessions.take_credentials(&socket);
+        let credentials = self.gateway.parts().workers.sessions.connects.admit(&socket);
         let mut restorer = Restorer::new(self.gateway, self.now);
         if restorer.check(&socket).is_ok() {
             restorer.admit(&socket, admit);

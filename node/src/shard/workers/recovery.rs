@@ -6,25 +6,19 @@
 //! | Module | Job |
 //! |---|---|
 //! | `progress` | How far this shard is in each worker's operations |
+//! | `connects` | The CONNECTs that await their worker's reply |
 //! | `attempts` | The recoveries in progress |
 
 mod attempts;
+mod connects;
 mod progress;
 
-use bytestring::ByteString;
 use tokio::sync::oneshot;
 
 pub(crate) use self::attempts::Taken;
 pub(super) use self::attempts::{Attempt, Attempts};
-use self::progress::Received;
-use crate::{
-    formats::{
-        conn_key::{ConnKey, OwnMap},
-        positions::Positions,
-    },
-    policy::credentials::Credentials,
-    shard::socket_ref::SocketRef,
-};
+use self::{connects::Connects, progress::Received};
+use crate::{formats::positions::Positions, shard::socket_ref::SocketRef};
 
 /// An attempt that waits until this shard has applied the workers' operations up to `positions`.
 pub(super) struct Waiter {
@@ -38,31 +32,13 @@ pub(super) struct Waiter {
 pub(super) struct Sessions {
     pub(super) received: Received,
     pub(super) attempts: Attempts,
+    pub(super) connects: Connects,
     /// The sockets whose records have changed in this turn.
     unwritten: Vec<SocketRef>,
     waiters: Vec<Waiter>,
-    /// The reserved id and the credentials of each CONNECT that may become a session, until its worker has replied.
-    connecting: OwnMap<ConnKey, Vec<(ByteString, Credentials)>>,
 }
 
 impl Sessions {
-    pub(super) fn keep_credentials(&mut self, socket: &SocketRef, credentials: Credentials) {
-        self.connecting.entry(socket.key).or_default().push((socket.socket.clone(), credentials));
-    }
-
-    pub(super) fn take_credentials(&mut self, socket: &SocketRef) -> Option<Credentials> {
-        let own = self.connecting.get_mut(&socket.key)?;
-        let (_, credentials) = own.swap_remove(own.iter().position(|(id, _)| *id == socket.socket)?);
-        if own.is_empty() {
-            self.forget_credentials(socket.key);
-        }
-        Some(credentials)
-    }
-
-    pub(super) fn forget_credentials(&mut self, key: ConnKey) {
-        self.connecting.remove(&key);
-    }
-
     pub(super) fn add_waiter(&mut self, waiter: Waiter) {
         self.waiters.push(waiter);
     }

@@ -62,14 +62,20 @@ impl<'a, G: Host> Restorer<'a, G> {
         let Some(hello) = workers.connections.get(socket.key).map(|owned| owned.link.hello()) else { return };
         if hello.recovery_ms > 0 {
             let credentials = clients.credentials(socket.key, auth);
-            workers.sessions.keep_credentials(&socket, credentials);
-            if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth)
-            {
-                let window = env.settings.config.workers.recovery_window_for(hello.recovery_ms);
-                let (credentials, mode) = (credentials.hash_for(&pid), Mode::Worker { recover: hello.recover });
-                let claimant = Claimant { socket, pid, token, window, credentials, mode };
-                workers.sessions.attempts.insert(claimant.clone(), connect);
-                return self.gateway.spawn_recovery(claimant);
+            workers.sessions.connects.insert(&socket, credentials);
+            match RecoveryIntent::of_worker_client(auth).filter(|_| may_recover) {
+                Some(RecoveryIntent::Recover { pid, token }) if workers.sessions.connects.may_look_up(socket.key) => {
+                    let window = env.settings.config.workers.recovery_window_for(hello.recovery_ms);
+                    let (credentials, mode) = (credentials.hash_for(&pid), Mode::Worker { recover: hello.recover });
+                    let claimant = Claimant { socket, pid, token, window, credentials, mode };
+                    workers.sessions.attempts.insert(claimant.clone(), connect);
+                    return self.gateway.spawn_recovery(claimant);
+                }
+                Some(RecoveryIntent::Recover { .. }) => {
+                    env.context.metrics.recoveries.of(RecoveryResult::Unknown).inc();
+                    warn_limited!("not looking for a session: its client has requested too many that do not exist");
+                }
+                Some(RecoveryIntent::Begin) | None => {}
             }
         }
         let SocketRef { key, namespace, socket } = &socket;
@@ -284,17 +290,20 @@ impl<G: Host> Restorer<'_, G> {
 
     /// Forgets a CONNECT that will not be admitted. Its session is left to the client's next attempt.
     pub(crate) fn cancel(&mut self, socket: &SocketRef) {
-        self.gateway.parts().workers.sessions.take_credentials(socket);
+        self.gateway.parts().workers.sessions.connects.refuse(socket);
         self.end(socket, Some(Kind::Away));
     }
 
     pub(crate) fn cancel_all(&mut self, key: ConnKey) {
         let sockets: Vec<SocketRef> = self.gateway.workers().sessions.attempts.of_connection(key).cloned().collect();
         sockets.iter().for_each(|socket| self.cancel(socket));
-        self.gateway.parts().workers.sessions.forget_credentials(key);
+        self.gateway.parts().workers.sessions.connects.remove_connection(key);
     }
 
     fn fail(&mut self, socket: &SocketRef, why: RecoveryResult) {
+        if why == RecoveryResult::Unknown {
+            self.gateway.parts().workers.sessions.connects.note_unknown(socket);
+        }
         // The workers may still hold this session.
         if why != RecoveryResult::Unknown || !self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
             self.gateway.env().context.metrics.recoveries.of(why).inc();
