@@ -210,3 +210,15 @@ def test_join_that_could_cross_the_close_applies_to_the_session():
     (join, bulk, park) = sent(rig.first, JOIN, BULK_JOIN, PARK)
     assert (join[0], bulk[0]) == (JOIN, BULK_JOIN)
     assert (park[1].text(), park[1].text(), park[1].u64(), park[1].u64(), park[1].u32()) == ("/", "id", 0, 0, 1)
+
+
+def test_join_applies_to_the_session_until_the_node_has_admitted_a_recovered_socket():
+    rig, connect = serving(recover=True), packet(Packet('0{"pid":"AAAAAAAAAAAAAAAAAAAAAA"}'))
+    restore = frame(19, u64(1), text("/"), text("id"), u64(4), texts([]), blob(_state.encode({})), connect)
+    rig.receive(frame(3, u64(1), document(REQUEST)), restore)
+    rig.sio.enter_room("id", "first")
+    frames = sent(rig.first, ADMIT, SYNC, JOIN, BULK_JOIN)
+    assert [kind for kind, _ in frames] == [ADMIT, SYNC, BULK_JOIN]
+    rig.receive(frame(13, u32(frames[1][1].u32()), document({})))
+    rig.sio.enter_room("id", "second")
+    assert kinds(rig.first) == [JOIN]

@@ -48,6 +48,8 @@ class Recoverable:
     unconfirmed: list[Emitted] = field(default_factory=list)
     size: int = 0
     """The bytes in those two lists."""
+    in_transit: bool = False
+    """The `ADMIT` of a recovered socket may still cross the close of its connection."""
     parked: bool = False
     """The socket has disconnected, and its client can recover the session."""
 

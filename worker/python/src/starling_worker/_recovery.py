@@ -51,7 +51,8 @@ class Recovery:
 
     def change_room(self, socket: Socket, room: str, joins: bool) -> None:
         session, connection = socket.recoverable, socket.connection
-        if session and (session.parked or connection.has_cause or connection.ended or connection.link.failure):
+        is_ending = connection.has_cause or connection.ended or connection.link.failure
+        if session and (session.parked or session.in_transit or is_ending):
             # A `JOIN` or `LEAVE` that arrives after the socket's end would prevent the recovery.
             bulk = _outgoing.bulk_join if joins else _outgoing.bulk_leave
             self._links.send_all(bulk(Target(socket.namespace, [socket.sid]), room))
@@ -66,6 +67,10 @@ class Recovery:
     def admitted(self, socket: Socket) -> None:
         if session := socket.recoverable:
             self._open.add(session)
+            if socket.restoring and socket.restoring.recovers:
+                session.in_transit = True
+                sync = self._links.requests.call(socket.connection.link, _outgoing.sync)
+                sync.add_done_callback(lambda _: setattr(session, "in_transit", False))
             early, session.early, session.size = session.early, [], 0
             for packet, has_ack in early:
                 self.write(socket, packet, has_ack)
