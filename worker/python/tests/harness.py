@@ -35,6 +35,7 @@ bytes_per_second = "0B"
 [workers]
 enabled = true
 history = ["chat:*"]
+{workers}
 
 [[admin.keys]]
 role = "worker"
@@ -101,8 +102,8 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, folder, settings=""):
-        (folder / "starling.toml").write_text(CONFIG + settings)
+    def __init__(self, folder, settings="", workers=""):
+        (folder / "starling.toml").write_text(CONFIG.format(workers=workers) + settings)
         for name, key in {"cluster": secrets.token_hex(32), "worker": WORKER_KEY, "admin": ADMIN_KEY}.items():
             (folder / f"{name}.key").touch(0o600)
             (folder / f"{name}.key").write_text(key)
@@ -118,8 +119,9 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def running_cluster(folder, settings=""):
-    cluster = Cluster(folder, settings)
+def running_cluster(folder, settings="", workers=""):
+    """`workers` has further keys for that table."""
+    cluster = Cluster(folder, settings, workers)
     try:
         asyncio.run(cluster.ready())
         yield cluster

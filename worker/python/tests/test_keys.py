@@ -1,0 +1,46 @@
+"""A key of `workers.route_by` is in one worker at a time."""
+
+import asyncio
+
+import pytest
+import socketio
+from harness import TIMEOUT, linked, running_cluster, until
+
+
+@pytest.fixture(scope="module")
+def routed(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("routed"), workers='route_by = "query:doc"') as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("resume", [False, True])
+async def test_document_is_saved_before_the_next_worker_loads_it(routed, clients, resume):
+    log, handles = [], {}
+
+    def application(version):
+        sio, editors = socketio.AsyncServer(), set()
+        sio.on("where", lambda sid: version)
+
+        @sio.event
+        def connect(sid, environ):
+            if not editors:
+                log.append(("load", version, handles[version].handover(sid)))
+            editors.add(sid)
+
+        @sio.event
+        async def disconnect(sid):
+            editors.remove(sid)
+            if not editors:
+                await asyncio.sleep(0.7)
+                log.append(("save", version, handles[version].handover(sid)))
+
+        return sio
+
+    async with linked(routed, application("old"), resume=resume) as handles["old"]:
+        editors = [await clients.connect(f"{node.url}?doc={resume}", reconnection=True) for node in routed.nodes]
+        async with linked(routed, application("new"), resume=resume) as handles["new"]:
+            await handles["old"].close(window=3 if resume else 0)
+            await until(lambda: all(editor.connected for editor in editors))
+            assert {await editor.call("where", timeout=TIMEOUT) for editor in editors} == {"new"}
+            first, second = log[0][2], log[-1][2]
+            assert log == [("load", "old", first), ("save", "old", first), ("load", "new", second)] and first < second
