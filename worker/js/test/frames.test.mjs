@@ -242,6 +242,19 @@ test("with recover, a session gets the rooms and the data of a handler that outl
   assert.match(node.frames.slice(3).join("\n"), /^bulk join ann room\npark J\{"data":\{"user":"Ann"\}.*\nevicted$/);
 });
 
+test("a recovered socket joins its session's rooms even if its ADMIT crosses the close", async (t) => {
+  const { io, node } = await start(t, { recover: true });
+  io.on("connection", (socket) => socket.join("news"));
+  node.send("open", 1);
+  await node.got("accept 1");
+  node.send("restore", 1, "/", "ann", 4, state({ pid: "", claim: 0 }), `0{"pid":"${"p".repeat(22)}"}`);
+  await node.got("bulk join ann news");
+  await node.barrier();
+  assert.equal(node.find("join"), undefined);
+  io.sockets.sockets.get("ann").join("later");
+  await node.got("join 1");
+});
+
 test("an event in the socket's middleware reaches its handler while the worker closes, and its emit the node", async (t) => {
   const { starling, node } = await start(t);
   const [socket, checked, stored] = [await node.connect(1, "ann"), gate(), gate()];

@@ -61,6 +61,8 @@ export class Sessions {
   readonly #hookSession: (socket: Socket) => void;
   readonly #entering = new WeakMap<Socket, Entering>();
   readonly #restoredRooms = new WeakMap<Socket, Set<string>>();
+  /** The recovered sockets whose ADMIT may cross the end of their connection. */
+  readonly #unconfirmed = new Set<Socket>();
   #emitting: Socket | undefined;
 
   constructor(options: SessionOptions) {
@@ -121,11 +123,12 @@ export class Sessions {
   }
 
   /**
-   * Whether a JOIN could reach the socket's node after its end, which would fail its recovery. A node with revision 3
-   * keeps a socket that it has closed until PARK.
+   * Whether a JOIN could reach a node that does not have the socket, which would fail its next recovery. A node with
+   * revision 3 keeps a socket that it closes until PARK, but only if it has received its ADMIT.
    */
   mayEndAnyTime(socket: Socket): boolean {
-    if (!this.#options.engine.stopping || connectionOf(socket).link.revision >= 3) return false;
+    const isClosing = this.#options.engine.stopping && connectionOf(socket).link.revision < 3;
+    if (!isClosing && !this.#unconfirmed.has(socket)) return false;
     return this.held.claimOf(socket) !== undefined && socket.rooms.has(socket.id);
   }
 
@@ -226,6 +229,10 @@ export class Sessions {
       this.#properties?.admitted(socket, properties);
       if (claim !== undefined) this.held.open(socket, claim);
       else if (socketInternals(socket).pid) this.#adoption?.add(socket);
+      if (claim && !resumed) {
+        this.#unconfirmed.add(socket);
+        void link.sync().then(() => this.#unconfirmed.delete(socket));
+      }
       return work.emit(socket.nsp, event, [socket]);
     }
     this.#entering.delete(socket);
