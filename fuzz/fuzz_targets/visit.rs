@@ -60,20 +60,22 @@ fn check_untrusted_peer(remote: RemoteAddr, headers: &HeaderMap, trusted: &Netwo
 
 fn check_trusted_proxy(remote: RemoteAddr, headers: &HeaderMap, trusted: &Networks) {
     let client = ClientInfo::of(remote, headers, trusted);
-    assert!(client.address == remote.address || !trusted.contains(client.address));
+    assert!(client.is_proxied());
     let behind = |address: &'static str| {
         let mut headers = headers.clone();
         headers.append(FORWARDED_FOR, HeaderValue::from_static(address));
         ClientInfo::of(remote, &headers, trusted)
     };
     assert_eq!(behind("1.1.1.1").address.to_string(), "1.1.1.1", "the entry of the nearest proxy counts");
-    assert_eq!(behind("10.2.3.4"), client, "a trusted proxy in the chain is skipped");
+    if client.address != remote.address {
+        assert_eq!(behind("10.2.3.4"), client, "a trusted proxy in the chain is skipped");
+    }
     let mut forged = HeaderMap::new();
     forged.append(FORWARDED_FOR, HeaderValue::from_static("6.6.6.6"));
     headers.iter().for_each(|(name, value)| {
         forged.append(name.clone(), value.clone());
     });
-    if client.address != remote.address {
+    if !trusted.contains(client.address) {
         assert_eq!(ClientInfo::of(remote, &forged, trusted), client, "an entry forged by the client is ignored");
     }
 }

@@ -1,5 +1,6 @@
 # AWS Application Load Balancer, with the AWS Load Balancer Controller. Health checks use the admin port: in the
 # production network policy, add an ipBlock for the balancer's subnets beside `monitoring`.
+# The balancer cannot remove a client's headers: of X-Forwarded-*, rely only on -For, -Proto and -Port.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:

@@ -20,6 +20,20 @@ spec:
       # A WebSocket is one request that lasts for hours.
       timeouts:
         request: 0s
+      # The nodes trust these headers, so a client must not set them. The gateway writes X-Forwarded-For and -Proto.
+      filters:
+        - type: RequestHeaderModifier
+          requestHeaderModifier:
+            remove:
+              - Forwarded
+              - X-Real-IP
+              - X-Forwarded-Host
+              - X-Forwarded-Port
+              - X-Forwarded-Prefix
+              - X-Forwarded-Protocol
+              - X-Forwarded-Scheme
+              - X-Forwarded-Server
+              - X-Forwarded-Ssl
       backendRefs:
         - name: starling
           port: 80

@@ -10,6 +10,10 @@ metadata:
   annotations:
     # Reconnecting clients go to the restarted node, so a rolling update moves each client only once.
     haproxy.org/load-balance: leastconn
+    # The nodes trust these headers, so a client must not set them. The controller writes X-Forwarded-Proto.
+    haproxy.org/request-set-header: |
+      X-Forwarded-For %[src]
+      X-Forwarded-Host %[req.hdr(host)]
 spec:
   ingressClassName: haproxy
   tls:

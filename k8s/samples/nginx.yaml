@@ -1,5 +1,6 @@
 # F5's NGINX Ingress Controller (nginx.org annotations). The community's ingress-nginx (nginx.ingress.kubernetes.io) is
-# no longer maintained; it passes WebSockets and unbuffered responses by default.
+# no longer maintained; it passes WebSockets and unbuffered responses by default. Both write X-Forwarded-For, -Proto,
+# -Host and -Port, which the nodes trust.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:

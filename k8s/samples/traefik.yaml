@@ -1,4 +1,5 @@
-# Traefik passes WebSockets and does not buffer by default, so it needs no annotations.
+# Traefik passes WebSockets and does not buffer by default, so it needs no annotations. It replaces a client's
+# X-Forwarded-* headers, which the nodes trust, unless `forwardedHeaders.insecure` is set.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:

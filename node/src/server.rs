@@ -10,6 +10,7 @@
 //! - Checks run in the order of the reference server: transport, origin, session, then method, upgrade and version.
 //! - A session keeps its protocol version.
 //! - Every response of the node's own carries the CORS headers that apply to the request's origin.
+//! - No worker, hook, handler or upstream receives a request that has not passed `forwarding_headers`.
 //! - Request headers are limited in size, number and time.
 
 mod acceptor;
@@ -18,6 +19,7 @@ mod compression;
 mod connection;
 mod cors;
 pub(crate) mod forward;
+mod forwarding_headers;
 mod handover;
 mod home;
 mod remote_addr;
@@ -85,7 +87,7 @@ fn malformed(shard: &Shard, message: &'static str) -> Response<Body> {
     response
 }
 
-async fn handle_engine_io(shard: &Rc<Shard>, remote: RemoteAddr, request: Request<Incoming>) -> Response<Body> {
+async fn handle_engine_io(shard: &Rc<Shard>, remote: RemoteAddr, mut request: Request<Incoming>) -> Response<Body> {
     if request.method() == Method::OPTIONS {
         return cors::preflight(request.headers());
     }
@@ -98,6 +100,9 @@ async fn handle_engine_io(shard: &Rc<Shard>, remote: RemoteAddr, request: Reques
     ) = routed
     {
         shard.context().permits.addresses().note_forwarded(client.address, clock::now());
+    }
+    if let Ok(Route::OpenPolling { .. } | Route::WebSocket(None)) = routed {
+        forwarding_headers::rewrite(request.headers_mut(), &client);
     }
     match routed {
         Ok(Route::Poll { home, sid, callback }) => {

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - `X-Forwarded-*` headers count only in requests from a trusted proxy, and only the list entries that trusted
 //!   proxies appended.
-//! - A malformed header is treated as absent.
+//! - A malformed entry is ignored, together with the entries to its left.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -31,6 +31,7 @@ pub(super) struct ClientInfo {
     scheme: Option<&'static str>,
     /// The requested host and port.
     host: Option<String>,
+    is_proxied: bool,
 }
 
 impl ClientInfo {
@@ -39,7 +40,12 @@ impl ClientInfo {
         let host = last(headers, &header::HOST);
         let secure = remote.secure.then_some("https");
         if !trusted.contains(remote.address) {
-            return ClientInfo { address: remote.address, scheme: secure, host: host.map(str::to_owned) };
+            return ClientInfo {
+                address: remote.address,
+                scheme: secure,
+                host: host.map(str::to_owned),
+                is_proxied: false,
+            };
         }
         let scheme = match last(headers, &FORWARDED_PROTO) {
             Some(scheme) if scheme.eq_ignore_ascii_case("https") => Some("https"),
@@ -47,7 +53,12 @@ impl ClientInfo {
             Some(_) | None => secure,
         };
         let host = last(headers, &FORWARDED_HOST).or(host).map(str::to_owned);
-        ClientInfo { address: client(headers, trusted).unwrap_or(remote.address), scheme, host }
+        ClientInfo { address: client(headers, trusted).unwrap_or(remote.address), scheme, host, is_proxied: true }
+    }
+
+    /// Whether the request came from a trusted proxy.
+    pub(super) fn is_proxied(&self) -> bool {
+        self.is_proxied
     }
 
     /// Whether the client uses TLS, to this node or to a trusted proxy.
@@ -75,25 +86,33 @@ impl ClientInfo {
     }
 }
 
-/// Returns the last value of a list header, which is the value that the nearest proxy wrote.
-fn last<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
-    headers.get_all(name).iter().next_back()?.to_str().ok()?.rsplit(',').next().map(str::trim)
+/// The entries of a list header from right to left. One that is not ASCII is `None`, and does not hide the others:
+/// a proxy appends its entry to the line that the client has sent.
+fn entries<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = Option<&'a str>> + use<'a> {
+    let parts = headers.get_all(name).iter().rev().flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    parts.map(|part| std::str::from_utf8(part.trim_ascii()).ok().filter(|part| part.is_ascii()))
 }
 
-/// Returns the rightmost `X-Forwarded-For` address that is not a trusted proxy.
+/// Returns the last value of a list header, which is the value that the nearest proxy wrote.
+fn last<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+    entries(headers, name).next()?
+}
+
+/// Returns the rightmost `X-Forwarded-For` address that is not a trusted proxy. If all are trusted, the client is itself
+/// in a trusted network, and is the leftmost.
 fn client(headers: &HeaderMap, trusted: &Networks) -> Option<IpAddr> {
-    let values = headers.get_all(FORWARDED_FOR).iter().rev();
-    for part in values.flat_map(|value| value.to_str().unwrap_or_default().rsplit(',')) {
-        let address = address(part.trim())?;
+    let mut client = None;
+    for address in entries(headers, &FORWARDED_FOR).map_while(|entry| parse_address(entry?)) {
+        client = Some(address);
         if !trusted.contains(address) {
-            return Some(address);
+            break;
         }
     }
-    None
+    client
 }
 
 /// Parses an IP address with or without a port.
-fn address(text: &str) -> Option<IpAddr> {
+pub(super) fn parse_address(text: &str) -> Option<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let address = bare.parse().ok().or_else(|| text.parse().ok().map(|address: SocketAddr| address.ip()));
     address.map(|address: IpAddr| address.to_canonical())
@@ -122,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_is_the_rightmost_address_that_is_no_trusted_proxy() {
+    fn the_client_is_the_rightmost_untrusted_address_or_else_the_leftmost() {
         let cases: &[(&str, &[&str], &str)] = &[
             ("192.0.2.9", &["1.1.1.1"], "192.0.2.9"),
             (PROXY, &[], PROXY),
@@ -135,7 +154,10 @@ mod tests {
             (PROXY, &["[2001:db8::7]:4711"], "2001:db8::7"),
             (PROXY, &["[2001:db8::7]"], "2001:db8::7"),
             (PROXY, &["::ffff:1.1.1.1"], "1.1.1.1"),
-            (PROXY, &["10.9.9.9"], PROXY),
+            (PROXY, &["10.9.9.9"], "10.9.9.9"),
+            (PROXY, &["10.9.9.9, 10.2.3.4", "fd00::2"], "10.9.9.9"),
+            (PROXY, &["1.1.1.1, unknown, 10.9.9.9, 10.2.3.4"], "10.9.9.9"),
+            (PROXY, &["é, 1.1.1.1"], "1.1.1.1"),
             (PROXY, &["unknown"], PROXY),
             (PROXY, &["1.1.1.1, unknown"], PROXY),
             (PROXY, &["1.1.1.1, 999.1.1.1"], PROXY),
@@ -185,7 +207,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_client_cannot_spoof_its_address_by_prepending_entries(forged in "[ -~]{0,60}") {
+        fn a_client_cannot_spoof_its_address_by_prepending_entries(forged in "[ -~é]{0,60}") {
             let line = format!("{forged}, 1.1.1.1");
             prop_assert_eq!(address_of(PROXY, &[&line]), "1.1.1.1");
         }

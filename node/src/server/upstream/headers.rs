@@ -1,14 +1,12 @@
 //! The headers that change between a client and the upstream (RFC 9110, 7.6).
-//!
-//! Invariant: `X-Forwarded-For`, `-Proto` and `-Host` each have one value, which the node has determined. The
-//! application therefore trusts exactly one proxy, however many there are.
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use crate::{
     config::Networks,
     server::{
-        remote_addr::{ClientInfo, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, RemoteAddr},
+        forwarding_headers,
+        remote_addr::{ClientInfo, RemoteAddr},
         websocket::items,
     },
 };
@@ -38,27 +36,8 @@ pub(super) fn rewrite_request(headers: &mut HeaderMap, remote: RemoteAddr, trust
     }
     // The node sends 100 Continue itself.
     headers.remove(header::EXPECT);
-    let is_proxy = trusted.contains(remote.address);
-    let forged: Vec<_> = headers.keys().filter(|name| is_forged(name.as_str(), is_proxy)).cloned().collect();
-    for name in forged {
-        headers.remove(name);
-    }
-    let (address, scheme) = (client.address.to_string(), if client.is_secure() { "https" } else { "http" });
-    for (name, value) in
-        [(FORWARDED_FOR, Some(&*address)), (FORWARDED_PROTO, Some(scheme)), (FORWARDED_HOST, client.host())]
-    {
-        match value.and_then(|value| HeaderValue::from_str(value).ok()) {
-            Some(value) => headers.insert(name, value),
-            None => headers.remove(name),
-        };
-    }
+    forwarding_headers::rewrite(headers, &client);
     headers.append(LOOP, HeaderValue::from_static(OWN_NAME));
-}
-
-/// Whether a client has sent a header that only a proxy may set. WSGI does not distinguish `_` from `-`.
-fn is_forged(name: &str, is_from_proxy: bool) -> bool {
-    let is_reserved = |name: &str| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip");
-    if name.contains('_') { is_reserved(&name.replace('_', "-")) } else { !is_from_proxy && is_reserved(name) }
 }
 
 /// Removes the headers of the previous connection, and adds those that a WebSocket handshake needs on the next.

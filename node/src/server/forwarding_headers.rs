@@ -1,0 +1,73 @@
+//! The forwarding headers that an application receives: in a request for the upstream, and in a handshake that goes to
+//! a worker, a hook or a handler.
+//!
+//! Invariants:
+//! - `X-Forwarded-For`, `-Proto` and `-Host` each have one value, which the node has determined. The application
+//!   therefore trusts exactly one proxy, however many there are.
+//! - Other `X-Forwarded-*` headers, `Forwarded` and `X-Real-IP` pass only from a trusted proxy.
+//! - The last two never contradict that proxy's `X-Forwarded-For`. Many balancers pass them on as the client wrote them.
+
+use std::net::IpAddr;
+
+use http::{HeaderMap, HeaderName, HeaderValue, header::FORWARDED};
+
+use super::remote_addr::{ClientInfo, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, parse_address};
+use crate::logging::log_limit::warn_limited;
+
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+
+/// Replaces the forwarding headers of a request with those that describe `client`.
+pub(super) fn rewrite(headers: &mut HeaderMap, client: &ClientInfo) {
+    // Such a peer is most likely the operator's own proxy. On a public address it may be any client's.
+    if !client.is_proxied() && is_private(client.address) && headers.contains_key(FORWARDED_FOR) {
+        warn_limited!(
+            peer = %client.address,
+            "ignoring X-Forwarded-For; if this peer is your proxy, add it to server.trusted_proxies"
+        );
+    }
+    let forged: Vec<_> = headers.keys().filter(|name| is_forged(name.as_str(), client.is_proxied())).cloned().collect();
+    for name in forged {
+        headers.remove(name);
+    }
+    let (address, scheme) = (client.address.to_string(), if client.is_secure() { "https" } else { "http" });
+    if headers.contains_key(FORWARDED_FOR) {
+        if headers.contains_key(REAL_IP) {
+            set(headers, REAL_IP, Some(&address));
+        }
+        if headers.get_all(FORWARDED).iter().any(|line| names_another(line, client.address)) {
+            let node = if client.address.is_ipv6() { format!("\"[{address}]\"") } else { address.clone() };
+            set(headers, FORWARDED, Some(&format!("for={node};proto={scheme}")));
+        }
+    }
+    set(headers, FORWARDED_FOR, Some(&address));
+    set(headers, FORWARDED_PROTO, Some(scheme));
+    set(headers, FORWARDED_HOST, client.host());
+}
+
+fn set(headers: &mut HeaderMap, name: HeaderName, value: Option<&str>) {
+    match value.and_then(|value| HeaderValue::from_str(value).ok()) {
+        Some(value) => headers.insert(name, value),
+        None => headers.remove(name),
+    };
+}
+
+/// Whether a line of `Forwarded` (RFC 7239) has a `for` parameter that is not the client's address.
+fn names_another(line: &HeaderValue, client: IpAddr) -> bool {
+    let line = String::from_utf8_lossy(line.as_bytes());
+    line.split([',', ';']).filter_map(|pair| pair.split_once('=')).any(|(name, value)| {
+        name.trim().eq_ignore_ascii_case("for") && parse_address(value.trim().trim_matches('"')) != Some(client)
+    })
+}
+
+/// Whether a client has sent a header that only a proxy may set. WSGI does not distinguish `_` from `-`.
+fn is_forged(name: &str, is_from_proxy: bool) -> bool {
+    let is_reserved = |name: &str| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip");
+    if name.contains('_') { is_reserved(&name.replace('_', "-")) } else { !is_from_proxy && is_reserved(name) }
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_loopback() || address.is_private(),
+        IpAddr::V6(address) => address.is_loopback() || address.is_unique_local(),
+    }
+}
