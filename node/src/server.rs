@@ -1,7 +1,7 @@
 //! The client port: serves HTTP/1.1 with hyper and routes each request.
 //!
-//! `acceptor` accepts a connection and completes TLS (`tls`), and `connection` reads its requests. `site` serves the
-//! health check and the `assets`, and `upstream` forwards unknown paths to the application.
+//! `acceptor` accepts a connection and completes TLS (`tls`), and `connection` reads its requests through `raw_url`.
+//! `site` serves the health check and the `assets`, and `upstream` forwards unknown paths to the application.
 //!
 //! An Engine.IO request passes `remote_addr` and `cors`, and `websocket` if it is an upgrade. `home` then routes it to
 //! `transport` if its session is on this node, or else to `forward`. `compression` negotiates how replies are compressed.
@@ -22,6 +22,7 @@ pub(crate) mod forward;
 mod forwarding_headers;
 mod handover;
 mod home;
+mod raw_url;
 mod remote_addr;
 mod reserve;
 mod site;
@@ -152,7 +153,7 @@ async fn route(
     let context = shard.context();
     let settings = context.settings().clone();
     let (transports, allowed_origins) = (settings.config.socketio.transports, &settings.config.server.allowed_origins);
-    let websocket = match query.transport {
+    let websocket = match query.transport.as_deref() {
         Some("polling") if transports.polling => false,
         Some("websocket") if transports.websocket => true,
         Some(_) | None => return Err(Refusal::TRANSPORT_UNKNOWN),
@@ -166,7 +167,7 @@ async fn route(
         return Err(Refusal::FORBIDDEN);
     }
     // JSONP applies only to GET requests of Engine.IO 3 clients.
-    let callback = |revision| match query.callback {
+    let callback = |revision| match query.callback.as_deref() {
         Some(callback) if revision == Revision::V3 && request.method() == Method::GET => {
             if cors::may_use_jsonp(allowed_origins, request.headers(), client) {
                 return Ok(Some(callback.to_owned()));
@@ -177,7 +178,7 @@ async fn route(
         Some(_) | None => Ok(None),
     };
     let upgrade = is_upgrade(request.headers());
-    if let Some(sid) = query.sid {
+    if let Some(sid) = query.session() {
         let (home, sid) = find(shard, sid).await.ok_or(Refusal::UNKNOWN_SID)?;
         // The version must match the session's. A poll may omit it; an upgrade without it means the oldest version.
         if (query.eio.is_some() || upgrade) && query.revision() != Some(sid.revision()) {

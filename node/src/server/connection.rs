@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::{
     assets::Assets,
     cors, handle_engine_io, malformed, plain,
+    raw_url::Escaping,
     remote_addr::RemoteAddr,
     site,
     transport::Body,
@@ -67,7 +68,7 @@ pub(super) async fn serve(
         .header_read_timeout(idle_timeout)
         .max_headers(limits.headers)
         .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
-    if let Err(error) = http.serve_connection(TokioIo::new(stream), service).with_upgrades().await {
+    if let Err(error) = http.serve_connection(TokioIo::new(Escaping::new(stream)), service).with_upgrades().await {
         // Closing an idle keep-alive connection does not count as a rejection.
         if error.is_parse() || (error.is_timeout() && !served.get()) {
             shard.context().metrics.rejected.of(RejectReason::Headers).inc();
@@ -108,7 +109,7 @@ async fn handle_request(
             }
             Err((status, text)) => own(plain(status, text)),
         }
-    } else if site::is_same_path(request.uri().path(), path) {
+    } else if site::is_engine_io_path(request.uri(), path) {
         own(handle_engine_io(shard, remote, request).await)
     } else {
         own(plain(StatusCode::NOT_FOUND, "nothing is served at this path\n"))

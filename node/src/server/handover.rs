@@ -8,6 +8,7 @@ use protocol::sid::Sid;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
+use super::raw_url::Escaping;
 use crate::{
     logging::log_limit::warn_limited,
     runtime::clock,
@@ -51,11 +52,16 @@ pub(super) fn hand_over(
 
 /// Extracts the underlying socket and any bytes that hyper read past the end of the request.
 fn into_tcp(upgraded: hyper::upgrade::Upgraded) -> io::Result<(Tcp, Bytes)> {
-    let upgraded = match upgraded.downcast::<TokioIo<TcpStream>>() {
-        Ok(parts) => return Ok((Tcp::plain(parts.io.into_inner().into_std()?), parts.read_buf)),
+    let upgraded = match upgraded.downcast::<TokioIo<Escaping<TcpStream>>>() {
+        Ok(parts) => {
+            let (socket, rest) = parts.io.into_inner().into_parts(parts.read_buf);
+            return Ok((Tcp::plain(socket.into_std()?), rest));
+        }
         Err(upgraded) => upgraded,
     };
-    let parts = upgraded.downcast::<TokioIo<TlsStream<TcpStream>>>().map_err(|_| io::ErrorKind::Unsupported)?;
-    let (socket, connection) = parts.io.into_inner().into_inner();
-    Ok((Tcp::tls(socket.into_std()?, connection), parts.read_buf))
+    let parts =
+        upgraded.downcast::<TokioIo<Escaping<TlsStream<TcpStream>>>>().map_err(|_| io::ErrorKind::Unsupported)?;
+    let (stream, rest) = parts.io.into_inner().into_parts(parts.read_buf);
+    let (socket, connection) = stream.into_inner();
+    Ok((Tcp::tls(socket.into_std()?, connection), rest))
 }

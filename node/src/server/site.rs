@@ -14,14 +14,25 @@ use crate::{
 };
 
 /// Whether a request's path is the configured one. Clients and proxies add or remove trailing slashes.
-pub(super) fn is_same_path(requested: &str, configured: &str) -> bool {
+fn is_same_path(requested: &str, configured: &str) -> bool {
     requested.starts_with('/') && requested.trim_end_matches('/') == configured.trim_end_matches('/')
+}
+
+/// Whether Engine.IO serves this path. As on the reference server, its requests may also use a path below the configured
+/// one, for example to let a proxy route by it. That does not apply to `/`, where it would capture the application's pages.
+pub(super) fn is_engine_io_path(uri: &Uri, socketio_path: &str) -> bool {
+    let prefix = socketio_path.trim_end_matches('/');
+    let is_below = !prefix.is_empty() && uri.path().strip_prefix(prefix).is_some_and(|rest| rest.starts_with('/'));
+    is_same_path(uri.path(), socketio_path) || (is_below && names_transport(uri))
+}
+
+fn names_transport(uri: &Uri) -> bool {
+    Query::parse(uri.query().unwrap_or_default()).transport.is_some()
 }
 
 /// Whether a request is for the upstream instead of Engine.IO. The two share the path `/` by the query.
 pub(super) fn is_for_application(uri: &Uri, socketio_path: &str) -> bool {
-    !is_same_path(uri.path(), socketio_path)
-        || (socketio_path == "/" && Query::parse(uri.query().unwrap_or_default()).transport.is_none())
+    !is_engine_io_path(uri, socketio_path) || (socketio_path == "/" && !names_transport(uri))
 }
 
 /// The response if the request is for the health check or a file.

@@ -5,26 +5,18 @@
 //! - Decoded text payloads are slices of the input.
 //! - `encode` writes the text form, which every transport can carry, and `encoded_len` is its exact length.
 
+mod attachment;
 pub mod frame;
 pub mod payload;
 mod revision;
 pub mod session;
 pub mod v3;
 
-use base64::{
-    Engine as _, alphabet,
-    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig, general_purpose::STANDARD},
-};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use bytestring::ByteString;
 
 pub use self::revision::Revision;
-
-/// The base64 decoder for binary messages: the standard alphabet with optional padding, because some clients omit it.
-const BASE64: GeneralPurpose = GeneralPurpose::new(
-    &alphabet::STANDARD,
-    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
 
 /// The content of one message packet, as exchanged with the Socket.IO layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,10 +75,7 @@ impl Packet {
         let bare = |packet| if data.is_empty() { Ok(packet) } else { Err(PacketError::UnexpectedData) };
         match kind {
             b'4' => Ok(Packet::Message(Message::Text(text.slice_ref(data)))),
-            b'b' => match BASE64.decode(data) {
-                Ok(data) => Ok(Packet::Message(Message::Binary(data.into()))),
-                Err(_) => Err(PacketError::Base64),
-            },
+            b'b' => Ok(Packet::Message(Message::Binary(attachment::decode(data)?))),
             b'0' => Ok(Packet::Open(text.slice_ref(data))),
             b'1' => bare(Packet::Close),
             b'2' => Ok(Packet::Ping(text.slice_ref(data))),

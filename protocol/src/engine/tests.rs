@@ -32,9 +32,15 @@ fn encoded(packet: &Packet) -> String {
 }
 
 #[test]
-fn unpadded_base64_is_accepted() {
-    let expected = Packet::Message(Message::Binary(vec![1, 2, 3, 4].into()));
-    assert_eq!(Packet::decode_text(&"bAQIDBA".into()), Ok(expected));
+fn base64_is_accepted_as_common_encoders_write_it() {
+    let expected = Packet::Message(Message::Binary(vec![0xFB, 0xFF, 0xFE, 4].into()));
+    for text in
+        ["+//+BA==", "+//+BA", "+//+BA=", "+//+BA==\n", "+//+\r\nBA=\r\n=\r\n", " +/\t/+ BA", "-__-BA", "+//+BB===="]
+    {
+        assert_eq!(Packet::decode_text(&format!("b{text}").into()).as_ref(), Ok(&expected), "{text:?}");
+        assert_eq!(v3::decode_frame(Message::Text(format!("b4{text}").into())).as_ref(), Ok(&expected), "{text:?}");
+    }
+    assert_eq!(Packet::decode_text(&"b\n".into()), Ok(Packet::Message(Message::Binary(Bytes::new()))));
 }
 
 #[test]
@@ -51,8 +57,7 @@ fn invalid_packets_are_refused() {
         ("5 ", PacketError::UnexpectedData),
         ("60", PacketError::UnexpectedData),
         ("bA", PacketError::Base64),
-        ("b=", PacketError::Base64),
-        ("b-_-_", PacketError::Base64),
+        ("bAQ==AQ==", PacketError::Base64),
         ("bAQI!", PacketError::Base64),
         ("bé", PacketError::Base64),
     ];

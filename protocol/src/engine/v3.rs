@@ -20,7 +20,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::{
-    BASE64, Message, Packet, PacketError, frame,
+    Message, Packet, PacketError, attachment, frame,
     payload::{Limits, PayloadError},
 };
 
@@ -143,8 +143,7 @@ pub(super) fn decode_frame(frame: Message) -> Result<Packet, PacketError> {
             None => Packet::decode_text(&text),
             Some(packet) => {
                 let data = packet.strip_prefix('4').ok_or(PacketError::UnknownType)?;
-                let data = BASE64.decode(data).map_err(|_| PacketError::Base64)?;
-                Ok(Packet::Message(Message::Binary(data.into())))
+                Ok(Packet::Message(Message::Binary(attachment::decode(data)?)))
             }
         },
         Message::Binary(frame) => match frame.first() {

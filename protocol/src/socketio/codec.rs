@@ -19,6 +19,9 @@ const CONNECT_ERROR: u8 = b'4';
 const BINARY_EVENT: u8 = b'5';
 const BINARY_ACK: u8 = b'6';
 
+/// The characters that JSON counts as white space.
+const JSON_SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
+
 /// Parses a packet. Also returns the number of attachments that must follow it.
 pub(super) fn parse(text: &ByteString, limits: &DecoderLimits) -> Result<(Packet, usize), DecodeError> {
     let Some(kind) = text.as_bytes().first().copied() else { return Err(DecodeError::Empty) };
@@ -30,7 +33,9 @@ pub(super) fn parse(text: &ByteString, limits: &DecoderLimits) -> Result<(Packet
         _ => (0, &text[1..]),
     };
     let (nsp, rest) = parse_namespace(text, rest, limits.name_bytes)?;
-    let (id, rest) = parse_id(rest)?;
+    // The reference server accepts white space around the id, such as a line end after `0` or a blank after the comma.
+    let (id, rest) = parse_id(rest.trim_start_matches(JSON_SPACE))?;
+    let rest = rest.trim_start_matches(JSON_SPACE);
     if !rest.is_empty() {
         json::check(rest, limits.json_depth)?;
     }

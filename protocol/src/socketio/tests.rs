@@ -32,6 +32,14 @@ fn connect(nsp: &str, auth: Option<&str>) -> Packet {
 }
 
 #[test]
+fn white_space_may_surround_the_ack_id() {
+    assert_eq!(decode("0\r\n"), Ok(Some(connect("/", None))));
+    assert_eq!(decode("0/a, {}"), Ok(Some(connect("/a", Some("{}")))));
+    assert_eq!(decode("2 [1]"), Ok(Some(event("/", None, "[1]"))));
+    assert_eq!(decode("2/a, 7\t[1]"), Ok(Some(event("/a", Some(7), "[1]"))));
+}
+
+#[test]
 fn binary_packets_are_reassembled() {
     let mut decoder = Decoder::new(LIMITS);
     let header = r#"52-/admin,7["up",{"_placeholder":true,"num":0},{"_placeholder":true,"num":1}]"#;

@@ -124,9 +124,6 @@ fn whatever_the_official_parser_refuses_is_refused() {
         ("parser: a malformed packet", "a123", PacketError::UnknownType),
         ("Protocol: there is no type 7", "7", PacketError::UnknownType),
         ("Protocol: a type is one digit", "-1", PacketError::UnknownType),
-        ("Packet encoding: base64", "bAQIDB", PacketError::Base64),
-        ("Packet encoding: base64", "b AQID", PacketError::Base64),
-        ("Packet encoding: base64", "bAQID-_8=", PacketError::Base64),
         ("From v3 to v4: a count of characters", ":4€", PacketError::UnknownType),
     ];
     for (section, wire, error) in vectors {

@@ -207,7 +207,6 @@ fn unknown() -> Vec<Row> {
     vec![
         unknown("an unknown session", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"),
         unknown("a session named __proto__", "__proto__"),
-        unknown("an empty session id", ""),
         unknown("a session id of 5,000 bytes", &"A".repeat(5_000)),
         unknown("a session id that is no text", "%ff%fe%00"),
     ]

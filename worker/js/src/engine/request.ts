@@ -39,6 +39,12 @@ function shared(text: string): string {
   return text;
 }
 
+/** The headers of which Node.js keeps only the first line. */
+const SINGLE = new Set(
+  `age authorization content-length content-type etag expires from host if-modified-since if-unmodified-since
+  last-modified location max-forwards proxy-authorization referer retry-after server user-agent`.split(/\s+/),
+);
+
 /** The part of a request that socket.io reads for `socket.handshake`. It is far smaller than an `IncomingMessage`. */
 export class RequestHead {
   readonly method: string;
@@ -55,6 +61,7 @@ export class RequestHead {
     this.encrypted = secure;
     for (const [spelling, value] of headers) {
       const name = spelling.toLowerCase();
+      if (SINGLE.has(name) && Object.hasOwn(this.headers, name)) continue;
       const earlier = Object.hasOwn(this.headers, name) ? `${this.headers[name]}${name === "cookie" ? ";" : ","} ` : "";
       this.headers[name] = shared(earlier + value);
     }
