@@ -27,7 +27,7 @@ const fn step(name: &'static str, lane: Lane, description: &'static str, run: fn
     Step { name, lane, description, run }
 }
 
-const STEPS: [Step; 25] = [
+const STEPS: [Step; 26] = [
     step("fmt", Tools, "the sources are formatted", fmt),
     step("install", Tools, "what is missing is installed", || install::everything().map(|()| Count::ONE)),
     step("tidy", Tools, "the repository conventions hold", tidied),
@@ -52,6 +52,7 @@ const STEPS: [Step; 25] = [
     step("worker-py", Processes, "python-socketio applications run behind real nodes", workers::python),
     step("docs", Processes, "the commands in README.md and docs/ succeed", docs::run),
     step("nextest", Processes, "the other unit and integration tests of all crates", || rust_tests("ci")),
+    step("promises", Trials, "revocation, token expiry and reload meet their documented time limits", promises),
     step("browser", Trials, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
     step("chaos", Trials, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
     step("worker-chaos", Trials, "workers deploy and crash; clients lose nothing", chaos::workers::short),
@@ -63,6 +64,9 @@ const TOTALS: &str = "\nall steps took";
 /// The suites that need a browser.
 const BROWSER: [&str; 5] =
     ["admin_ui.test.mjs", "browser.test.mjs", "demo.test.mjs", "endings_browser.test.mjs", "report.test.mjs"];
+
+/// The suite that needs an idle machine.
+const PROMISES: &str = "promises.test.mjs";
 
 /// Runs all steps in their lanes, or the named ones in sequence; true when none failed.
 pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
@@ -175,7 +179,12 @@ fn e2e_js() -> Result<Count> {
     install::balancers()?;
     install::redis()?;
     install::prometheus()?;
-    node_tests(|name| name.ends_with(".test.mjs") && !BROWSER.contains(&name))
+    node_tests(|name| name.ends_with(".test.mjs") && !BROWSER.contains(&name) && name != PROMISES)
+}
+
+fn promises() -> Result<Count> {
+    install::npm()?;
+    node_tests(|name| name == PROMISES)
 }
 
 fn client() -> Result<Count> {

@@ -20,11 +20,13 @@ use tokio::{signal::unix::Signal, time::sleep};
 use crate::{
     api::Keys,
     config::{KeyRow, NodeConfig, Problem, Sources, changes, merge_reloadable, preflight},
-    files::file_watch::POLL_INTERVAL,
     metrics::ReloadResult,
     runtime::clock,
     state::{NodeState, settings::Settings},
 };
+
+/// How often the link of a mounted ConfigMap is read. A swap must apply within a second.
+const MOUNT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sets the log filter, or returns the reason why it cannot.
 pub(crate) type SetFilter = std::rc::Rc<dyn Fn(&str) -> Result<(), String>>;
@@ -60,7 +62,7 @@ impl ConfigReloader {
         loop {
             let why = tokio::select! {
                 _ = hangup.recv() => "SIGHUP",
-                () = sleep(POLL_INTERVAL) => {
+                () = sleep(MOUNT_CHECK_INTERVAL) => {
                     let now = self.mounted();
                     if now == mounted {
                         continue;

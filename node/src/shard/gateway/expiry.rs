@@ -77,3 +77,6 @@ pub(super) fn revoked(clients: &Clients, env: &Env) -> Vec<ConnKey> {
     };
     clients.iter().filter(|(_, connection)| is_revoked(connection)).map(|(key, _)| key).collect()
 }
+
+#[cfg(test)]
+mod tests;
