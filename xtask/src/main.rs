@@ -4,6 +4,7 @@
 //! builds and runs without this crate.
 
 mod advisories;
+mod apps;
 mod archive;
 mod autobahn;
 mod backend;
@@ -91,6 +92,9 @@ enum Command {
     Backend(backend::Options),
     /// Kill, suspend, partition and scale real nodes under load, and check what clients saw.
     Chaos(chaos::Options),
+    /// Deploy, kill and restart real applications behind a node; none may be worse off than on a stock server.
+    #[command(disable_help_flag = true)]
+    Apps(apps::Options),
     /// Install, scale, update and disrupt Starling on a real Kubernetes under load, and check what clients saw.
     K8s(Box<k8s::Options>),
     /// Points to `k8s`.
@@ -152,6 +156,7 @@ fn main() -> ExitCode {
         Command::DefaultLimits(options) => scripts::run_with_balancers("default_limits.mjs", &options),
         Command::Backend(options) => backend::command(&options),
         Command::Chaos(options) => chaos::command(&options),
+        Command::Apps(options) => apps::command(&options),
         Command::K8s(options) => k8s::command(&options),
         Command::Localset { .. } => Err(anyhow::anyhow!("use `cargo xtask k8s`: see docs/testing/kubernetes.md")),
         Command::Model(options) => model::command(&options),

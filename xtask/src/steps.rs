@@ -10,7 +10,7 @@ mod workers;
 use crate::binaries::{self, with_binaries};
 use crate::counts::{self, Count};
 use crate::run::Finished;
-use crate::{chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
+use crate::{apps, chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
 use anyhow::{Context, Result, bail, ensure};
 use lanes::Lane::{self, Binaries, Checks, Compute, Processes, Suites, Tools, Trials};
 
@@ -56,6 +56,7 @@ const STEPS: [Step; 26] = [
     step("browser", Trials, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
     step("chaos", Trials, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
     step("worker-chaos", Trials, "workers deploy and crash; clients lose nothing", chaos::workers::short),
+    step("apps", Trials, "real applications deploy no worse than on a stock server", apps::short),
 ];
 
 /// Starts the last two lines of a run.
