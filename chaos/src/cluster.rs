@@ -152,6 +152,11 @@ impl Cluster {
 
     /// Starts a node; does not wait until it serves.
     pub(crate) fn start(&mut self, index: usize) -> Result<()> {
+        self.start_expecting(index, None)
+    }
+
+    /// Like [`Cluster::start`], with a value for `cluster.expected_nodes`.
+    pub(crate) fn start_expecting(&mut self, index: usize, nodes: Option<usize>) -> Result<()> {
         let log = File::options().create(true).append(true).open(self.dir.join(format!("gw-{index}.log")))?;
         let mut command = self.command(index);
         let node = &self.nodes[index];
@@ -162,6 +167,7 @@ impl Cluster {
         for other in self.nodes.iter().filter(|other| other.name != node.name) {
             command.args(["--seed", &other.mesh.to_string()]);
         }
+        command.envs(nodes.map(|nodes| ("STARLING_CLUSTER__EXPECTED_NODES", nodes.to_string())));
         command.stdout(log.try_clone()?).stderr(log);
         self.nodes[index].child = Some(command.spawn().context("cannot start a node")?);
         Ok(())
@@ -174,8 +180,11 @@ impl Cluster {
 
     /// The client endpoints of the running nodes.
     pub(crate) fn endpoints(&self) -> Vec<Door> {
-        let running = self.nodes.iter().filter(|node| node.child.is_some());
-        running.map(|node| Door { name: node.name.clone(), address: node.client, trust: None }).collect()
+        self.running().into_iter().map(|index| self.endpoint(index)).collect()
+    }
+
+    pub(crate) fn endpoint(&self, index: usize) -> Door {
+        Door { name: self.name(index).to_owned(), address: self.nodes[index].client, trust: None }
     }
 
     /// The virtual network, if the nodes run in one.

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 
 use crate::cluster::{Cluster, ReplicaSet};
+use crate::early;
 use crate::load::Load;
 use crate::network::Network;
 use crate::record::Entry;
@@ -19,6 +20,8 @@ use crate::round_state::{Door, Manner};
 
 /// How long the cluster may take to become healthy, at the start and after a fault.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
+/// The smallest cluster of any scenario.
+const EXPECTED_NODES: usize = 2;
 
 /// Options common to all scenarios.
 #[derive(Clone, Debug, Args)]
@@ -71,6 +74,8 @@ pub(crate) struct Harness {
     false_suspicions: usize,
     /// If set, the only endpoint that clients use, such as a load balancer.
     endpoint: Option<Door>,
+    /// The number of nodes that were started during a round.
+    starts: usize,
 }
 
 impl Harness {
@@ -95,8 +100,17 @@ impl Harness {
         }
         let (rooms, rng) = (options.load.names(), Rng::new(options.seed));
         let rounds = Rounds::new(options.load, options.manner, options.pause_max, &record)?;
-        let test = Harness { cluster, rng, rooms, rounds, false_suspicions: 0, endpoint: None };
+        let test = Harness { cluster, rng, rooms, rounds, false_suspicions: 0, endpoint: None, starts: 0 };
         Ok((test, formed))
+    }
+
+    /// Starts a node during a round, and publishes through it from the moment that it listens. Every second node that
+    /// starts this way has `cluster.expected_nodes`.
+    pub(crate) fn start_node(&mut self, index: usize, round: &Round) -> Result<()> {
+        self.starts += 1;
+        self.cluster.start_expecting(index, self.starts.is_multiple_of(2).then_some(EXPECTED_NODES))?;
+        early::start(&round.state, &self.rooms, self.cluster.admin(index), self.cluster.endpoint(index));
+        Ok(())
     }
 
     /// Makes clients connect only to this endpoint.

@@ -8,10 +8,17 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How long a node may take to reply to a GET.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns within a millisecond or two after a port has begun to accept connections.
+pub(crate) async fn until_listening(address: SocketAddr) {
+    while TcpStream::connect(address).await.is_err() {
+        sleep(Duration::from_millis(1)).await;
+    }
+}
 
 /// The body of the reply to a GET; an error unless the status is 200.
 pub(crate) async fn get(address: SocketAddr, path: &str) -> Result<String> {

@@ -45,7 +45,7 @@ pub(crate) async fn run(args: KillArgs) -> Result<bool> {
         harness.cluster.kill(victim).await?;
         let dead = harness.rng.between(2000, 4000);
         sleep(Duration::from_millis(dead)).await;
-        harness.cluster.start(victim)?;
+        harness.start_node(victim, &round)?;
         let what = format!("killed {what}, down for {dead} ms");
         let fault = Fault { what, at, affected: affected_rooms(&replica_sets, victim), ..Fault::default() };
         harness.end(round, fault).await?;

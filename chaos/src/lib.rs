@@ -3,8 +3,10 @@
 //!
 //! Reading order: `record` (client observations), `check` (the guarantees), `round` (load, fault, recovery, check),
 //! `harness` (rounds on a cluster of processes), and the scenarios `kill`, `stop`, `partition`, `scale`, `roll` and
-//! `sessions`. `load` starts the clients in `publisher`, `subscriber` and `official`; `cluster` and `network` manage
-//! the processes. `operations` is a separate trial that checks stored history through the HTTP API.
+//! `sessions`. `load` starts the clients in `publisher`, `subscriber` and `official`, and `early` those of a starting
+//! node; `cluster` and `network` manage the processes.
+//!
+//! `operations` is a separate trial that checks stored history through the HTTP API.
 //!
 //! `cargo xtask chaos` builds and runs the program. `cargo xtask k8s`, which manages its own nodes, uses `clients`.
 //!
@@ -17,6 +19,7 @@ mod clients;
 mod clock;
 mod cluster;
 mod connection;
+mod early;
 mod final_history;
 mod harness;
 mod http;

@@ -84,7 +84,7 @@ impl Load {
                 let turn = own.len() * (home * self.publishers + number) / (endpoints * self.publishers).max(1);
                 own.rotate_left(turn);
                 if !own.is_empty() {
-                    let config = Publisher { name: format!("p{home}{number}"), home, rooms: own, pace };
+                    let config = Publisher { name: format!("p{home}{number}"), home, starting: None, rooms: own, pace };
                     state.tasks.spawn_local(publisher::run(config, state.clone()));
                 }
             }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 use crate::connection::{Connection, ConnectionError};
+use crate::http;
 use crate::packet::{Packet, Refusal, Reply, publish, request};
 use crate::record::Event;
 use crate::rng::Rng;
@@ -27,6 +28,8 @@ pub(crate) struct Publisher {
     pub(crate) name: String,
     /// The index of the endpoint that is tried first.
     pub(crate) home: usize,
+    /// A starting node to which the publisher connects first, as soon as it listens.
+    pub(crate) starting: Option<Door>,
     pub(crate) rooms: Vec<String>,
     /// The interval between two messages, provided that some room has none in flight.
     pub(crate) pace: Duration,
@@ -71,8 +74,13 @@ pub(crate) async fn run(config: Publisher, round: Rc<RoundState>) {
     let (mut attempt, mut failed, mut rng) = (0, 0, Rng::from_name(&state.config.name));
     loop {
         let Some(endpoint) = state.round.endpoint(state.config.home, attempt) else { return };
+        let serving = async {
+            let Some(starting) = state.config.starting.take() else { return state.serve(&endpoint).await };
+            http::until_listening(starting.address).await;
+            state.serve(&starting).await
+        };
         let served = tokio::select! {
-            served = state.serve(&endpoint) => served,
+            served = serving => served,
             _ = phase.wait_for(|phase| *phase == Phase::Over) => return,
         };
         let Err(error) = served;
@@ -80,6 +88,27 @@ pub(crate) async fn run(config: Publisher, round: Rc<RoundState>) {
         attempt += 1;
         failed = if state.connected { 0 } else { failed + 1 };
         sleep(state.round.manner.reconnect_delay(RETRY, failed, &mut rng)).await;
+    }
+}
+
+impl Refusal {
+    fn has_unknown_outcome(&self) -> bool {
+        ["timeout", "internal"].contains(&self.code.as_str())
+    }
+
+    /// Whether the publish must be sent again.
+    pub(crate) fn allows_retry(&self) -> bool {
+        let temporary = ["overloaded", "draining", "rate_limited", "storage_full", "no_quorum"];
+        self.has_unknown_outcome() || temporary.contains(&self.code.as_str())
+    }
+
+    /// The record of a publish that got this reply.
+    pub(crate) fn into_event(self, room: String, mid: String) -> Event {
+        if self.has_unknown_outcome() {
+            Event::Unknown { room, mid, why: self.code }
+        } else {
+            Event::Refused { room, mid, code: self.code }
+        }
     }
 }
 
@@ -170,16 +199,9 @@ impl State {
         match reply {
             Ok(Reply { at: Some(at), .. }) => self.record(Event::Acked { room: name, mid, at }),
             Ok(_) => self.record(Event::Unknown { room: name, mid, why: "a reply without a position".to_owned() }),
-            Err(Refusal { code, retry_ms }) => {
-                let is_unknown = ["timeout", "internal"].contains(&code.as_str());
-                let is_temporary =
-                    ["overloaded", "draining", "rate_limited", "storage_full", "no_quorum"].contains(&code.as_str());
-                again = (is_unknown || is_temporary).then(|| retry_ms.map_or(RETRY, Duration::from_millis));
-                if is_unknown {
-                    self.record(Event::Unknown { room: name, mid, why: code });
-                } else {
-                    self.record(Event::Refused { room: name, mid, code });
-                }
+            Err(refusal) => {
+                again = refusal.allows_retry().then(|| refusal.retry_ms.map_or(RETRY, Duration::from_millis));
+                self.record(refusal.into_event(name, mid));
             }
         }
         if let Some((wait, pending)) = again.zip(self.pending.get_mut(&room)) {

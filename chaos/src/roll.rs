@@ -81,7 +81,7 @@ pub(crate) async fn run(args: RollArgs) -> Result<bool> {
         let mut stops = Vec::new();
         for index in [2, 1, 0] {
             stops.push(stop(&mut harness, index, Duration::from_millis(args.window + args.delay)).await?);
-            harness.cluster.start(index)?;
+            harness.start_node(index, &round)?;
             harness.wait_healthy().await?;
             balancer.all_ready().await?;
             sleep(Duration::from_secs(1)).await;

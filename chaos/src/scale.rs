@@ -50,7 +50,7 @@ pub(crate) async fn run(options: Options) -> Result<bool> {
     let fault = Fault::now(&harness.rooms);
     for more in [3, 4] {
         round.state.mark(&format!("start gw-{more}"));
-        harness.cluster.start(more)?;
+        harness.start_node(more, &round)?;
     }
     let grown =
         harness.cluster.wait_healthy(Duration::from_secs(60)).await.context("the five nodes did not become healthy")?;

@@ -74,7 +74,7 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
         // Give every client time to notice the disconnect.
         sleep(Duration::from_millis(200)).await;
         wait_joined(&round.official).await.context("the clients did not reconnect in time")?;
-        harness.cluster.start(victim)?;
+        harness.start_node(victim, &round)?;
         let fault = Fault { what, at, affected: affected_rooms(&replica_sets, victim), ..Fault::default() };
         let back = RecoveryTimes::of(&harness.end(round, fault).await?, at);
         println!("  {back}");

@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { describe, test } from "node:test";
-import { connect, join, publish } from "./lib/client.mjs";
+import { call, publish as publishValues } from "./lib/api.mjs";
+import { connect, join, publish, range, received } from "./lib/client.mjs";
 import { fleet } from "./lib/fleet.mjs";
 
 const THREE = { "cluster.expected_nodes": 3 };
@@ -40,6 +41,34 @@ describe("cluster formation", () => {
     await reports(first, /only 1 of 3 nodes/);
     assert.ok(await isReady(first));
   });
+
+  for (const [mode, settings] of [["with", THREE], ["without", {}]]) {
+    test(`requests that meet a starting node reach the cluster's rooms, ${mode} expected_nodes`, async (t) => {
+      const [{ start }, rooms] = [await fleet(t, 3), range(0, 12).map((n) => `early-${n}`)];
+      const nodes = await Promise.all(range(0, 3).map((n) => start(n, [0, 1, 2], settings)));
+      const [other, , node] = nodes;
+      const isSafe = () => other.until(async () => (await other.run("status")).code === 0, "to be safe");
+      await Promise.all(nodes.map((one) => one.ready()));
+      await isSafe();
+      const body = { rooms, event: "m", args: [0] };
+      const epochs = ({ results }) => results.map(({ epoch }) => epoch);
+      const expected = epochs(await call(other, "publish", body));
+      await other.until(async () => (await Promise.all(rooms.map((room) => call(other, `rooms/${room}`)))).every((room) => room.replica_whole), "to copy");
+      await node.stop("SIGKILL");
+      const started = node.start();
+      let early;
+      while (!early && !node.end) early = await node.ask("/api/publish", JSON.stringify(body)).catch(() => undefined);
+      const { results = [] } = await early.json();
+      results.forEach(({ epoch }, at) => assert.equal(epoch ?? expected[at], expected[at]));
+      await started;
+      await node.ready();
+      const member = await connect(node.url);
+      const live = received(member, "m");
+      for (const room of rooms) await join(member, room);
+      await Promise.all(rooms.map((room) => publishValues(other, room, [room])));
+      await node.until(() => rooms.every((room) => live.flat().includes(room)), "to deliver every room");
+    });
+  }
 
   test("a seed that does not resolve is named, and bootstrap is the way out", async (t) => {
     const { start } = await fleet(t, 5);

@@ -1,4 +1,4 @@
-//! A client of the HTTP API that spreads requests over the nodes that have become ready and have not exited.
+//! A client of the HTTP API that spreads requests over the nodes that listen and have not exited.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ impl Api {
         let address = {
             let addresses = self.addresses.borrow();
             let turn = self.turn.replace(self.turn.get() + 1);
-            addresses[turn.checked_rem(addresses.len()).context("no node is ready")?]
+            addresses[turn.checked_rem(addresses.len()).context("no node listens")?]
         };
         http::request(address, "POST /api/batch", self.key.as_deref(), &format!("[{}]", calls.join(",")), limit).await
     }

@@ -1,15 +1,16 @@
 //! The node processes of a run: starts and stops them, waits until they are ready or safe, and measures them.
 //!
-//! Invariants: a node receives requests from the time it is ready until it exits; a node that exits unexpectedly, or
+//! Invariants: a node receives requests from the time it listens until it exits; a node that exits unexpectedly, or
 //! with an error after SIGTERM, fails the run.
 
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::TaskTracker;
 
 use super::api::Api;
 use super::disk::{Disk, SCRUB_TIME};
@@ -21,6 +22,8 @@ use crate::status::Report;
 
 /// How often a starting or stopping process is polled.
 const PROCESS_POLL: Duration = Duration::from_millis(25);
+/// How long the first request to a starting node stays open.
+const EARLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a node's report is requested.
 const REPORT_POLL: Duration = Duration::from_millis(200);
 /// How long the nodes must keep reporting that the cluster can safely lose a node. It exceeds two seconds, the maximum
@@ -52,7 +55,7 @@ impl Nodes {
         Nodes { throttle: Throttle::default(), cluster, api: Rc::default(), timeout, past_cpu: Duration::ZERO }
     }
 
-    /// The client that reaches the ready nodes.
+    /// The client that reaches the nodes.
     pub(super) fn api(&self) -> Rc<Api> {
         self.api.clone()
     }
@@ -125,15 +128,21 @@ impl Nodes {
         self.cluster.metric("starling_store_repaired_messages_total").await
     }
 
-    /// Waits until a started node is ready, and sends it requests from then on.
-    pub(super) async fn ready(&self, node: usize) -> Result<()> {
+    /// Waits until a started node is ready, and sends it requests from the moment that it listens. The first ones are
+    /// `early_calls`, whose replies are ignored: the later checks show any harm that they did.
+    pub(super) async fn ready(&self, node: usize, early_calls: &[String]) -> Result<()> {
         let (began, address) = (Instant::now(), self.cluster.admin(node));
+        let listening = async { Ok(timeout(self.timeout, http::until_listening(address)).await?) };
+        self.watching(listening).await.with_context(|| format!("gw-{node} does not listen"))?;
+        self.api.add(address);
+        let batch = format!("[{}]", early_calls.join(","));
+        TaskTracker::new()
+            .spawn_local(async move { http::request(address, "POST /api/batch", None, &batch, EARLY_TIMEOUT).await });
         while let Err(error) = http::get(address, "/readyz").await {
             self.ensure_running()?;
             ensure!(began.elapsed() < self.timeout, "gw-{node} was not ready in {:?}: {error:#}", self.timeout);
             sleep(PROCESS_POLL).await;
         }
-        self.api.add(address);
         Ok(())
     }
 

@@ -25,6 +25,8 @@ use crate::rng::Rng;
 
 /// A crash of several nodes may lose what was acknowledged in this time before it: 250 ms, and a margin for busy machines.
 const UNWRITTEN: Duration = Duration::from_millis(500);
+/// The first request to a starting node reads this many rooms.
+const EARLY_ROOMS: usize = 4;
 /// A deletion covers one room in this many, and at most this many rooms.
 const DELETED_ROOMS: usize = 30;
 /// How long deleted messages may stay in the files, and how often those are searched.
@@ -85,7 +87,7 @@ impl Trial {
         println!("fill: {messages} messages of {bytes} bytes in {rooms} rooms, {total}");
         let first: Vec<usize> = (0..SMALL).collect();
         nodes.start(&first)?;
-        try_join_all(first.iter().map(|node| nodes.ready(*node))).await?;
+        try_join_all(first.iter().map(|node| nodes.ready(*node, &[]))).await?;
         nodes.safe().await?;
         let began = nodes.now()?;
         nodes.watching(publisher.fill()).await?;
@@ -190,14 +192,15 @@ impl Trial {
         let read_at_once = keeps_positions && nodes.running().is_empty() && !self.read_at_end;
         let began = Instant::now();
         nodes.start(which)?;
-        let nodes = &*nodes;
+        let read = |room| format!(r#"{{"method":"history","params":{{"room":"r{room}","limit":1}}}}"#);
+        let (nodes, early_calls) = (&*nodes, &(0..EARLY_ROOMS).map(read).collect::<Vec<_>>());
         let ready = |&node| async move {
-            nodes.ready(node).await?;
+            nodes.ready(node, early_calls).await?;
             let (seconds, memory) = (began.elapsed().as_secs_f64(), nodes.usage(node)?.resident);
             println!("    gw-{node} ready in {seconds:.1} s with memory {memory}");
             anyhow::Ok(())
         };
-        // After all nodes were stopped, read as soon as the first is ready. It may refuse reads, but must not return
+        // After all nodes were stopped, read as soon as the first listens. It may refuse reads, but must not return
         // incomplete history.
         let read = async { if read_at_once { self.read_back(nodes, "right after the start").await } else { Ok(()) } };
         tokio::try_join!(try_join_all(which.iter().map(ready)), read).map(drop)

@@ -29,6 +29,8 @@ use crate::{
 
 impl Slots {
     /// Handles a new cluster view, which may change the owners of slots.
+    ///
+    /// Until its first view a node counts as standalone, so a cluster node passes one before any request.
     pub fn handle_view(&mut self, view: &View, now: Instant, now_ms: u64) {
         self.cx.timers.set_time(now, now_ms);
         self.cx.timers.start_ticking(now);

@@ -19,6 +19,7 @@ use crate::wire::{
 
 mod drain;
 mod replica_set;
+mod stuck;
 
 pub use drain::HandoverWatch;
 

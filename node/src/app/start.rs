@@ -10,6 +10,8 @@ mod log;
 mod mesh_thread;
 mod retention;
 mod slots;
+#[cfg(test)]
+mod tests;
 
 use std::{
     io::Write as _,

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - All state is atomic, so reading it never blocks.
 //! - An unwritable store fails readiness with a reason. Readiness returns when the store recovers.
+//! - A stuck slot fails readiness until it is served again.
 //! - Liveness depends only on the node's own threads, because a restart fixes nothing else.
 //! - A thread that ends unexpectedly fails liveness and readiness until the node is restarted.
 //! - A disconnected Redis bridge is reported by the readiness probe but does not fail it.
@@ -10,7 +11,7 @@
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicBool, AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 use std::time::{Duration, Instant};
 
@@ -42,6 +43,8 @@ pub struct Health {
     waiting: ArcSwapOption<String>,
     /// Which running workers have not linked to this node.
     missing_workers: ArcSwapOption<String>,
+    /// The number of slots that this node has long been unable to serve.
+    stuck_slots: AtomicUsize,
     /// Whether a peer that serves clients has been linked.
     serving_peer: AtomicBool,
     listening: AtomicBool,
@@ -89,6 +92,7 @@ impl Health {
             bridge_error: ArcSwapOption::empty(),
             waiting: ArcSwapOption::empty(),
             missing_workers: ArcSwapOption::empty(),
+            stuck_slots: AtomicUsize::new(0),
             serving_peer: AtomicBool::new(false),
             listening: AtomicBool::new(false),
             joined: AtomicBool::new(false),
@@ -139,6 +143,12 @@ impl Health {
 
     pub(crate) fn missing_workers(&self) -> Option<String> {
         self.missing_workers.load().as_deref().cloned()
+    }
+
+    /// Replaces one shard's part of the number of stuck slots.
+    pub(crate) fn replace_stuck_slots(&self, before: usize, after: usize) {
+        self.stuck_slots.fetch_add(after, Ordering::Relaxed);
+        self.stuck_slots.fetch_sub(before, Ordering::Relaxed);
     }
 
     /// Records that a linked peer serves clients. Cheap enough to call for every frame.
@@ -194,7 +204,7 @@ impl Health {
             Check { why: self.waiting(), ..check("joined", self.is(Condition::Joined)) },
             check("not_draining", !self.is(Condition::Draining)),
         ];
-        let mut report = report(checks.into_iter().chain(self.ended_thread()));
+        let mut report = report(checks.into_iter().chain(self.ended_thread()).chain(self.stuck_slots()));
         if let Some(why) = self.missing_workers() {
             report.ok = false;
             report.checks.push(Check { why: Some(why), ..check("workers", false) });
@@ -209,6 +219,12 @@ impl Health {
     fn ended_thread(&self) -> Option<Check> {
         let failed = |name| Check { why: Some(format!("the {name} thread has ended")), ..check("threads", false) };
         self.ended_thread.get().map(failed)
+    }
+
+    fn stuck_slots(&self) -> Option<Check> {
+        let count = self.stuck_slots.load(Ordering::Relaxed);
+        let why = || format!("this node cannot serve the rooms of {count} slots; restart it");
+        (count > 0).then(|| Check { why: Some(why()), ..check("slots", false) })
     }
 
     fn store_open(&self) -> Check {

@@ -15,6 +15,11 @@ impl Frame {
     pub fn note_loss(&mut self) {
         self.flags |= FLAG_NEXT_TO_LOSS;
     }
+
+    /// Whether a message next to this one in its room is lost.
+    pub fn is_next_to_loss(&self) -> bool {
+        self.flags & FLAG_NEXT_TO_LOSS != 0
+    }
 }
 
 impl Found {
@@ -32,6 +37,6 @@ impl Found {
         if self.frames.is_empty() && range.newest && range.count > 0 {
             return std::mem::take(&mut self.more);
         }
-        self.frames.iter().any(|frame| frame.flags & FLAG_NEXT_TO_LOSS != 0)
+        self.frames.iter().any(|frame| frame.is_next_to_loss())
     }
 }

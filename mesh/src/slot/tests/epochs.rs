@@ -135,3 +135,11 @@ fn a_replica_that_is_left_alone_deduplicates_without_a_scan_of_its_disk() {
     assert!(matches!(world.published(replica, again), Some(Ok(_))));
     assert_eq!((world.stored(replica.into()).len(), world.nodes[usize::from(replica)].scans), (1, 0));
 }
+
+#[test]
+fn a_slot_with_a_log_but_no_term_is_unserved() {
+    let (mut world, room) = with_room(3, 0, &[0, 1]);
+    assert!(world.nodes.iter().all(|node| node.slots.unserved(world.now).is_empty()));
+    world.nodes[0].slots.terms = Terms::new(1);
+    assert_eq!(world.nodes[0].slots.unserved(world.now), [room.slot()]);
+}

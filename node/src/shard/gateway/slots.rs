@@ -1,7 +1,9 @@
 //! Drives the `Slots` state machine of this shard, and routes requests to the shard that runs a room's slot.
 //!
-//! Invariants: the slots' effects are performed in order; a request for a slot of this shard is a plain call, and one
-//! for another shard is sent at the end of the turn.
+//! Invariants:
+//! - The slots' effects are performed in order.
+//! - A request for a slot of this shard is a plain call, and one for another shard is sent at the end of the turn.
+//! - On a cluster node the slots have a view before any other input. Without one they would serve as a standalone node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
@@ -17,7 +19,7 @@ use persistence::Query;
 use slab::Slab;
 use tokio::sync::{mpsc, oneshot};
 
-use self::{gauges::Gauges, store::StoreClient, stored::StoredRequests};
+use self::{gauges::Gauges, store::StoreClient, stored::StoredRequests, stuck::StuckSlots};
 use super::outgoing::{Outgoing, Task};
 use crate::{
     metrics::Source,
@@ -34,6 +36,7 @@ use crate::{
 mod gauges;
 mod store;
 mod stored;
+mod stuck;
 
 /// Maximum bytes of history in one reply. As JSON this stays below the 4 MiB that may be queued for a polling session.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -50,6 +53,9 @@ pub(super) struct SlotDriver {
     handover_replies: Vec<oneshot::Sender<Handover>>,
     stored: StoredRequests,
     gauges: Gauges,
+    stuck: StuckSlots,
+    /// The version of the slots' view; 0 on a standalone node.
+    view_version: u64,
 }
 
 /// Requests from this shard's sockets.
@@ -151,6 +157,11 @@ impl SlotDriver {
 
     /// The cluster's membership changed, so slots may change owners.
     pub(super) fn handle_view(&mut self, view: &View, now: Instant) {
+        // The mailbox also holds the views from before the shard started.
+        if view.version <= self.view_version {
+            return;
+        }
+        self.view_version = view.version;
         self.slots.handle_view(view, now, clock::wall_ms());
         self.gauges.begin_convergence(now);
     }
@@ -207,7 +218,7 @@ impl SlotDriver {
         if env.context.webhooks.is_some() {
             slots.track_occupancy();
         }
-        SlotDriver {
+        let mut driver = SlotDriver {
             slots,
             context: env.context.clone(),
             shard: env.shard,
@@ -216,7 +227,14 @@ impl SlotDriver {
             handover_replies: Vec::new(),
             stored: StoredRequests::default(),
             gauges: Gauges::default(),
+            stuck: StuckSlots::default(),
+            view_version: 0,
+        };
+        if let Some(mesh) = &env.context.mesh {
+            driver.slots.set_expected_peers(mesh.seeded_peers());
+            driver.handle_view(&mesh.view(), clock::now());
         }
+        driver
     }
 
     /// Reports the store's health and queue length to the slots, counting the `received` bytes of this turn as queued.
@@ -335,6 +353,7 @@ impl SlotDriver {
         if is_due {
             self.gauges.sample_sizes(&self.slots, rooms, held_bytes, &self.context.metrics, tally);
             self.gauges.sample_replication(&mut self.slots, self.shard, &self.context.metrics, now);
+            self.stuck.check(|| self.slots.unserved(now), &self.context.health, now);
         }
         is_due
     }

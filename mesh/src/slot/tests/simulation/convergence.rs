@@ -54,6 +54,9 @@ impl Simulation {
             if probe::owned_terms(slots).any(|(slot, _)| !slots.cx.disk.is_sorted(slot)) {
                 unconverged.push(format!("N{at} owns unsorted slots"));
             }
+            if slots.cx.timers.now().is_some_and(|now| !slots.unserved(now).is_empty()) {
+                unconverged.push(format!("N{at} has unserved slots"));
+            }
             match probe::incomplete(slots) {
                 0 => {}
                 rooms => unconverged.push(format!("N{at} is missing frames of {rooms} rooms")),
