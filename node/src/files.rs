@@ -1,6 +1,7 @@
 //! Key and certificate files: `key_file`, `certificate` and `tls_pair` read them, and `file_watch` detects changes.
 
 pub(crate) mod certificate;
+pub(crate) mod durable;
 pub(crate) mod file_watch;
 pub(crate) mod key_file;
 pub(crate) mod tls_pair;

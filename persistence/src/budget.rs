@@ -94,6 +94,11 @@ impl Budget {
         Budget { max_bytes, retention_ms: u64::try_from(retention.as_millis()).unwrap_or(u64::MAX) }
     }
 
+    /// This budget with a retention of at least `retention_ms`.
+    pub(crate) fn retaining(self, retention_ms: u64) -> Budget {
+        Budget { retention_ms: self.retention_ms.max(retention_ms), ..self }
+    }
+
     /// The size of a segment in a store of `used` bytes. Without a limit it follows the content, so that an imported
     /// store suits any `max_bytes` that can hold it.
     pub(crate) fn segment_bytes(&self, used: u64) -> u64 {

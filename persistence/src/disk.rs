@@ -14,6 +14,7 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -47,6 +48,8 @@ pub(crate) struct Disk {
     volume: Arc<dyn Volume>,
     watchdog: Watchdog,
     budget: Budget,
+    /// The retention that the caller needs now, if it exceeds that of `budget`.
+    retention_ms: AtomicU64,
     index: Mutex<Index>,
     /// Lock order: `index` first, then this.
     unsynced: Mutex<Unsynced>,
@@ -75,11 +78,17 @@ impl Disk {
         let files: BTreeSet<_> = replayed.flat_map(|(id, _)| FileId::both(id)).collect();
         let unsynced = Mutex::new(Unsynced { has_new_files: !files.is_empty(), files });
         let (index, saved, syncing, copied) = (index.into(), saved.into(), Mutex::default(), AtomicU64::new(0));
-        Disk { volume, watchdog, budget, index, unsynced, syncing, saved, copied, appended: AtomicU64::new(0) }
+        let (retention_ms, appended) = (AtomicU64::new(0), AtomicU64::new(0));
+        Disk { volume, watchdog, budget, retention_ms, index, unsynced, syncing, saved, copied, appended }
     }
 
-    pub(crate) fn budget(&self) -> &Budget {
-        &self.budget
+    pub(crate) fn budget(&self) -> Budget {
+        self.budget.retaining(self.retention_ms.load(Relaxed))
+    }
+
+    /// Keeps records for this long, or for the retention with which the store was opened if that is longer.
+    pub(crate) fn retain_for(&self, retention: Duration) {
+        self.retention_ms.store(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX), Relaxed);
     }
 
     pub(crate) fn watchdog(&self) -> &Watchdog {
@@ -165,7 +174,7 @@ impl Disk {
             let size: u64 = items.iter().map(Item::size).sum();
             self.appended.fetch_add(size, Relaxed);
             let bytes_max = self.budget.segment_bytes(segments.totals().bytes).saturating_sub(size);
-            let id = segments.pin_head(bytes_max, self.budget.segment_age_ms(), now_ms);
+            let id = segments.pin_head(bytes_max, self.budget().segment_age_ms(), now_ms);
             (segments.end(id), number)
         };
         let records = writes.iter().filter_map(|write| if let Write::Record(it) = write { Some(it) } else { None });
@@ -297,7 +306,7 @@ impl Disk {
     }
 
     pub(crate) fn expire(&self, now_ms: u64) -> Result<(), Fault> {
-        let Some(time_ms) = self.budget.expired_ms(now_ms) else { return Ok(()) };
+        let Some(time_ms) = self.budget().expired_ms(now_ms) else { return Ok(()) };
         self.trim(Cutoff::at(time_ms), now_ms, Removal::Expiry).map(drop)
     }
 

@@ -45,10 +45,11 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
         if clock::now() >= next_sweep {
             next_sweep = clock::now() + interval;
             disk.check_files()?;
-            disk.expire(now_ms)?;
             if let Some(retention) = queue.retention() {
+                disk.retain_for(retention.longest_ttl());
                 trimmer.remove_deleted(disk, &*retention)?;
             }
+            disk.expire(now_ms)?;
             if free >= CATALOG_FREE_BYTES {
                 erasure.begin(session)?;
             }

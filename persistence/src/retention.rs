@@ -14,6 +14,12 @@ pub trait Retention: Send + Sync {
     fn deleted_before(&self) -> Vec<(u16, Bytes, u64)> {
         Vec::new()
     }
+
+    /// The longest time for which a record can be read now. Every sweep keeps records at least that long, even if the
+    /// store was opened with a shorter retention.
+    fn longest_ttl(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The newest records of a room, up to a count and an age.

@@ -7,7 +7,8 @@
 use bytes::Bytes;
 use mesh::{
     SLOTS,
-    slot::{Position, Retention as _, Scan},
+    room::RoomKey,
+    slot::{Position, Retention as _, RetentionLimits, Scan},
     wire::message::Frame,
 };
 use schemars::JsonSchema;
@@ -19,7 +20,7 @@ use crate::{
     policy::recovery,
     runtime::clock,
     shard::{handler::Node, stored_history::StoredHistory},
-    state::peers::Census,
+    state::{peers::Census, repair},
 };
 
 /// The most frames in one restore request. It leaves most of a slot's queue to new messages.
@@ -38,18 +39,25 @@ pub(crate) struct SlotsAnswer {
     pub(crate) slots: Vec<u16>,
     /// The number of nodes that are present.
     pub(crate) nodes: usize,
-    /// The number of nodes according to the configuration and the seeds.
+    /// The number of nodes according to the configuration, the seeds and the members that have crashed.
     pub(crate) expected_nodes: usize,
+    /// The namespace and the name of each room with a damaged message on some node, up to 1,000 for each node.
+    #[serde(default)]
+    pub(crate) damaged_rooms: Vec<(String, String)>,
 }
 
 /// `GET /api/history/slots`
 pub(super) async fn slots(caller: Caller, _: Nothing) -> Result<SlotsAnswer, ApiError> {
-    let context = caller.state.node.context();
+    let (node, context) = (&caller.state.node, caller.state.node.context());
     let (slots, census) = (StoredHistory::of(context).slots().await?, Census::of(context));
+    let expected_nodes = census.expected().max(census.present.len() + Census::crashed(context));
+    let mut damaged = repair::damaged_rooms(context).await;
+    damaged.retain(|(namespace, room)| history_limits(node, &RoomKey::new(namespace, room)).is_some());
     Ok(SlotsAnswer {
         slots: slots.into_iter().collect(),
         nodes: census.present.len(),
-        expected_nodes: census.expected(),
+        expected_nodes,
+        damaged_rooms: damaged.into_iter().collect(),
     })
 }
 
@@ -69,7 +77,7 @@ pub(crate) struct ScanRequest {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ScanAnswer {
-    /// The messages, each with the number of messages that its room retains.
+    /// The messages, each with the `history.size` of its room. A room can have older messages beyond that size.
     pub(crate) frames: Vec<(EncodedFrame, u32)>,
     /// The request for the next page; `null` on the last one.
     pub(crate) next: Option<ScanRequest>,
@@ -102,6 +110,9 @@ pub(super) async fn scan(caller: Caller, request: ScanRequest) -> Result<ScanAns
 pub(crate) struct RestoreRequest {
     /// Up to 256 messages of one slot that the cluster lacks, in order.
     pub(crate) frames: Vec<EncodedFrame>,
+    /// Add nothing, and only count the messages that would be added.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) dry_run: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -131,6 +142,7 @@ pub(super) async fn restore(caller: Caller, request: RestoreRequest) -> Result<R
         }
     }
     let added = match frames.first() {
+        Some(_) if request.dry_run => frames.len(),
         Some(first) => StoredHistory::of(node.context()).restore(first.slot, frames).await?,
         None => 0,
     };
@@ -143,10 +155,15 @@ fn is_valid(frame: &Frame) -> bool {
 
 /// How many messages the frame's room retains; `None` if the frame is not part of that history.
 fn retained_size(node: &Node, frame: &Frame) -> Option<u32> {
-    let (room, name, settings) = (&frame.room, frame.room.room(), node.context().settings());
-    let is_internal = room.holds_edits() || name.is_empty() || recovery::is_record(name) || node.is_socket_id(name);
-    let shown = settings.policy.show(room);
+    let shown = history_limits(node, &frame.room)?;
     let is_expired = u128::from(clock::wall_ms().saturating_sub(frame.time_ms)) > shown.ttl.as_millis();
-    let is_deleted = frame.time_ms < node.context().tombstones.deleted_before(room);
-    (shown.size > 0 && !is_internal && !is_expired && !is_deleted).then(|| settings.policy.keep(room).size)
+    let is_deleted = frame.time_ms < node.context().tombstones.deleted_before(&frame.room);
+    (!is_expired && !is_deleted).then_some(shown.size)
+}
+
+/// How much of a room's history can be read; `None` if the room has none.
+fn history_limits(node: &Node, room: &RoomKey) -> Option<RetentionLimits> {
+    let name = room.room();
+    let is_internal = room.holds_edits() || name.is_empty() || recovery::is_record(name) || node.is_socket_id(name);
+    Some(node.context().settings().policy.show(room)).filter(|shown| shown.size > 0 && !is_internal)
 }

@@ -36,8 +36,6 @@ pub(crate) struct ConfigReloader {
     sources: Option<Sources>,
     set_filter: SetFilter,
     api_keys: Arc<Keys>,
-    /// The history retention with which the store was opened. Raising it needs a restart.
-    store_retention: Duration,
 }
 
 #[derive(Debug, PartialEq)]
@@ -51,7 +49,7 @@ impl ConfigReloader {
     pub(crate) fn new(context: &NodeState, api_keys: Arc<Keys>, set_filter: SetFilter) -> ConfigReloader {
         let settings = context.settings();
         let sources = settings.config.sources.clone().filter(|sources| sources.file.is_some());
-        ConfigReloader { sources, set_filter, api_keys, store_retention: settings.store_policy().longest_ttl() }
+        ConfigReloader { sources, set_filter, api_keys }
     }
 
     /// Reloads the configuration on every trigger, for the lifetime of the node.
@@ -106,15 +104,11 @@ impl ConfigReloader {
             (self.set_filter)(&config.log.filter).map_err(|why| vec![why])?;
         }
         let changed = changes(&before.config, &config);
-        let mut needs_restart = changes(&config, &found);
+        let needs_restart = changes(&config, &found);
         context.authenticator.reconfigure(&config);
         context.permits.addresses().set_limits(&config.limits);
         let mut settings = Settings::new(config);
         settings.policy.inherit(&before.policy);
-        if settings.store_policy().longest_ttl() > self.store_retention {
-            needs_restart
-                .push(format!("a store that keeps history for longer than {} s", self.store_retention.as_secs()));
-        }
         context.live.store(Arc::new(settings));
         Ok(Reloaded { changed, needs_restart })
     }

@@ -12,6 +12,8 @@
 //!   tools. The line is refused if they name a different room, offset, epoch or time than the frame.
 //! - `state` is a slot's resume state. It is written only if the store was closed cleanly, so that an epoch continues
 //!   only if no message can be missing.
+//! - The end line of an export has `deletions` if history was deleted: the epochs of those rooms depend on it. It is JSON
+//!   in base64, because tools would round its numbers. Earlier versions ignore the field.
 //! - Parsing never panics: any text yields a line or an error message. The end line counts the preceding lines, so that
 //!   a truncated file is detected.
 
@@ -26,7 +28,7 @@ use serde::Deserialize;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::formats::envelope;
+use crate::{formats::envelope, state::tombstones::Deletions};
 
 mod lines;
 
@@ -45,7 +47,7 @@ pub(crate) enum Line {
     /// One message.
     Message(Record),
     /// The last line.
-    End(Totals),
+    End(Totals, Deletions),
 }
 
 /// The first line of a history file, which describes the export.
@@ -97,6 +99,7 @@ struct Fields {
     end: bool,
     slots: u64,
     messages: u64,
+    deletions: Option<String>,
 }
 
 impl Line {
@@ -109,8 +112,12 @@ impl Line {
             .to_string(),
             Line::Slot { slot, state } => json!({ "slot": slot, "state": STANDARD.encode(state) }).to_string(),
             Line::Message(record) => message(record)?,
-            Line::End(Totals { slots, messages }) => {
-                json!({ "end": true, "slots": slots, "messages": messages }).to_string()
+            Line::End(Totals { slots, messages }, deletions) => {
+                let mut end = json!({ "end": true, "slots": slots, "messages": messages });
+                if !deletions.is_empty() {
+                    end["deletions"] = STANDARD.encode(serde_json::to_vec(deletions).ok()?).into();
+                }
+                end.to_string()
             }
         })
     }
@@ -131,7 +138,10 @@ impl Line {
             }
             Fields { frame: Some(frame), .. } => Ok(Line::Message(record(&fields, frame)?)),
             Fields { slot: Some(number), state: Some(state), .. } => slot(*number, state),
-            Fields { end: true, slots, messages, .. } => Ok(Line::End(Totals { slots: *slots, messages: *messages })),
+            Fields { end: true, slots, messages, .. } => {
+                let deletions = fields.deletions.as_deref().map(deletions).transpose()?;
+                Ok(Line::End(Totals { slots: *slots, messages: *messages }, deletions.unwrap_or_default()))
+            }
             Fields { .. } => Err("is none of header, slot, message and end".to_owned()),
         }
     }
@@ -167,6 +177,10 @@ fn slot(slot: u16, state: &str) -> Result<Line, String> {
     Resume::decode(state.clone())
         .map(|_| Line::Slot { slot, state })
         .ok_or_else(|| "has an invalid slot state".to_owned())
+}
+
+fn deletions(text: &str) -> Result<Deletions, String> {
+    serde_json::from_slice(&decode_base64("deletions", text)?).map_err(|_| "has invalid deletions".to_owned())
 }
 
 fn record(fields: &Fields, frame: &str) -> Result<Record, String> {
@@ -226,8 +240,8 @@ impl FileValidator {
                 *newest = record.n;
                 self.seen.messages += 1;
             }
-            Line::End(totals) if *totals == self.seen => self.ended = true,
-            Line::End(totals) => {
+            Line::End(totals, _) if *totals == self.seen => self.ended = true,
+            Line::End(totals, _) => {
                 return Err(format!(
                     "ends {} messages and {} slots, but the file has {} and {}",
                     totals.messages, totals.slots, self.seen.messages, self.seen.slots

@@ -12,10 +12,12 @@ mod cluster;
 mod export;
 mod import;
 mod input;
+mod newest;
 mod offline;
 mod output;
 mod progress;
 mod restore;
+mod verify;
 
 use std::path::{Path, PathBuf};
 
@@ -44,6 +46,8 @@ struct Summary {
     clean: bool,
     /// The messages that an export left out.
     damaged: u64,
+    /// The exported store had to be rebuilt, so an unknown number of messages may be missing.
+    was_rebuilt: bool,
 }
 
 pub(super) fn run(command: &HistoryCommand) -> Exit {
@@ -68,6 +72,9 @@ pub(super) fn run(command: &HistoryCommand) -> Exit {
     }
     if summary.damaged > 0 {
         return fail(format_args!("the export is usable, but lacks {} damaged messages", summary.damaged));
+    }
+    if summary.was_rebuilt {
+        return fail(format_args!("the export is usable, but may lack messages that the damaged store has lost"));
     }
     Exit::Ok
 }

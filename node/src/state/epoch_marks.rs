@@ -15,7 +15,7 @@ use super::replicated_set::ReplicatedSet;
 const MARKS_MAX: usize = 16_384;
 
 /// The hash of a room's key, and the number of its last deletion.
-type Mark = (u64, u64);
+pub(crate) type Mark = (u64, u64);
 
 /// The marks of the rooms whose history was deleted most recently.
 #[derive(Debug, Default)]
@@ -31,7 +31,11 @@ impl EpochMarks {
     /// A mark for `room` that is newer than all known ones, even if a clock was ahead.
     pub(crate) fn next(&self, room: &RoomKey, now_ms: u64) -> Mark {
         let newest = self.0.load().values().copied().max().unwrap_or(0);
-        (xxh3_64(room.as_bytes()), now_ms.max(newest.saturating_add(1)))
+        EpochMarks::mark(room, now_ms.max(newest.saturating_add(1)))
+    }
+
+    pub(super) fn mark(room: &RoomKey, number: u64) -> Mark {
+        (xxh3_64(room.as_bytes()), number)
     }
 }
 

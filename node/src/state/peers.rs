@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mesh::SeedStatus;
+use mesh::{Member, MemberState, SeedStatus};
 
 use super::{NodeState, node::others};
 
@@ -35,6 +35,12 @@ impl Census {
     pub(crate) fn expected(&self) -> usize {
         let seeded = self.seeds.as_ref().map_or(0, |seeds| seeds.listed + seeds.unresolved.len());
         self.configured.max(seeded).max(1)
+    }
+
+    /// The number of members that have disappeared without draining.
+    pub(crate) fn crashed(node: &NodeState) -> usize {
+        let has_crashed = |member: &&Member| member.state == MemberState::Down && !member.left;
+        node.mesh.as_ref().map_or(0, |mesh| mesh.view().outside.iter().filter(has_crashed).count())
     }
 
     /// The number of expected nodes that are absent.

@@ -5,17 +5,19 @@
 //!
 //! Invariant: a repair changes no role, epoch or marker. Two nodes can therefore repair each other's copy of one slot.
 
+mod survey;
 mod transfer;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mesh::wire::message::Frame;
-use persistence::{Damage, Record};
+use mesh::{Responder, wire::message::Frame};
+use persistence::{Damage, Record, Store};
 use tokio::time::timeout;
 
 use super::NodeState;
 use crate::runtime::clock;
-pub(crate) use transfer::{KIND, serve};
+pub(crate) use survey::damaged_rooms;
+pub(crate) use transfer::KIND;
 
 /// The pause between two background repairs of all damaged slots.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -40,6 +42,11 @@ pub(crate) async fn run(node: &NodeState) {
             let _ = timeout(due.saturating_duration_since(clock::now()), node.repairs.added()).await;
         }
     }
+}
+
+/// Replies to a peer's request of [`KIND`]: for the list of damaged rooms if it is empty, and otherwise for records.
+pub(crate) fn serve(store: &Store, request: &[u8], responder: Responder) {
+    if request.is_empty() { survey::serve(store, responder) } else { transfer::serve(store, request, responder) }
 }
 
 /// Flags those `records` of one slot that are next to a damaged one, so that a copy of them reports the loss too.

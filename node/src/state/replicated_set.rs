@@ -14,6 +14,8 @@ use std::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::files::durable::sync_parent;
+
 /// A grow-only set that is replicated to every node.
 pub(crate) trait ReplicatedSet {
     type Entry: Clone + Serialize + DeserializeOwned + Send + Sync;
@@ -90,7 +92,13 @@ pub(super) fn write(facts: &impl Serialize, file: &Path) -> io::Result<()> {
     let mut out = fs::File::create(&new)?;
     out.write_all(&json(facts))?;
     out.sync_all()?;
-    fs::rename(new, file)
+    fs::rename(new, file)?;
+    sync_parent(file)
+}
+
+/// Writes a set to its file in a data directory.
+pub(crate) fn save<T: ReplicatedSet>(set: &T, directory: &Path) -> io::Result<()> {
+    write(&set.all(), &file(directory, T::KIND))
 }
 
 #[cfg(test)]

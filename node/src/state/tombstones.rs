@@ -8,17 +8,18 @@
 //! - Each deletion gives the room a new epoch: the slot's epoch XOR a mask derived from the tombstone and from
 //!   the room's mark (`epoch_marks`).
 
-use std::{collections::HashMap, path::Path, sync::Arc};
+use std::{collections::HashMap, io, path::Path, sync::Arc};
 
 use arc_swap::ArcSwap;
 use mesh::{
     room::RoomKey,
     slot::{Retention, RetentionLimits},
 };
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::state::{
-    epoch_marks::EpochMarks,
+    epoch_marks::{EpochMarks, Mark},
     replicated_set::{self, ReplicatedSet},
     settings::SharedSettings,
 };
@@ -34,6 +35,24 @@ pub(crate) struct Tombstones {
     marks: EpochMarks,
 }
 
+/// The tombstones and the epoch marks of a data directory, as an export carries them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deletions {
+    tombstones: Vec<Tombstone>,
+    marks: Vec<Mark>,
+}
+
+impl Deletions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tombstones.is_empty() && self.marks.is_empty()
+    }
+
+    /// Adds the mark of a room whose history was deleted at this time.
+    pub(crate) fn add_mark(&mut self, room: &RoomKey, time_ms: u64) {
+        self.marks.push(EpochMarks::mark(room, time_ms));
+    }
+}
+
 impl Tombstones {
     /// Loads the tombstones from a data directory.
     pub(crate) fn read(directory: &Path) -> Tombstones {
@@ -41,6 +60,27 @@ impl Tombstones {
         forgotten.add(&replicated_set::read(directory, Tombstones::KIND));
         forgotten.marks.merge(replicated_set::read(directory, EpochMarks::KIND));
         forgotten
+    }
+
+    /// Everything that decides the epochs of rooms with deleted history.
+    pub(crate) fn deletions(&self) -> Deletions {
+        Deletions { tombstones: self.all(), marks: self.marks.all() }
+    }
+
+    /// Adds deletions to the files of a data directory that no node uses.
+    pub(crate) fn import(directory: &Path, Deletions { tombstones, marks }: Deletions) -> io::Result<()> {
+        let all = Tombstones::read(directory);
+        if !tombstones.is_empty() {
+            if !all.add(&tombstones) {
+                return Err(io::Error::other("too many rooms have deleted history"));
+            }
+            replicated_set::save(&all, directory)?;
+        }
+        if !marks.is_empty() {
+            all.marks.merge(marks);
+            replicated_set::save(&all.marks, directory)?;
+        }
+        Ok(())
     }
 
     /// The marks of the rooms whose deletion is in their log.

@@ -59,3 +59,27 @@ fn records_before_a_deletion_are_erased_whenever_they_arrive() {
         assert!(everything(&store) == [ballast(), secret(4)]);
     }
 }
+
+#[test]
+fn a_raised_ttl_applies_without_a_restart() {
+    struct Raised;
+
+    impl Retention for Raised {
+        fn readable(&self, _: &[u8]) -> Vec<Window> {
+            Vec::new()
+        }
+
+        fn longest_ttl(&self) -> Duration {
+            10 * MINUTE
+        }
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let kind = crate::Kind::Sled(crate::Config { retention: Duration::from_secs(1), ..crate::Config::new(dir.path()) });
+    let store = crate::open_with(kind, Arc::new(Raised), NOW).unwrap().store;
+    let aged = |n, age_ms| Record { time_ms: NOW - age_ms, ..record(n) };
+    store.append(vec![aged(1, 1_800_000), aged(2, 60_000)]).unwrap();
+    assert!(confirm(&store));
+    until(|| !offsets(&store).contains(&1));
+    assert_eq!(offsets(&store), [2]);
+}

@@ -30,6 +30,14 @@ impl Retention for StoreRetention {
         }
     }
 
+    fn longest_ttl(&self) -> Duration {
+        match self {
+            StoreRetention::Starting(policy) => policy.longest_ttl(),
+            // A worker can request a longer recovery window at any time, which the store's policy allows for.
+            StoreRetention::Running(live, _) => live.load().store_policy().longest_ttl(),
+        }
+    }
+
     fn deleted_before(&self) -> Vec<(u16, Bytes, u64)> {
         let StoreRetention::Running(_, tombstones) = self else { return Vec::new() };
         let keyed =

@@ -72,7 +72,7 @@ fn state() -> Line {
 }
 
 fn end(slots: u64, messages: u64) -> String {
-    text(&Line::End(Totals { slots, messages }))
+    text(&Line::End(Totals { slots, messages }, Deletions::default()))
 }
 
 /// Validates the lines. An error holds the number of the first refused line and the reason.

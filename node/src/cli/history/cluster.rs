@@ -44,14 +44,16 @@ impl<'a> Cluster<'a> {
 
     /// Visits the messages of a slot, each with the size of its room. Returns `false` if they moved meanwhile, so that
     /// the caller must begin again.
+    ///
+    /// After a scan of several pages, `first` has the end of that scan, so that it can repeat it.
     pub(super) fn scan(
         &self,
-        slot: u16,
-        headers_only: bool,
+        first: &mut ScanRequest,
         mut visit: impl FnMut(Frame, u32) -> anyhow::Result<()>,
     ) -> anyhow::Result<bool> {
-        let mut next = Some(ScanRequest { slot, headers_only, ..ScanRequest::default() });
+        let mut next = Some(first.clone());
         while let Some(request) = next {
+            first.upto.clone_from(&request.upto);
             let page: ScanAnswer = retry(|| self.scan.post(&request))?;
             if page.moved {
                 return Ok(false);
@@ -64,9 +66,34 @@ impl<'a> Cluster<'a> {
         Ok(true)
     }
 
+    /// Reads what a slot holds, without the payloads.
+    pub(super) fn headers<T: Default>(&self, slot: u16, add: impl Fn(&mut T, &Frame, u32)) -> anyhow::Result<T> {
+        loop {
+            let (mut found, mut first) =
+                (T::default(), ScanRequest { slot, headers_only: true, ..ScanRequest::default() });
+            let is_complete = self.scan(&mut first, |frame, size| {
+                add(&mut found, &frame, size);
+                Ok(())
+            })?;
+            if is_complete {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// How many of these messages of one slot are within the cluster's retention; `None` if the node's version cannot
+    /// count them.
+    pub(super) fn count_retained(&self, frames: Vec<EncodedFrame>) -> Result<Option<usize>, AdminError> {
+        let request = RestoreRequest { frames, dry_run: true };
+        match retry(|| self.restore.post::<RestoreAnswer>(&request)) {
+            Err(AdminError::Refused { status: 400, .. }) => Ok(None),
+            answer => Ok(Some(answer?.added)),
+        }
+    }
+
     /// Sends messages of one slot until all are handled, and returns how many were added.
     pub(super) fn restore(&self, frames: Vec<EncodedFrame>) -> Result<usize, AdminError> {
-        let (mut request, mut added) = (RestoreRequest { frames }, 0);
+        let (mut request, mut added) = (RestoreRequest { frames, dry_run: false }, 0);
         while !request.frames.is_empty() {
             let answer: RestoreAnswer = retry(|| self.restore.post(&request))?;
             request.frames.drain(..answer.handled.min(request.frames.len()));

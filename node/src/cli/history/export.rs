@@ -16,21 +16,21 @@ pub(super) fn run(dir: &Path, file: Option<&Path>) -> anyhow::Result<Summary> {
     anyhow::ensure!(persistence::holds_store(dir), "there is no store in {}", dir.display());
     let mut out = Output::create(file)?;
     let offline = OfflineStore::open(dir)?;
-    let written = write(&offline, dir, &mut out);
+    let tombstones = Tombstones::read(dir);
+    let written = write(&offline, &tombstones, &mut out);
     // The store is closed even if writing has failed.
     offline.close()?;
     let summary = written?;
-    out.finish()?;
+    out.finish(tombstones.deletions())?;
     Ok(summary)
 }
 
-fn write(offline: &OfflineStore, dir: &Path, out: &mut Output) -> anyhow::Result<Summary> {
+fn write(offline: &OfflineStore, tombstones: &Tombstones, out: &mut Output) -> anyhow::Result<Summary> {
     out.put_header(offline.clean)?;
     // The resume state of a replicated slot is valid only together with its replica, so it is not exported.
     for (slot, state) in offline.states.iter().filter_map(|(slot, saved)| Some((*slot, Resume::from_saved(saved)?))) {
         out.put(&Line::Slot { slot, state: state.encode() })?;
     }
-    let tombstones = Tombstones::read(dir);
     // An edited message is exported as it is now, so the record of the edit is not needed.
     let is_obsolete = |record: &Record| {
         RoomKey::from_bytes(record.room.clone())
@@ -44,5 +44,6 @@ fn write(offline: &OfflineStore, dir: &Path, out: &mut Output) -> anyhow::Result
         rooms.insert(record.room.clone());
         out.put(&Line::Message(record))
     })?;
-    Ok(Summary { rooms: rooms.len(), totals: out.written().totals, clean: offline.clean, damaged })
+    let (totals, was_rebuilt) = (out.written().totals, offline.was_rebuilt());
+    Ok(Summary { rooms: rooms.len(), totals, clean: offline.clean, damaged, was_rebuilt })
 }

@@ -7,13 +7,18 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use anyhow::Context as _;
 use bytes::Bytes;
+use mesh::wire::message::Frame;
 use persistence::Record;
 
 use super::input::Input;
 use super::offline::OfflineStore;
 use super::{Summary, refuse_if_in_use};
-use crate::cli::archive::Line;
+use crate::{
+    cli::archive::Line,
+    state::tombstones::{Deletions, Tombstones},
+};
 
 /// Messages are appended to the store in batches of about this size.
 const GROUP_BYTES: usize = 256 << 10;
@@ -26,14 +31,14 @@ pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Summary> {
         match line {
             Line::Message(record) => drop(slots.insert(record.slot)),
             Line::Slot { slot, .. } => drop(slots.insert(slot)),
-            Line::Header(_) | Line::End(_) => {}
+            Line::Header(_) | Line::End(..) => {}
         }
         Ok(())
     })?;
     let mut offline = OfflineStore::open(dir)?;
-    let filled = ensure_slots_unused(&offline, &slots).and_then(|()| fill(&mut offline, file));
+    let filled = ensure_slots_unused(&offline, &slots).and_then(|()| fill(&mut offline, dir, file));
     offline.close()?;
-    filled.map(|clean| Summary { rooms, totals, clean, damaged: 0 })
+    filled.map(|clean| Summary { rooms, totals, clean, damaged: 0, was_rebuilt: false })
 }
 
 /// Fails if the store has, or once had, messages in any of these slots.
@@ -51,22 +56,32 @@ fn ensure_slots_unused(offline: &OfflineStore, slots: &BTreeSet<u16>) -> anyhow:
 }
 
 /// Appends the file's messages to the store. Returns whether the exported store was closed cleanly.
-fn fill(offline: &mut OfflineStore, file: &Input) -> anyhow::Result<bool> {
+fn fill(offline: &mut OfflineStore, dir: &Path, file: &Input) -> anyhow::Result<bool> {
     let mut clean = false;
     let mut group: Vec<Record> = Vec::new();
     let mut bytes = 0;
     let mut begun: BTreeSet<(u16, Bytes)> = BTreeSet::new();
-    let mut states = Vec::new();
+    let (mut states, mut deletions) = (Vec::new(), Deletions::default());
     let done = file.each_line(|line| {
         match line {
             Line::Header(header) => clean = header.clean,
             Line::Slot { slot, state } => states.push((slot, state)),
             Line::Message(record) => {
+                // A file without `deletions` has only the record of each deletion. The room's mark was taken from the
+                // clock just after that, so the room keeps its epoch or gets a new one, but never its earlier one.
+                if let Some(frame) = Frame::decode(record.body.clone()).ok().filter(Frame::is_deletion) {
+                    deletions.add_mark(&frame.room, frame.time_ms);
+                }
                 bytes += record.body.len();
                 begun.insert((record.slot, record.room.clone()));
                 group.push(record);
             }
-            Line::End(_) => bytes = GROUP_BYTES,
+            Line::End(_, listed) => {
+                bytes = GROUP_BYTES;
+                if !listed.is_empty() {
+                    deletions = listed;
+                }
+            }
         }
         if bytes >= GROUP_BYTES {
             offline.append(&group)?;
@@ -74,6 +89,7 @@ fn fill(offline: &mut OfflineStore, file: &Input) -> anyhow::Result<bool> {
         }
         Ok(())
     });
+    let done = done.and_then(|_| Tombstones::import(dir, deletions).context("cannot save the deletions"));
     if let Err(error) = done {
         for (slot, room) in &begun {
             offline.forget(*slot, room)?;

@@ -54,6 +54,11 @@ impl OfflineStore {
         Ok(OfflineStore { store: opened.store, heads: opened.heads.unwrap_or_default(), states, clean })
     }
 
+    /// Whether opening had to rebuild the store, which may then lack messages.
+    pub(super) fn was_rebuilt(&self) -> bool {
+        self.store.was_rebuilt()
+    }
+
     /// Visits every intact message once, by slot and offset, and returns the number of damaged ones. The messages next
     /// to those carry a notice of the loss.
     pub(super) fn scan(&self, mut visit: impl FnMut(Record) -> anyhow::Result<()>) -> anyhow::Result<u64> {

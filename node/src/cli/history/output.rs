@@ -11,7 +11,9 @@ use anyhow::Context as _;
 
 use crate::{
     cli::archive::{Header, Line, Totals},
+    files::durable::sync_parent,
     runtime::clock,
+    state::tombstones::Deletions,
 };
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -83,12 +85,14 @@ impl Output {
     }
 
     /// Writes the end line, and gives the file its name.
-    pub(super) fn finish(mut self) -> anyhow::Result<Written> {
-        self.put(&Line::End(self.written.totals))?;
+    pub(super) fn finish(mut self, deletions: Deletions) -> anyhow::Result<Written> {
+        self.put(&Line::End(self.written.totals, deletions))?;
         self.writer.flush().context("cannot write the file")?;
         if let Some((part, path)) = &self.names {
             self.writer.get_ref().sync_all()?;
             fs::rename(part, path)?;
+            sync_parent(path)
+                .with_context(|| format!("{} was written, but may not survive a crash", path.display()))?;
             self.names = None;
         }
         Ok(self.written)

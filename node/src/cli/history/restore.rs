@@ -3,6 +3,7 @@
 //! Invariants:
 //! - The whole file is validated before the first message is sent.
 //! - Only messages that would change their slot are sent, so a second run continues an interrupted one.
+//! - The report comes from reading the cluster afterwards, because a store can drop what it has accepted.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +11,16 @@ use anyhow::Context as _;
 use mesh::{slot::Inventory, wire::message::Frame};
 use serde_json::json;
 
-use super::{FileArgs, cluster::Cluster, input::Input, progress::Progress};
+use super::{
+    FileArgs,
+    cluster::Cluster,
+    input::Input,
+    progress::Progress,
+    verify::{self, Outcome, Sent},
+};
 use crate::{
     api::backup::{EncodedFrame, RESTORE_FRAMES_MAX},
-    cli::{Exit, archive::Line, print_line},
+    cli::{Exit, archive::Line, print_error, print_line},
     runtime::clock,
 };
 
@@ -24,16 +31,36 @@ pub(super) fn run(args: &FileArgs) -> anyhow::Result<Exit> {
     let (cluster, input, messages) = prepare(args).context("nothing was restored")?;
     let mut restore = Restore::default();
     restore.load(&cluster, &input, messages).context("the restore is incomplete: run it again to continue")?;
-    let (added, present, expired) =
-        (restore.added, messages.saturating_sub(restore.sent), restore.sent.saturating_sub(restore.added));
-    print_line(if args.node.json {
-        json!({ "messages": messages, "added": added, "present": present, "expired": expired }).to_string()
-    } else {
-        format!(
-            "restored {added} of {messages} messages; {present} were present, deleted or superseded; {expired} were beyond history.ttl or in rooms without history"
-        )
-    });
-    Ok(Exit::Ok)
+    let outcome = verify::run(&cluster, &input, &restore.sent);
+    let outcome = outcome.context("all messages were sent, but the result is unknown: run the restore again")?;
+    print_line(if args.node.json { summary_json(messages, outcome) } else { summary_text(messages, outcome) });
+    if outcome.dropped == 0 {
+        return Ok(Exit::Ok);
+    }
+    print_error(format_args!(
+        "error: the cluster has not kept {} messages; if its stores are full, raise store.max_bytes and restore again",
+        outcome.dropped
+    ));
+    Ok(Exit::Unhealthy)
+}
+
+fn summary_json(messages: u64, Outcome { added, present, expired, excess, dropped }: Outcome) -> String {
+    let mut summary = json!({ "messages": messages, "added": added, "present": present, "expired": expired });
+    for (name, count) in [("excess", excess), ("dropped", dropped)].into_iter().filter(|(_, count)| *count > 0) {
+        summary[name] = count.into();
+    }
+    summary.to_string()
+}
+
+fn summary_text(messages: u64, Outcome { added, present, expired, excess, dropped }: Outcome) -> String {
+    let mut parts = vec![
+        format!("restored {added} of {messages} messages"),
+        format!("{present} were present, deleted or superseded"),
+        format!("{expired} were beyond history.ttl or in rooms without history"),
+    ];
+    parts.extend((excess > 0).then(|| format!("{excess} were beyond history.size")));
+    parts.extend((dropped > 0).then(|| format!("{dropped} were dropped")));
+    parts.join("; ")
 }
 
 /// Reaches the cluster, validates the file and counts its messages.
@@ -56,8 +83,7 @@ struct Restore {
     batch: Vec<EncodedFrame>,
     batch_bytes: usize,
     changed_slots: BTreeSet<u16>,
-    sent: u64,
-    added: u64,
+    sent: Sent,
 }
 
 impl Restore {
@@ -78,18 +104,13 @@ impl Restore {
     }
 
     fn add(&mut self, cluster: &Cluster<'_>, frame: Frame) -> anyhow::Result<()> {
-        while self.slot != Some(frame.slot) {
+        if self.slot != Some(frame.slot) {
             self.end_slot(cluster)?;
-            self.inventory = Inventory::default();
-            let is_complete = cluster.scan(frame.slot, true, |stored, size| {
-                self.inventory.add(&stored, size);
-                Ok(())
-            })?;
-            self.slot = is_complete.then_some(frame.slot);
+            (self.slot, self.inventory) = (Some(frame.slot), cluster.headers(frame.slot, Inventory::add)?);
         }
-        let Some(bytes) = self.inventory.select(frame, clock::wall_ms()).map(|frame| frame.encode()) else {
-            return Ok(());
-        };
+        let selected = self.inventory.select(frame, clock::wall_ms());
+        self.sent.messages.push(selected.is_some());
+        let Some(bytes) = selected.map(|frame| frame.encode()) else { return Ok(()) };
         if self.batch.len() == RESTORE_FRAMES_MAX || self.batch_bytes + bytes.len() > BATCH_BYTES {
             self.send(cluster)?;
         }
@@ -109,8 +130,11 @@ impl Restore {
     }
 
     fn send(&mut self, cluster: &Cluster<'_>) -> anyhow::Result<()> {
-        (self.sent, self.batch_bytes) = (self.sent + self.batch.len() as u64, 0);
-        self.added += cluster.restore(std::mem::take(&mut self.batch))? as u64;
+        let count = self.batch.len();
+        let accepted = cluster.restore(std::mem::take(&mut self.batch))?;
+        self.batch_bytes = 0;
+        self.sent.accepted += accepted as u64;
+        self.sent.skipped += count.saturating_sub(accepted) as u64;
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Replies to a peer's request. A request that is invalid or fails is refused by dropping its responder.
-pub(crate) fn serve(store: &Store, request: &[u8], responder: Responder) {
+pub(super) fn serve(store: &Store, request: &[u8], responder: Responder) {
     let Some(query) = decode_request(request) else { return };
     drop(store.read(query, move |page| {
         let (Ok(page), mut reply) = (page, Vec::new()) else { return };

@@ -1,0 +1,14 @@
+//! Makes a renamed file survive a crash of the machine.
+
+use std::{fs::File, io, path::Path};
+
+/// Syncs the directory that holds `file`. A file system that cannot sync directories is no error.
+pub(crate) fn sync_parent(file: &Path) -> io::Result<()> {
+    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    match File::open(parent).and_then(|directory| directory.sync_all()) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => Ok(()),
+        // A drop box can be written to, but not opened.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        result => result,
+    }
+}
