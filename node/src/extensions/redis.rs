@@ -61,6 +61,7 @@ mod request_handler;
 pub(crate) mod requests;
 pub(crate) mod resp;
 mod responses;
+mod sentinel;
 mod subscriber;
 mod survey;
 

@@ -1,4 +1,4 @@
-//! One connection to Redis, with authentication and a liveness check.
+//! One connection to Redis, with authentication and a liveness check. It follows a Sentinel to the primary.
 //!
 //! Invariants:
 //! - No call waits longer than `IDLE_TIMEOUT` without progress, except `next`, whose caller also calls `ping`.
@@ -20,7 +20,10 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use super::resp::{NotRedis, Part, Replies, Reply, put_command};
+use super::{
+    resp::{NotRedis, Part, Replies, Reply, put_command},
+    sentinel,
+};
 use crate::{
     config::{Redis, RedisUrl, read_password_file},
     logging::log_limit::excerpt,
@@ -57,6 +60,8 @@ pub(crate) enum LinkError {
     /// The server is a replica, so messages published there do not reach the primary's subscribers.
     #[error("Redis is a replica (READONLY); bridge.redis.url must lead to the primary")]
     Replica,
+    #[error("bridge.redis.url leads to a Redis Sentinel that {0}")]
+    Sentinel(String),
     /// The password file or the TLS configuration is unusable.
     #[error("{0}")]
     File(String),
@@ -73,30 +78,79 @@ pub(crate) struct Link {
     pinged: Option<Instant>,
 }
 
+/// The kind of server at an address.
+enum Server {
+    Redis(Link),
+    Sentinel { primary: RedisUrl },
+}
+
 impl Link {
-    /// Connects and authenticates. `limit` bounds the size of each part of a reply, and `name` appears in `CLIENT
-    /// LIST`.
+    /// Connects and authenticates, at the current primary if `url` leads to a Sentinel. `limit` bounds the size of each
+    /// part of a reply, and `name` appears in `CLIENT LIST`.
     ///
     /// # Errors
-    /// Redis is unreachable or rejects the credentials.
+    /// Redis is unreachable or rejects the credentials, or a Sentinel cannot be followed.
     pub(crate) async fn open(settings: &Redis, url: &RedisUrl, name: &str, limit: usize) -> Result<Link, LinkError> {
+        let primary = match Link::dial(settings, url, name, limit).await? {
+            Server::Redis(link) => return Ok(link),
+            Server::Sentinel { primary } => primary,
+        };
+        let why = match Link::dial(settings, &primary, name, limit).await {
+            Ok(Server::Redis(link)) => return Ok(link),
+            Ok(Server::Sentinel { .. }) => "it is another Sentinel".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(LinkError::Sentinel(format!("reports the primary {}, which cannot be used: {why}", excerpt(&primary))))
+    }
+
+    async fn dial(settings: &Redis, url: &RedisUrl, name: &str, limit: usize) -> Result<Server, LinkError> {
         let opened = timeout(IDLE_TIMEOUT, async {
             let stream = connect(url, settings.ca_file.as_deref()).await?;
             let mut link = Link { stream, replies: Replies::new(limit), pinged: None };
-            link.authenticate(settings, url, name).await?;
-            Ok(link)
+            let authenticated = link.authenticate(settings, url).await;
+            // A Sentinel often has no password although its primary has one, and then refuses `AUTH`.
+            if matches!(authenticated, Ok(()) | Err(LinkError::Refused(_))) {
+                match link.find_primary(url).await {
+                    Ok(Some(primary)) => return Ok(Server::Sentinel { primary }),
+                    Err(error) if authenticated.is_ok() || matches!(error, LinkError::Sentinel(_)) => {
+                        return Err(error);
+                    }
+                    Ok(None) | Err(_) => {}
+                }
+            }
+            authenticated?;
+            link.set_name(name).await?;
+            Ok(Server::Redis(link))
         });
         opened.await.unwrap_or(Err(LinkError::TimedOut))
     }
 
-    async fn authenticate(&mut self, settings: &Redis, url: &RedisUrl, name: &str) -> Result<(), LinkError> {
-        if let Some(file) = &settings.password_file {
-            let password = read_password_file(file).map_err(LinkError::File)?;
-            let mut args: Vec<&[u8]> = vec![b"AUTH"];
-            args.extend(url.user.as_deref().map(str::as_bytes));
-            args.push(password.as_bytes());
-            self.request(&args).await?;
+    async fn authenticate(&mut self, settings: &Redis, url: &RedisUrl) -> Result<(), LinkError> {
+        let Some(file) = &settings.password_file else { return Ok(()) };
+        let password = read_password_file(file).map_err(LinkError::File)?;
+        let mut args: Vec<&[u8]> = vec![b"AUTH"];
+        args.extend(url.user.as_deref().map(str::as_bytes));
+        args.push(password.as_bytes());
+        self.request(&args).await
+    }
+
+    /// The address of the primary if this server is a Sentinel.
+    async fn find_primary(&mut self, url: &RedisUrl) -> Result<Option<RedisUrl>, LinkError> {
+        self.replies.flatten_lists(Some(sentinel::PARTS_MAX));
+        let reply = self.query(&[b"SENTINEL", b"MASTERS"]).await;
+        self.replies.flatten_lists(None);
+        match reply {
+            Ok(reply) => sentinel::primary(&reply, url).map(Some).map_err(LinkError::Sentinel),
+            // Redis checks permissions only for the commands that it has.
+            Err(LinkError::Refused(why)) if why.starts_with("NOPERM") => {
+                Err(LinkError::Sentinel("does not allow SENTINEL MASTERS; add +sentinel|masters to its ACL".to_owned()))
+            }
+            Err(LinkError::Refused(_)) => Ok(None),
+            Err(error) => Err(error),
         }
+    }
+
+    async fn set_name(&mut self, name: &str) -> Result<(), LinkError> {
         // The user's ACL may forbid `CLIENT SETNAME`. The connection then has no name.
         match self.request(&[b"CLIENT", b"SETNAME", name.replace(char::is_whitespace, "-").as_bytes()]).await {
             Err(LinkError::Refused(_)) | Ok(()) => {}

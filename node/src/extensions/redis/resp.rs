@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A part larger than the limit is never buffered. It is skipped as it arrives (`Part::TooLarge`).
-//! - A reply is at most a flat list, because no command used here returns nested lists.
+//! - A reply is at most a flat list. The one command that returns a list of lists has them flattened.
 //! - Any input parses to replies or an error.
 
 use std::ops::RangeInclusive;
@@ -61,11 +61,13 @@ pub(crate) struct Replies {
     list: Option<(Reply, usize)>,
     /// The lengths that a list may have.
     lengths: RangeInclusive<i64>,
+    /// Whether the parts of an inner list count as parts of the outer one. Otherwise it is an error.
+    flattens: bool,
 }
 
 impl Replies {
     pub(crate) fn new(limit: usize) -> Replies {
-        Replies { buffer: BytesMut::new(), limit, skip: 0, list: None, lengths: 1..=PARTS_MAX }
+        Replies { buffer: BytesMut::new(), limit, skip: 0, list: None, lengths: 1..=PARTS_MAX, flattens: false }
     }
 
     /// Changes the limit for the parts that follow.
@@ -76,6 +78,13 @@ impl Replies {
     /// Accepts lists of up to `parts` parts. An empty one is returned as [`Part::Null`].
     pub(crate) fn allow_lists(&mut self, parts: u16) {
         self.lengths = 0..=parts.into();
+    }
+
+    /// Accepts lists of lists with up to `parts` parts in all, and returns each as one list. With `None`, accepts only
+    /// the short, flat lists of a new parser.
+    pub(crate) fn flatten_lists(&mut self, parts: Option<u16>) {
+        self.lengths = parts.map_or(1..=PARTS_MAX, |parts| 0..=parts.into());
+        self.flattens = parts.is_some();
     }
 
     /// The buffer to append received bytes to. Afterwards, call [`Replies::poll`] until it returns `None`.
@@ -121,6 +130,13 @@ impl Replies {
                     }
                     self.buffer.advance(end + 2);
                     self.list = Some((Vec::new(), usize::try_from(number).map_err(|_| NotRedis)?));
+                }
+                b'*' if self.flattens && number > 0 => {
+                    let (_, count) = self.list.as_mut().ok_or(NotRedis)?;
+                    let total = i64::try_from(*count).ok().and_then(|count| count.checked_add(number - 1));
+                    let total = total.filter(|total| self.lengths.contains(total)).ok_or(NotRedis)?;
+                    *count = usize::try_from(total).map_err(|_| NotRedis)?;
+                    self.buffer.advance(end + 2);
                 }
                 b'$' if number >= 0 => return self.bytes(end + 2, usize::try_from(number).map_err(|_| NotRedis)?),
                 b'$' => return Ok(Some(self.line(end, |_| Part::Null))),
