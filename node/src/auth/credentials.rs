@@ -25,9 +25,11 @@ pub(super) fn token_of(client: &Handshake<'_>, settings: &Auth) -> Result<Option
     Ok(in_auth.as_deref().and_then(present).or_else(in_header).or_else(in_query).or_else(in_cookie))
 }
 
-/// Strips surrounding white space, a cookie's quotes and a `Bearer` prefix from a token.
+/// Strips leading white space, a cookie's quotes, a `Bearer` prefix and a file's line end from a token. Any other
+/// character after the last dot belongs to the signature.
 pub(crate) fn trim_token(text: &str) -> &str {
-    let text = text.trim_matches(|c: char| c.is_whitespace() || c == '"' || c == '\u{feff}');
+    let text = text.trim_start_matches(|c: char| c.is_whitespace() || c == '"' || c == '\u{feff}');
+    let text = text.trim_end_matches(['"', '\r', '\n']);
     after_bearer(text).unwrap_or(text)
 }
 
@@ -48,5 +50,5 @@ fn after_bearer(text: &str) -> Option<&str> {
     if rest.is_empty() {
         return Some(rest);
     }
-    [" ", "%20", "+"].iter().find_map(|space| rest.strip_prefix(space)).map(str::trim)
+    [" ", "%20", "+"].iter().find_map(|space| rest.strip_prefix(space)).map(str::trim_start)
 }

@@ -11,11 +11,16 @@
 //! - Claims are not parsed before the signature is verified.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use protocol::socketio::Args;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
 
 use super::BadToken;
 use crate::config::token_keys::Keys;
+
+/// The deepest nesting in a header or in claims. `info` is passed to other clients and to the backend, whose parsers
+/// may recurse.
+const DEPTH_MAX: usize = 64;
 
 #[derive(Deserialize)]
 struct Header {
@@ -29,7 +34,7 @@ struct Header {
 pub(super) fn verify_signature(token: &str, keys: &Keys) -> Result<Vec<u8>, BadToken> {
     let (signed, signature) = token.rsplit_once('.').ok_or(BadToken::Malformed)?;
     let (header, claims) = signed.split_once('.').ok_or(BadToken::Malformed)?;
-    let header = decode(header)?;
+    let header = Some(decode(header)?).filter(|header| is_shallow(header)).ok_or(BadToken::Malformed)?;
     let header: Header = serde_json::from_slice(&header).map_err(|_| BadToken::Malformed)?;
     if header.alg != keys.algorithm().as_str() {
         return Err(BadToken::Algorithm(keys.algorithm()));
@@ -38,7 +43,12 @@ pub(super) fn verify_signature(token: &str, keys: &Keys) -> Result<Vec<u8>, BadT
         return Err(BadToken::Critical);
     }
     keys.check(header.kid.as_deref(), signed.as_bytes(), &decode(signature)?)?;
-    decode(claims)
+    let too_deep = || BadToken::Claims(format!("its claims are nested more than {DEPTH_MAX} levels deep").into());
+    Some(decode(claims)?).filter(|claims| is_shallow(claims)).ok_or_else(too_deep)
+}
+
+fn is_shallow(json: &[u8]) -> bool {
+    Args::text(String::from_utf8_lossy(json).into_owned()).check_depth(DEPTH_MAX).is_ok()
 }
 
 /// Whether a token is well-formed and has the right algorithm, but none of `keys` matches its key id.

@@ -446,6 +446,36 @@ fn a_token_grants_rooms_that_can_be_joined_and_no_more_than_a_socket_may_have() 
     assert_eq!(Auth::default().jwt.max_lifetime, Duration::from_secs(30 * 86_400));
 }
 
+#[test]
+fn a_blank_anywhere_in_the_signature_is_refused_but_a_line_end_after_it_is_not() {
+    let (gate, good) = (authenticator(&Auth::default()), signed(&ann()));
+    for at in good.rfind('.').unwrap() + 1..=good.len() {
+        for (prefix, blank) in [("", " "), ("", "\t"), ("", "\u{a0}"), ("Bearer ", " ")] {
+            let token = format!("{prefix}{}{blank}{}", &good[..at], &good[at..]);
+            assert!(gate.verify(&token, NOW_MS).is_err(), "{token:?}");
+        }
+    }
+    for token in [format!("{good}\r\n"), format!(" Bearer  {good}\n"), format!("\"{good}\"")] {
+        assert!(gate.verify(&token, NOW_MS).is_ok(), "{token:?}");
+    }
+}
+
+#[test]
+fn claims_are_at_most_64_levels_deep() {
+    let nested = |claim: &str, levels: usize| {
+        let (open, close) = ("[".repeat(levels - 1), "]".repeat(levels - 1));
+        let claims = format!(r#"{{"sub":"[[","exp":{},"{claim}":{open}{close}}}"#, NOW + 60);
+        let signed = format!("{}.{}", encoded(&json!({"alg": "HS256"})), URL_SAFE_NO_PAD.encode(claims));
+        verified(&format!("{signed}.{}", URL_SAFE_NO_PAD.encode(with_secret(SECRET)(signed.as_bytes()))))
+    };
+    for claim in ["info", "other"] {
+        assert!(nested(claim, 64).is_ok());
+        for levels in [65, 6_000] {
+            assert!(nested(claim, levels).unwrap_err().to_string().contains("more than 64 levels"), "{claim}");
+        }
+    }
+}
+
 proptest! {
     /// Mirrors the token fuzz target, so that the property is also checked without the fuzzer.
     #[test]
