@@ -30,11 +30,15 @@ use crate::{
 impl Slots {
     /// Handles a new cluster view, which may change the owners of slots.
     ///
-    /// Until its first view a node counts as standalone, so a cluster node passes one before any request.
+    /// Until its first view a node counts as standalone, so a cluster node passes one before any request. A slot that
+    /// was opened earlier continues in a new epoch, which merges with the cluster's as after a partition.
     pub fn handle_view(&mut self, view: &View, now: Instant, now_ms: u64) {
         self.cx.timers.set_time(now, now_ms);
         self.cx.timers.start_ticking(now);
+        let standalone = self.slots.logs().map(|(number, _)| number).filter(|number| !self.terms.contains(*number));
+        let standalone: Vec<u16> = standalone.collect();
         self.cx.liveness.note_view(view, now);
+        standalone.into_iter().for_each(|number| self.begin_epoch(number, now, now_ms));
         self.terms.active_mut().activate_all();
         self.presence.handle_table(&view.table, now);
         let numbers: Vec<u16> = self.slots.subscribers().map(|(number, _)| number).collect();

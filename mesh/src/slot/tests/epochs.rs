@@ -137,6 +137,28 @@ fn a_replica_that_is_left_alone_deduplicates_without_a_scan_of_its_disk() {
 }
 
 #[test]
+fn a_slot_that_was_opened_before_the_first_view_merges_with_the_cluster() {
+    let (mut world, room) = (World::new(3), room_of(0, 3));
+    world.isolate_first();
+    world.nodes[0] = Node::new(0, Limits::default(), BTreeMap::new());
+    world.pass(Duration::from_secs(7));
+    (0..3).for_each(|node| _ = world.join(node, &room, Want::Nothing));
+    world.publish_and_settle(1, &room, "cluster");
+    world.publish_and_settle(0, &room, "early");
+    assert_eq!(world.acked(0), ["early"]);
+    world.heal();
+    world.publish_and_settle(1, &room, "from the cluster");
+    world.publish_and_settle(0, &room, "to the cluster");
+    for node in 0..3 {
+        assert!(world.live(node, &room).ends_with(&["from the cluster".into(), "to the cluster".into()]), "{node}");
+        assert!(world.nodes[usize::from(node)].slots.unserved(world.now).is_empty());
+    }
+    let mut history = payloads(&world.history(2, &room, Want::Last(10)));
+    history.sort();
+    assert_eq!(history, ["cluster", "early", "from the cluster", "to the cluster"]);
+}
+
+#[test]
 fn a_slot_with_a_log_but_no_term_is_unserved() {
     let (mut world, room) = with_room(3, 0, &[0, 1]);
     assert!(world.nodes.iter().all(|node| node.slots.unserved(world.now).is_empty()));
