@@ -1,7 +1,8 @@
 //! Delays the handshake of a polling client that reconnects while its old connection still receives its last POST.
 //!
 //! The application then runs the old socket's `disconnect` handlers before the new one's `connection` handlers, as on a
-//! stock server. A client is known only by a hash of its address, so others can be delayed too, for under a second.
+//! stock server. A client is known only by a hash of its address, so others can be delayed too, usually by half
+//! a second.
 
 use std::{
     hash::BuildHasher as _,

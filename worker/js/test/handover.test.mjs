@@ -9,7 +9,7 @@ import * as harness from "./lib/harness.mjs";
 const { connect, eventually, next, range } = harness;
 
 /** A worker with `resume`, whose middleware admits a socket if `admits(socket)`. `ended` lists real disconnects. */
-async function start(nodes, admits = () => true) {
+async function start(nodes, admits = () => true, options = {}) {
   const ended = [];
   const setUp = (io) => {
     for (const namespace of [io.of("/"), io.of("/admin")]) {
@@ -21,7 +21,7 @@ async function start(nodes, admits = () => true) {
       });
     }
   };
-  const worker = await harness.startWorker(nodes, setUp, { resume: true });
+  const worker = await harness.startWorker(nodes, setUp, { resume: true, ...options });
   await harness.readyOnAllNodes(worker);
   return { ...worker, ended, users: () => [...worker.io.sockets.sockets.values()].map(({ data }) => data.user) };
 }
@@ -83,6 +83,21 @@ describe("a deploy that refuses some clients", () => {
     await old.starling.close({ window: 0 });
     assert.deepEqual([old.ended.sort(), successor.ended], [[1, 3, 5], []]);
     await assertServed(clients.filter((_, user) => user % 2 === 0));
+  });
+});
+
+describe("a deploy with resume and recover", () => {
+  const nodes = harness.sharedNodes(1);
+
+  test("recovers a session whose move was refused", async () => {
+    const old = await start(nodes, undefined, { recover: true });
+    const client = await connect(nodes[0], { auth: { user: 1 }, reconnection: true });
+    old.io.emit("first");
+    await next(client, "first");
+    let checks = 0;
+    await start(nodes, () => ++checks > 1, { recover: true });
+    await Promise.all([next(client, "connect"), old.starling.close({ window: 0 })]);
+    assert.ok(client.recovered);
   });
 });
 

@@ -15,7 +15,7 @@ use super::{
     Peer, Workers,
     admission::rooms_of,
     balancer::Balancer,
-    closing::{close, close_gracefully},
+    closing::close,
     executor::{Executor, release_frames},
     handover,
     host::{Host, Parts},
@@ -116,12 +116,13 @@ impl<'a, G: Host> Driver<'a, G> {
             return Tracker::new(self.gateway, self.now).renew_all();
         }
         // The clients can recover them from another node's journal, and otherwise learn that they have a gap.
+        // The close is not graceful: a socket that stayed would record a position beyond the gap.
         for key in self.gateway.workers().connections.keys().collect::<Vec<_>>() {
             warn_limited!(
                 worker = link.hello().name,
                 "closing the connections that missed broadcasts while a worker had no link"
             );
-            close_gracefully(self.gateway, key, CloseReason::Rebalanced, self.now);
+            close(self.gateway, key, CloseReason::Rebalanced, self.now);
         }
     }
 

@@ -140,8 +140,9 @@ impl<'a, G: Host> Mover<'a, G> {
     pub(crate) fn fail(&mut self, key: ConnKey, result: WorkerMove) {
         self.gateway.env().context.metrics.worker_moves.of(result).inc();
         warn_limited!(reason = result.description(), "closing a connection that could not be resumed");
-        if result == WorkerMove::Refused {
-            // A recovered socket skips the middleware by default, so the client would be let in again.
+        let worker = self.gateway.workers().connections.get(key).map(|owned| owned.link.hello());
+        if result == WorkerMove::Refused && !worker.is_some_and(|hello| hello.recover) {
+            // Without `recover`, a recovered socket skips the middleware by default, so the client would be let in again.
             for socket in self.gateway.clients().sockets_of(key) {
                 Tracker::new(self.gateway, self.now).void(&socket);
             }

@@ -1,7 +1,7 @@
 //! A close by the server that still receives what the client wrote before it noticed.
 //!
 //! A WebSocket client confirms the close with its own close frame. A polling client sends no confirmation, so its POSTs
-//! are accepted for a fixed time after it has fetched the close packet.
+//! are accepted for a while after it has fetched the close packet.
 //!
 //! Invariants:
 //! - Nothing is sent after the close frame or the close packet.
@@ -16,8 +16,8 @@ use crate::engine::Packet;
 const WAIT: Duration = Duration::from_secs(2);
 /// The same while a long message is arriving.
 const WAIT_MAX: Duration = Duration::from_secs(4);
-/// How long a POST may take to begin after the close packet has left. The JavaScript client waits at least as long
-/// before it reconnects.
+/// How long a POST may take to begin after the close packet has left, in addition to two round trips. The JavaScript
+/// client takes at least as long to reconnect.
 const LAST_POST_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +38,8 @@ pub(super) struct GracefulClose {
     limit: Instant,
     /// When the last poll arrived. It fetches the close packet, if that is all that is left.
     polled_at: Instant,
+    /// The longest time between two polls since the close.
+    round_trip: Duration,
 }
 
 impl GracefulClose {
@@ -62,11 +64,13 @@ impl GracefulClose {
     }
 
     pub(super) fn note_poll(&mut self, now: Instant) {
+        self.round_trip = self.round_trip.max(now.saturating_duration_since(self.polled_at));
         self.polled_at = now;
     }
 
     pub(super) fn note_close_packet_fetched(&mut self) {
-        (self.stage, self.deadline) = (Stage::Sent, self.limit.min(self.polled_at + LAST_POST_WAIT));
+        self.stage = Stage::Sent;
+        self.deadline = self.limit.min(self.polled_at + LAST_POST_WAIT + 2 * self.round_trip);
     }
 }
 
@@ -78,8 +82,8 @@ impl Session {
     /// frame: the driver goes on reporting that WebSocket's messages and its end.
     pub fn close_gracefully(&mut self, reason: CloseReason, now: Instant) {
         if matches!(self.phase, Phase::Open) {
-            let (deadline, limit) = (now + WAIT, now + WAIT_MAX);
-            let close = GracefulClose { reason, stage: Stage::Upgrading, deadline, limit, polled_at: now };
+            let (deadline, limit, round_trip) = (now + WAIT, now + WAIT_MAX, Duration::ZERO);
+            let close = GracefulClose { reason, stage: Stage::Upgrading, deadline, limit, polled_at: now, round_trip };
             self.phase = Phase::Graceful(Box::new(close));
             self.send_close_unless_upgrading(now);
         }
@@ -116,6 +120,8 @@ impl Session {
             Transport::Polling => {
                 (close.stage, close.polled_at) = (Stage::Queued, now);
                 self.drop_candidate();
+                // The next poll then shows the client's round trip.
+                self.handle_get_released();
                 self.emit(Packet::Close);
             }
         }

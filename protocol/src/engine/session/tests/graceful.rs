@@ -43,7 +43,6 @@ fn a_post_is_received_after_the_close_packet_was_fetched() {
     let mut rig = closed(rig);
     rig.session.send(text("later"));
     assert_eq!((rig.poll(), rig.session.last_post_deadline()), (vec![body("4earlier")], None));
-    rig.advance(1_000);
     assert_eq!(rig.poll(), [body("1")]);
     assert_eq!(rig.session.handle_get(rig.now), Err(Refusal::UNKNOWN_SID));
     rig.advance(499);
@@ -52,6 +51,15 @@ fn a_post_is_received_after_the_close_packet_was_fetched() {
     rig.session.handle_post(Bytes::from_static(b"4in flight"), rig.now).unwrap();
     assert_eq!(rig.wait(0), [received("in flight"), CLOSED]);
     rig.assert_closed();
+}
+
+#[test]
+fn a_distant_client_has_two_round_trips_more_for_its_last_post() {
+    let mut rig = Rig::polling();
+    rig.get();
+    let mut rig = closed(rig);
+    assert_eq!((rig.wait(300), rig.poll()), (vec![body("6")], vec![body("1")]));
+    assert_eq!([rig.wait(1_099), rig.wait(1)], [vec![], vec![CLOSED]]);
 }
 
 #[test]
