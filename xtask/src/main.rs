@@ -24,10 +24,12 @@ mod install;
 mod instructions;
 mod k8s;
 mod kube;
+mod local_install;
 mod macos;
 mod model;
 mod notices;
 mod released;
+mod reloads;
 mod run;
 mod scripts;
 mod server;
@@ -71,6 +73,10 @@ enum Command {
     Image(image::Options),
     /// Build the files of a release in target/artifacts: archive, image, client packages, chart and checksums.
     Dist(dist::Options),
+    /// Build and install what `starling run` needs: the server, and the worker package for Node.js.
+    Install(local_install::Options),
+    /// Reload a chat twenty times under 1,000 clients, in Chromium and behind Caddy; checks that nothing is lost.
+    Reloads(reloads::Options),
     /// Benchmark Starling against other servers; writes docs/benchmarks.md.
     Bench(bench::Options),
     /// Count the instructions of the hot functions; fails if a count is 10 % above its baseline.
@@ -146,6 +152,8 @@ fn main() -> ExitCode {
         Command::CheckMacos(options) => macos::command(&options),
         Command::Image(options) => image::command(&options),
         Command::Dist(options) => dist::command(&options),
+        Command::Install(options) => local_install::command(&options),
+        Command::Reloads(options) => reloads::command(&options),
         Command::Bench(options) => bench::command(&options),
         Command::Instructions(options) => instructions::command(&options),
         Command::Micro => instructions::time(),

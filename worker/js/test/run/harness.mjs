@@ -59,7 +59,7 @@ export class Application {
   }
 
   until(condition) {
-    return until(condition, WAIT_MS, () => `${condition} in\n${this.output}`);
+    return until(condition, WAIT_MS, () => `${condition} in\n${this.output.slice(-10_000)}`);
   }
 
   /** Waits until this many processes have begun to serve since the start. */

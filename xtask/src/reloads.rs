@@ -1,0 +1,41 @@
+//! `cargo xtask reloads`: deploys an unmodified chat with `starling reload`, under load, in Chromium and behind Caddy.
+//!
+//! The trial is `worker/js/test/run/trial.mjs`.
+
+use crate::{install, run};
+use anyhow::Result;
+use clap::Args;
+use std::path::PathBuf;
+
+/// Options of `cargo xtask reloads`.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Reloads under load.
+    #[arg(long, default_value_t = 20)]
+    reloads: u32,
+    /// Socket.IO clients, of all transports.
+    #[arg(long, default_value_t = 1_000)]
+    clients: u32,
+    /// Page requests a second.
+    #[arg(long, default_value_t = 200)]
+    requests: u32,
+    /// Use this `starling` instead of building one.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+}
+
+/// Returns whether no event was lost, no request failed and no process was left.
+pub(crate) fn command(options: &Options) -> Result<bool> {
+    let Options { reloads, clients, requests, binary } = options;
+    install::npm()?;
+    install::programs(&[("caddy", "caddy")])?;
+    let binary = match binary {
+        Some(binary) => std::path::absolute(binary)?,
+        None => run::build_dist()?.join("starling"),
+    };
+    let mut trial = run::command("node");
+    trial.arg("--test-reporter=spec").arg(install::worker_js()?.join("test/run/trial.mjs"));
+    trial.args([format!("--reloads={reloads}"), format!("--clients={clients}"), format!("--requests={requests}")]);
+    trial.env("STARLING_BIN", binary).env("CHROMIUM", install::chromium()?);
+    Ok(run::tee(&mut trial)?.success)
+}
