@@ -20,7 +20,7 @@ function scene() {
   const first = { at: 100, joinedAt: 100, id: "id", node: "gw-0", fresh: true, recovered: false, received: [], sent: [] };
   const client = { name: "c0", group: 0, refusals: [], connections: [first] };
   const steps = [{ from: 0 }, { from: 10_000 }];
-  const lists = { faults: [], additions: [{ target: "w0", from: -20_000 }], newcomers: [], lags: [], failures: [], journal: [] };
+  const lists = { faults: [], additions: [], newcomers: [], lags: [], failures: [], journal: [] };
   const record = { resume: true, recovery: true, inFlight: 500, start: 0, end: 60_000, steps, ...lists, clients: [client] };
   const write = (type, at, fields) => record.journal.push({ type, source: "w0", at, n: at, client: "c0", id: "id", ...fields });
   const fault = (kind, target, from) => record.faults.push({ kind, target, from, to: from + 10 });
@@ -156,12 +156,12 @@ allows("recent data after a network loss", changeData, recover, (s) => s.resume(
 finds("identity", "a resumed socket that looks new", (s) => s.resume({ recovered: false }));
 finds("no-middleware", "skipped middleware", (s) => s.resume({ middleware: false }));
 
-const unavailable = (waited, status = 503) => (s) => s.client.refusals.push({ from: 11_000, at: 11_000 + waited, node: "gw-0", status });
+const unavailable = (waited) => (s) => s.client.refusals.push({ from: 11_000, at: 11_000 + waited, node: "gw-0", status: 503 });
 finds("unavailable", "503 while the workers restart", stopWorker, unavailable(10));
 finds("unavailable", "503 while another node restarts", (s) => s.fault("stop", "gw-1", 10_500), unavailable(10));
 allows("503 after a long wait", stopWorker, unavailable(6000));
 allows("503 of a node that restarts", (s) => s.fault("stop", "gw-0", 10_500), unavailable(10));
-allows("503 for a handshake that a killed worker had", killWorker, unavailable(10));
+finds("unavailable", "503 for a handshake that a killed worker had", killWorker, unavailable(10));
 allows("503 of a released node", released, stopWorker, unavailable(10));
 
 const refusing = (refused) => (s) => s.record.newcomers.push({ at: 11_000, nodes: 3, workers: 4, total: 36, refused });

@@ -6,10 +6,9 @@ const SHORT_RESTART_MS = 5000;
 export function* handshakes(record, client) {
   for (const { from, at, node, status } of client.refusals) {
     if (status !== 503 || at - from >= SHORT_RESTART_MS) continue;
-    // A node refuses handshakes while it stops or starts, and a handshake can be lost with the worker that has it.
+    // A node refuses handshakes while it stops or starts.
     const isNodeDown = record.faultsOf(node).some((fault) => record.stepAt(fault.from) === record.stepAt(at));
-    const isWorkerLost = record.additions.some(({ target }) => record.isHit(target, ["kill"], from));
-    if (!isNodeDown && !isWorkerLost) yield { kind: "unavailable", at, text: `${node} replied 503 after ${Math.round(at - from)} ms` };
+    if (!isNodeDown) yield { kind: "unavailable", at, text: `${node} replied 503 after ${Math.round(at - from)} ms` };
   }
 }
 
