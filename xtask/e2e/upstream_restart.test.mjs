@@ -42,9 +42,11 @@ test("a closing server ends although its connections are never idle", () =>
     await eventually(async () => (await fetchRaw(node.url)) && isClosed);
   }));
 
-test("a response may have more than 100 headers", () =>
+test("a response may have more than 100 headers, and its client a minute for the next request", () =>
   withApplication('upstream_wait = "1m"', async (node, port) => {
     const cookies = Array.from({ length: 300 }, (_, number) => `c${number}=1`);
     await listening(http.createServer((_, response) => response.writeHead(200, { "set-cookie": cookies }).end()), port);
     assert.deepEqual((await fetchRaw(node.url)).headers["set-cookie"], cookies);
+    const [response] = await once(http.get(node.url, { agent: new http.Agent({ keepAlive: true }) }), "response");
+    assert.match(response.destroy().headers["keep-alive"], /^timeout=(5\d|60)$/);
   }));

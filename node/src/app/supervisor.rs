@@ -41,7 +41,7 @@ use self::{
     slot::{Replacement, Slot},
 };
 use crate::{
-    config::Launch,
+    config::{Launch, NodeConfig, StoreKind},
     shard::context::Context,
     state::{NodeState, shutdown::Urgency},
 };
@@ -79,6 +79,7 @@ impl Supervisor {
 }
 
 async fn supervise(context: &Arc<Context>, launch: Launch, stop: &CancellationToken) -> anyhow::Result<()> {
+    hide_default_store(&context.settings().config);
     let (signals, control) = (Signals::default(), Control::bind(context.clone()).await?);
     let (senders, receivers): (Vec<_>, Vec<_>) = (0..launch.processes).map(|_| mpsc::channel(1)).unzip();
     let launcher = Launcher::new(context, launch, &control, &signals)?;
@@ -92,6 +93,16 @@ async fn supervise(context: &Arc<Context>, launch: Launch, stop: &CancellationTo
         }
         never = control.serve() => match never {},
         never = reload(context, &senders) => match never {},
+    }
+}
+
+/// The default `store.dir` lies in the application's folder, where `git add .` would take its sessions and messages.
+fn hide_default_store(config: &NodeConfig) {
+    if config.store.kind == StoreKind::Sled
+        && !config.origins.contains_key("store.dir")
+        && let Err(error) = std::fs::write(config.store.dir.join(".gitignore"), "*\n")
+    {
+        tracing::warn!(%error, "cannot hide the data directory from Git");
     }
 }
 

@@ -15,7 +15,7 @@ use super::{
     remote_addr::RemoteAddr,
     site,
     transport::Body,
-    upstream::{Tunnel, Upstream},
+    upstream::{Tunnel, Upstream, header_timeout},
     websocket::has_item,
 };
 use crate::{
@@ -49,7 +49,8 @@ pub(super) async fn serve(
     // hyper's header timeout also covers the idle time between requests. A trusted proxy gets `keep_alive` instead, so
     // that the proxy, not this node, closes an idle connection.
     let is_proxy = settings.config.server.trusted_proxies.contains(remote.address);
-    let idle_timeout = if is_proxy { limits.keep_alive } else { limits.header_timeout }.saturating_sub(waited);
+    let direct = site.upstream.map_or(limits.header_timeout, |_| header_timeout(&settings.config));
+    let idle_timeout = if is_proxy { limits.keep_alive } else { direct }.saturating_sub(waited);
     let (served, tunnel) = (Cell::new(false), &Cell::new(None));
     let service = service_fn(|request: Request<Incoming>| {
         served.set(true);

@@ -29,7 +29,10 @@ use self::{
     target::Target,
     upload::{SharedUpload, Upload},
 };
-pub(super) use self::{timeouts::suit_pages, tunnel::Tunnel};
+pub(super) use self::{
+    timeouts::{header_timeout, suit_pages},
+    tunnel::Tunnel,
+};
 use super::{
     remote_addr::RemoteAddr,
     reserve::{Reserve, Verdict},

@@ -1,9 +1,12 @@
 // `starling run` and `starling reload` with real applications. Needs WORKER_PYTHON.
 
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { readdirSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import { describe, test } from "node:test";
+import { saved } from "../../../xtask/e2e/lib/scratch.mjs";
 import { Application, chat, inPackage } from "./run/harness.mjs";
 
 async function create(t) {
@@ -132,6 +135,38 @@ describe("starling run", { concurrency: 3 }, () => {
     const again = setInterval(() => app.child.kill("SIGTERM"), 300).unref();
     await once(app.child, "exit").finally(() => clearInterval(again));
     assert.match(app.output, /killing the application/);
+  });
+
+  test("two members of a cluster with keys serve each other's pages through a reload and a stop", async (t) => {
+    const apps = [await create(t), await create(t)];
+    const [cluster, worker, admin] = [1, 2, 3].map(() => saved(randomBytes(32).toString("base64")));
+    for (const [index, app] of apps.entries()) {
+      app.write("server.js", chat(index, app.port).replace("(server)", "(server, { pingInterval: 7000 })"));
+      app.write("node.toml", `
+        admin.keys = [{role = "worker", key_file = "${worker}"}, {role = "admin", key_file = "${admin}"}]
+        drain.window = "100ms"
+        [cluster]
+        node = "gw-${index}"
+        key_file = "${cluster}"
+        mesh_listen = "127.0.0.1:${app.port + 2}"
+        seeds = ${JSON.stringify(apps.map(({ port }) => `127.0.0.1:${port + 2}`))}`);
+      app.start(["--config", "node.toml", "node", "server.js"]);
+    }
+    const [first, second] = apps;
+    for (const app of apps) await app.serving();
+    await first.until(async () => (await first.page()) === "200 version 1");
+    assert.equal(readFileSync(join(first.folder, "starling-data/.gitignore"), "utf8"), "*\n");
+    first.child.kill("SIGHUP");
+    await first.until(() => first.output.includes("the configuration was read again"));
+    assert.match(await first.page("/socket.io/?EIO=4&transport=polling"), /"pingInterval":7000/);
+
+    const end = traffic(first);
+    assert.match((await second.reload("--key-file", worker)).output, /403/);
+    await assertReloads(second, "--key-file", admin);
+    second.child.kill("SIGTERM");
+    await second.exited;
+    await end();
+    assert.equal(await first.page(), "200 version 0");
   });
 
   test("a command that cannot serve fails with the reason", async (t) => {

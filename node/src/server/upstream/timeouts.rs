@@ -8,13 +8,22 @@ use tokio::net::TcpStream;
 
 use crate::{config::NodeConfig, net::http_client::streaming::KEEP_ALIVE, platform};
 
-/// The defaults of nginx's `client_body_timeout` and `send_timeout`.
+/// The defaults of nginx's `client_header_timeout`, `client_body_timeout` and `send_timeout`.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 
-/// How long an upload may pause. A limit that the operator has set applies as it is.
+/// How long an upload may pause.
 pub(super) fn upload_pause(config: &NodeConfig) -> Duration {
-    let limit = config.limits.body_timeout;
-    if config.origins.contains_key("limits.body_timeout") { limit } else { limit.max(PAUSE_MIN) }
+    raised(config, "limits.body_timeout", config.limits.body_timeout)
+}
+
+/// How long a client may take to send the headers of its next request.
+pub(in crate::server) fn header_timeout(config: &NodeConfig) -> Duration {
+    raised(config, "limits.header_timeout", config.limits.header_timeout)
+}
+
+/// A limit that the operator has set applies as it is.
+fn raised(config: &NodeConfig, key: &str, limit: Duration) -> Duration {
+    if config.origins.contains_key(key) { limit } else { limit.max(PAUSE_MIN) }
 }
 
 /// Lets a client pause a download, and detects one that has vanished from a quiet WebSocket or event stream.
