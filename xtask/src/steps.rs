@@ -27,7 +27,7 @@ const fn step(name: &'static str, lane: Lane, description: &'static str, run: fn
     Step { name, lane, description, run }
 }
 
-const STEPS: [Step; 26] = [
+const STEPS: [Step; 27] = [
     step("fmt", Tools, "the sources are formatted", fmt),
     step("install", Tools, "what is missing is installed", || install::everything().map(|()| Count::ONE)),
     step("tidy", Tools, "the repository conventions hold", tidied),

@@ -75,7 +75,7 @@ fn a_raised_ttl_applies_without_a_restart() {
     }
 
     let dir = tempfile::tempdir().unwrap();
-    let kind = crate::Kind::Sled(crate::Config { retention: Duration::from_secs(1), ..crate::Config::new(dir.path()) });
+    let kind = crate::Kind::Sled(Config { retention: Duration::from_secs(1), ..Config::new(dir.path()) });
     let store = crate::open_with(kind, Arc::new(Raised), NOW).unwrap().store;
     let aged = |n, age_ms| Record { time_ms: NOW - age_ms, ..record(n) };
     store.append(vec![aged(1, 1_800_000), aged(2, 60_000)]).unwrap();

@@ -34,7 +34,7 @@ const SHORT = [
 ];
 /** The node does most of the work of these steps, so each runs in one language. */
 const SHORT_BY_LANGUAGE = {
-  js: ["--level recover --route-by query --kinds replace-worker", "--level both --own-recovery --kinds silent-drop,broken-version"],
+  js: ["--level recover --route-by query --kinds restart-node+replace-worker", "--level both --own-recovery --kinds silent-drop,broken-version"],
   python: ["--level recover --route-by namespace --kinds deploy"],
 };
 const STRINGS = "language level sign-in route-by round-trip seed clients steps kinds in-flight from order dir check examples";

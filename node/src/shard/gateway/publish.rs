@@ -39,6 +39,7 @@ use crate::{
         message::{HandlerMessage, Message},
         socket_ref::{Requester, SocketRef},
     },
+    worker::PUBLISH_ID_PREFIX,
 };
 
 /// Among the exceptions of a message to a socket id, marks that the room of that id receives a stored copy.
@@ -144,7 +145,8 @@ fn has_stored_copy(direct: &Direct) -> bool {
 fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
     let context = &env.context;
     // A draining node accepts publishes until its last client has left: clients are served until they disconnect.
-    if context.shutdown.last_call().is_cancelled() {
+    // Workers serve the clients of other nodes too, and submit a message elsewhere only after this node's link has ended.
+    if context.shutdown.last_call().is_cancelled() && !is_workers(env, publish) {
         return Err(Refusal::Draining.into());
     }
     let is_full = context.mailbox_of_slot(publish.room.slot()).is_full();
@@ -153,6 +155,10 @@ fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
         return Err(Refusal::BUSY.into());
     }
     Ok(())
+}
+
+fn is_workers(env: &Env, publish: &Publish) -> bool {
+    env.settings.config.workers.enabled && publish.id.starts_with(PUBLISH_ID_PREFIX)
 }
 
 fn copy_for_bridge(env: &Env, socket_ref: &SocketRef, publish: &Publish) -> Option<Box<Outbound>> {
