@@ -300,7 +300,8 @@ class Worker:
                 if on_ack := self._links.requests.take_ack(frame):
                     return [Job(iter([partial(on_ack, frame.packet)]))]
             case Cause():
-                self._notices.count(f"A node is closing a client's connection: {frame.cause}")
+                if not self._closing.has_begun:
+                    self._notices.count(f"A node is closing a client's connection: {frame.cause}")
                 return self._dispatcher.receive(link, frame)
             case InterestChange():
                 link.interest.update(frame.added, frame.removed)
