@@ -19,7 +19,20 @@ from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
 from ._history import check_position, replacement
-from ._incoming import Ack, Cause, Claim, Cluster, Error, Evict, Frame, Grant, InterestChange, Reply, Vacate, Welcome
+from ._incoming import (
+    Ack,
+    Cause,
+    Claim,
+    Cluster,
+    Error,
+    Evict,
+    Frame,
+    Grant,
+    InterestChange,
+    Reply,
+    Vacate,
+    Welcome,
+)
 from ._jobs import Operations
 from ._link import Link
 from ._links import Links
