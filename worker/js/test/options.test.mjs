@@ -32,6 +32,8 @@ describe("options", () => {
       const ann = await connect(nodes[0]);
       const socket = io.sockets.sockets.get(ann.id).on("disconnect", () => io.to("news").emit("n", 0));
       socket.join("news");
+      // A session whose join crosses the loss of its connection is not recovered.
+      await Promise.all([next(ann, "joined"), socket.emit("joined")]);
       await Promise.all([next(socket, "disconnect"), next(ann, "disconnect"), ann.io.engine.close()]);
       ann.connect();
       await eventually(() => received(ann, "n").length === 1);
