@@ -76,7 +76,7 @@ impl Admissions {
             totals.refused.fetch_add(1, Relaxed);
             (streak.length, streak.last_at, streak.last_key) = (streak.length.saturating_add(1), now, key);
             // At a fixed interval, one worker would get every bad login of clients that then retry with a good one.
-            self.turns_to_skip.fetch_add(usize::from(streak.length % 2 == 0), Relaxed);
+            self.turns_to_skip.fetch_add(usize::from(streak.length.is_multiple_of(2)), Relaxed);
         }
     }
 

@@ -11,7 +11,7 @@ use std::{
     time::Instant,
 };
 
-const BUCKETS: usize = 1024;
+const BUCKETS: u64 = 1024;
 
 /// For each bucket of addresses, when the last of their closed polling connections ends.
 #[derive(Debug)]
@@ -36,6 +36,6 @@ impl Reconnects {
 
     fn bucket(&self, address: IpAddr) -> MutexGuard<'_, Option<Instant>> {
         let hash = foldhash::fast::FixedState::default().hash_one(address);
-        self.0[(hash % BUCKETS as u64) as usize].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[usize::try_from(hash % BUCKETS).unwrap_or(0)].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

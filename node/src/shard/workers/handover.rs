@@ -30,7 +30,7 @@ pub(super) fn run_granted(gateway: &mut impl Host, now: Instant) {
                 Deferred::Handshake(request) => link.queue(Event::Open(conn, &request)),
                 Deferred::Move => key.into_iter().for_each(|key| Mover::new(gateway, now).open(key)),
                 Deferred::Connect { socket, packet, may_recover } => {
-                    connect(gateway, socket, &packet, may_recover, now)
+                    connect(gateway, socket, &packet, may_recover, now);
                 }
             }
         }
