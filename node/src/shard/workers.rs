@@ -17,6 +17,7 @@
 //! | `acks` | The acks for a worker's broadcasts |
 //! | `resume` | The connections that move between workers |
 //! | `claims` | The connections that wait until their worker alone has their key |
+//! | `stickiness` | Whether a key stays with its worker when another is added |
 //! | `recovery` | The sessions that the cluster holds for the workers' sockets |
 //!
 //! These act on that state, and reach the rest of the shard through the traits in `host`:
@@ -62,6 +63,7 @@ pub(crate) mod restorer;
 mod resume;
 mod selection;
 mod sequencer;
+mod stickiness;
 pub(crate) mod storage;
 pub(crate) mod subscription;
 pub(crate) mod tracker;
@@ -88,6 +90,7 @@ use self::{
     recovery::Sessions,
     resume::{Balance, Departures},
     sequencer::Sequencer,
+    stickiness::Stickiness,
     subscription::HistoryJoin,
 };
 use crate::{
@@ -144,6 +147,7 @@ pub(crate) struct Workers {
     interest: Interest,
     sessions: Sessions,
     balance: Balance,
+    stickiness: Stickiness,
     /// This shard's part of the gauge of held connections.
     reported_held: i64,
     /// Rooms whose oldest frame may no longer have to wait.

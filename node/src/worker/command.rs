@@ -69,13 +69,14 @@ pub(crate) enum HandoverReply {
     Tried { conn: ConnId, accepted: bool },
     Claimed { conn: ConnId, key: RouteKey, granted: bool },
     Vacated { request: VacateId, highest: u64 },
+    Kept { request: VacateId },
 }
 
 impl HandoverReply {
     pub(crate) fn shard(&self) -> usize {
         match self {
             HandoverReply::Tried { conn, .. } | HandoverReply::Claimed { conn, .. } => conn.shard(),
-            HandoverReply::Vacated { request, .. } => request.shard(),
+            HandoverReply::Vacated { request, .. } | HandoverReply::Kept { request } => request.shard(),
         }
     }
 }

@@ -133,7 +133,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
             Command::Park { namespace, socket, park }
         }
         94 => Command::Evicted { request: fields.u32()? },
-        95..=97 => Command::Handover(handover(kind, fields)?),
+        95..=98 => Command::Handover(handover(kind, fields)?),
         111 => Command::Profile(fields.json()?),
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
@@ -173,7 +173,8 @@ fn handover(kind: u8, fields: &mut Fields) -> Result<HandoverReply, FieldError> 
             let key = key.ok_or(FieldError::Invalid("the key must be that of a CLAIM"))?;
             HandoverReply::Claimed { conn, key, granted: fields.u8()? == 1 }
         }
-        _ => HandoverReply::Vacated { request: VacateId(fields.u32()?), highest: fields.u64()? },
+        97 => HandoverReply::Vacated { request: VacateId(fields.u32()?), highest: fields.u64()? },
+        _ => HandoverReply::Kept { request: VacateId(fields.u32()?) },
     })
 }
 

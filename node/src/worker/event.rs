@@ -40,6 +40,7 @@ pub(crate) enum Event<'a> {
     Claim { conn: ConnId, key: RouteKey, namespace: &'a str },
     Vacate(VacateId, RouteKey),
     Grant(RouteKey, u64),
+    Locate(VacateId, RouteKey),
 }
 
 /// A socket that a worker is to resume or recover.
@@ -117,6 +118,7 @@ impl Event<'_> {
             }
             Event::Claim { conn, key, namespace } => frame.kind(23).u64(conn.0).str(&key.to_string()).str(namespace),
             Event::Vacate(request, key) => frame.kind(24).u32(request.0).str(&key.to_string()),
+            Event::Locate(request, key) => frame.kind(26).u32(request.0).str(&key.to_string()),
             Event::Grant(key, number) => frame.kind(25).str(&key.to_string()).u64(number),
         };
         let length = out.len() - start - 4;

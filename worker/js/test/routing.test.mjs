@@ -42,7 +42,7 @@ for (const [by, optionsFor] of Object.entries(CLIENT_OPTIONS)) {
     const nodes = harness.sharedNodes(3, `workers.route_by = "${by}"`);
 
     for (const resume of /^(query|namespace)/.test(by) ? [false, true] : [true]) {
-      test(`only the keys of a worker that comes or goes move, ${resume ? "with" : "without"} resume`, async () => {
+      test(`a key in use moves only when its worker goes, ${resume ? "with" : "without"} resume`, async () => {
         const workers = [await start(nodes, resume), await start(nodes, resume)];
         const open = (key) => (node, n) =>
           harness.client(node, {
@@ -57,11 +57,17 @@ for (const [by, optionsFor] of Object.entries(CLIENT_OPTIONS)) {
         const before = owners();
         assert.deepEqual(new Set(before), new Set([0, 1]));
         workers.push(await start(nodes, resume), await start(nodes, resume));
-        await eventually(
-          () => owners().some((at) => at > 1) && owners().every((at, key) => at > 1 || at === before[key]),
-        );
-        for (const { starling } of workers.slice(2)) await starling.close();
-        await eventually(() => String(owners()) === String(before));
+        // Later clients of a key in use join its worker, and new keys reach the added workers.
+        const first = groups.flat().map(({ id }) => id);
+        for (const key of KEYS) groups[key].push(open(key)(nodes[key % 3], key % 2));
+        groups.push(...range(KEYS.length, KEYS.length).map((key) => [open(key)(nodes[key % 3], 1)]));
+        await eventually(() => !owners().includes(-1));
+        assert.deepEqual(owners().slice(0, KEYS.length), before);
+        assert.ok(first.every((id) => workers.some(({ ids }) => ids.has(id))));
+        const spread = owners();
+        assert.ok(spread.some((at) => at > 1));
+        await workers[0].starling.close({ window: 0 });
+        await eventually(() => owners().every((at, key) => (spread[key] === 0 ? at > 0 : at === spread[key])));
       });
     }
 
@@ -79,7 +85,6 @@ for (const [by, optionsFor] of Object.entries(CLIENT_OPTIONS)) {
         const clients = KEYS.flatMap((key) => nodes.map(open(key)));
         await eventually(() => old.sockets() === clients.length);
         const added = await startEditor(nodes, options, documents);
-        await eventually(() => added.sockets() > 0);
         await old.starling.close({ window: 0 });
         await eventually(() => added.sockets() === clients.length && clients.every(({ connected }) => connected));
         assert.deepEqual(documents.faults, []);
@@ -87,6 +92,20 @@ for (const [by, optionsFor] of Object.entries(CLIENT_OPTIONS)) {
     }
   });
 }
+
+describe("route_by, with a broken new worker", () => {
+  const nodes = harness.sharedNodes(1, 'workers.route_by = "namespace"');
+
+  test("the keys in use stay open, also for later clients", async () => {
+    const { ids } = await start(nodes, true);
+    const open = (key) => connect(nodes[0], { namespace: `/doc-${key}` });
+    const present = await Promise.all(KEYS.map(open));
+    const refuse = (io) => io.of(/^\/doc-/).use((_socket, proceed) => proceed(new Error("no database")));
+    await harness.readyOnAllNodes(await harness.startWorker(nodes, refuse, { resume: true }));
+    const later = await Promise.all(KEYS.map(open));
+    assert.ok([...present, ...later].every(({ id }) => ids.has(id)));
+  });
+});
 
 describe("route_by, with a worker that is frozen or killed", () => {
   const nodes = harness.sharedNodes(1, 'workers.route_by = "query:doc"');
@@ -99,7 +118,6 @@ describe("route_by, with a worker that is frozen or killed", () => {
     old.kill("SIGSTOP");
     const { ids } = await start(nodes, true);
     const arriving = KEYS.map(open);
-    await eventually(async () => (await nodes[0].metric("starling_worker_connections_held")) > 0);
     await sleep(500);
     assert.equal(ids.size, 0);
     old.kill("SIGKILL");

@@ -44,3 +44,19 @@ async def test_document_is_saved_before_the_next_worker_loads_it(routed, clients
             assert {await editor.call("where", timeout=TIMEOUT) for editor in editors} == {"new"}
             first, second = log[0][2], log[-1][2]
             assert log == [("load", "old", first), ("save", "old", first), ("load", "new", second)] and first < second
+
+
+async def test_documents_in_use_stay_with_their_worker_when_another_is_added(routed, clients):
+    def application(version):
+        sio = socketio.AsyncServer()
+        sio.on("where", lambda sid: version)
+        return sio
+
+    async def connect_all(node):
+        return [await clients.connect(f"{node.url}?doc=kept-{doc}") for doc in range(10)]
+
+    async with linked(routed, application("old")):
+        editors = await connect_all(routed.nodes[0])
+        async with linked(routed, application("new")):
+            editors += await connect_all(routed.nodes[-1])
+            assert {await editor.call("where", timeout=TIMEOUT) for editor in editors} == {"old"}

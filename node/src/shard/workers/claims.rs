@@ -4,6 +4,9 @@
 //! node waits until no other worker holds the key, and grants it. The workers keep this state, so the nodes need no
 //! agreement: of two workers with claims for one key, each makes the other wait.
 //!
+//! A running worker may instead reply that it keeps the key. The connection then goes there. It may only join that
+//! worker's grant: were it to wait for a new one, it and a claim at the hash's worker could wait for each other.
+//!
 //! Invariant: every wait ends. A worker that is cut off or never gives up a key can therefore hold it beside another.
 
 #[cfg(test)]
@@ -37,8 +40,14 @@ const ARRIVAL_TIME: Duration = Duration::from_secs(45);
 /// Numbers in frames lie below this.
 const NUMBER_MAX: u64 = (1 << 53) - 1;
 
-/// A linked worker, with the end of its closing window if it stops.
-pub(super) type Worker<'a> = (&'a Arc<Link>, Option<Instant>);
+/// A linked worker.
+pub(super) struct Worker<'a> {
+    pub(super) link: &'a Arc<Link>,
+    /// The end of its closing window, if it stops.
+    pub(super) stop_by: Option<Instant>,
+    /// It may keep a key that it has, and then gets the connection.
+    pub(super) keeps_keys: bool,
+}
 
 enum Stage {
     /// The worker has not replied to the `CLAIM`.
@@ -61,17 +70,32 @@ struct Wait<T> {
     keys: Vec<(RouteKey, Stage)>,
     /// What the connection does once it has all its keys.
     steps: Vec<T>,
+    /// The worker was chosen because it keeps the key.
+    only_joins: bool,
+    /// Set when the connection has to go to another worker.
+    detour: Option<Outcome>,
     since: Instant,
     deadline: Instant,
 }
 
+/// How a wait has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Granted,
+    /// Granted, although another worker may still hold one of the keys.
+    Forced,
+    /// Another worker keeps a key.
+    KeptBy(LinkId),
+    /// The worker that kept the key no longer has it.
+    Lapsed,
+}
+
 /// The steps of a connection whose wait has ended.
-pub(super) struct Granted<T> {
+pub(super) struct Ended<T> {
     pub(super) conn: ConnId,
     pub(super) link: Arc<Link>,
     pub(super) steps: Vec<T>,
-    /// Another worker may still hold one of the keys.
-    pub(super) is_forced: bool,
+    pub(super) outcome: Outcome,
 }
 
 /// The waiting connections of one shard.
@@ -109,7 +133,15 @@ impl<T> Claims<T> {
     /// Claims keys, each for one namespace or for all (""), and keeps `step` until the connection has all its keys.
     pub(super) fn insert(&mut self, conn: ConnId, link: &Arc<Link>, keys: &[(RouteKey, &str)], step: T, now: Instant) {
         let (since, deadline) = (now, now + VACATE_WAIT);
-        let new = || Wait { link: link.clone(), keys: Vec::new(), steps: Vec::new(), since, deadline };
+        let new = || Wait {
+            link: link.clone(),
+            keys: Vec::new(),
+            steps: Vec::new(),
+            only_joins: false,
+            detour: None,
+            since,
+            deadline,
+        };
         let wait = self.waits.entry(conn).or_insert_with(new);
         for &(key, namespace) in keys {
             if link.hello().knows_handovers() {
@@ -123,9 +155,20 @@ impl<T> Claims<T> {
         self.changed.push(conn);
     }
 
+    /// Records that a connection was taken to its worker because that keeps its key.
+    pub(super) fn only_join(&mut self, conn: ConnId) {
+        self.waits.get_mut(&conn).into_iter().for_each(|wait| wait.only_joins = true);
+    }
+
     /// Ends a wait without its steps. The worker holds the keys until the connection has ended there.
     pub(super) fn cancel(&mut self, conn: ConnId) {
-        for (_, stage) in self.waits.remove(&conn).into_iter().flat_map(|wait| wait.keys) {
+        if let Some(wait) = self.waits.remove(&conn) {
+            self.forget_requests(wait.keys);
+        }
+    }
+
+    fn forget_requests(&mut self, keys: Vec<(RouteKey, Stage)>) {
+        for (_, stage) in keys {
             if let Stage::Vacating(Vacating { request, .. }) = stage {
                 self.requests.remove(&request);
             }
@@ -133,9 +176,11 @@ impl<T> Claims<T> {
     }
 
     pub(super) fn handle_claimed(&mut self, link: LinkId, conn: ConnId, key: RouteKey, granted: bool) {
-        let Some(Wait { keys, .. }) = self.waits.get_mut(&conn).filter(|wait| wait.link.id() == link) else { return };
+        let Some(wait) = self.waits.get_mut(&conn).filter(|wait| wait.link.id() == link) else { return };
+        let keys = &mut wait.keys;
         match keys.iter().position(|(claimed, stage)| *claimed == key && matches!(stage, Stage::Claimed)) {
             Some(index) if granted => _ = keys.swap_remove(index),
+            Some(_) if wait.only_joins => wait.detour = Some(Outcome::Lapsed),
             Some(index) => keys[index].1 = Stage::Ungranted,
             None => return,
         }
@@ -155,6 +200,15 @@ impl<T> Claims<T> {
         }
     }
 
+    pub(super) fn handle_kept(&mut self, link: LinkId, request: VacateId) {
+        if let Some(&conn) = self.requests.get(&request)
+            && let Some(wait) = self.waits.get_mut(&conn)
+        {
+            wait.detour.get_or_insert(Outcome::KeptBy(link));
+            self.changed.push(conn);
+        }
+    }
+
     /// Records which workers have begun to take clients.
     pub(super) fn note_workers(&mut self, links: &[Arc<Link>], now: Instant) {
         self.arrivals.retain(|id, _| links.iter().any(|link| link.id() == *id));
@@ -170,13 +224,17 @@ impl<T> Claims<T> {
     }
 
     /// Advances the waits that have changed, up to the first that ends.
-    pub(super) fn next_granted<'a>(
+    pub(super) fn next_ended<'a>(
         &mut self,
         workers: &(impl Iterator<Item = Worker<'a>> + Clone),
         now: Instant,
-    ) -> Option<Granted<T>> {
+    ) -> Option<Ended<T>> {
         while let Some(conn) = self.changed.pop() {
             let Some(mut wait) = self.waits.remove(&conn) else { continue };
+            if let Some(outcome) = wait.detour {
+                self.forget_requests(wait.keys);
+                return Some(Ended { conn, link: wait.link, steps: wait.steps, outcome });
+            }
             let (mut keys, mut is_forced) = (std::mem::take(&mut wait.keys), false);
             keys.retain_mut(|(key, stage)| {
                 if matches!(stage, Stage::Ungranted) || (matches!(stage, Stage::Claimed) && wait.deadline <= now) {
@@ -195,7 +253,8 @@ impl<T> Claims<T> {
                 false
             });
             if keys.is_empty() {
-                return Some(Granted { conn, link: wait.link, steps: wait.steps, is_forced });
+                let outcome = if is_forced { Outcome::Forced } else { Outcome::Granted };
+                return Some(Ended { conn, link: wait.link, steps: wait.steps, outcome });
             }
             self.waits.insert(conn, Wait { keys, ..wait });
         }
@@ -209,7 +268,7 @@ impl<T> Claims<T> {
         Vacating { request, replies: BTreeMap::new(), highest: 0 }
     }
 
-    /// Sends `VACATE` to the workers that have not had it. Returns `None` while the key has to wait for any of them,
+    /// Sends `VACATE` or `LOCATE` to the workers that have not had it. Returns `None` while the key has to wait for any of them,
     /// and then whether one was late.
     fn await_others<'a>(
         &self,
@@ -220,9 +279,11 @@ impl<T> Claims<T> {
         now: Instant,
     ) -> Option<bool> {
         let (mut waits, mut is_late) = (false, false);
-        for (other, stop_by) in workers.filter(|(it, _)| it.hello().knows_handovers() && !it.has_ended()) {
+        let workers = workers.filter(|it| it.link.hello().knows_handovers() && !it.link.has_ended());
+        for Worker { link: other, stop_by, keeps_keys } in workers {
             let send = || {
-                other.queue(Event::Vacate(vacating.request, key));
+                let request = if keeps_keys { Event::Locate } else { Event::Vacate };
+                other.queue(request(vacating.request, key));
                 false
             };
             if other.id() == wait.link.id() || *vacating.replies.entry(other.id()).or_insert_with(send) {
@@ -231,7 +292,7 @@ impl<T> Claims<T> {
             if !other.is_silent() {
                 let is_overdue = wait.deadline <= now && stop_by.is_none_or(|by| by + VACATE_WAIT <= now);
                 (waits, is_late) = (waits || !is_overdue, is_late || is_overdue);
-            } else if self.may_hold(other, key, &wait.link, now) {
+            } else if keeps_keys || self.may_hold(other, key, &wait.link, now) {
                 // Its link ends after `workers.timeout`. If it returns before, it needs time for its handlers.
                 wait.deadline = (now + VACATE_WAIT).min(wait.since + EXTENDED_WAIT_MAX);
                 waits = true;
@@ -240,7 +301,7 @@ impl<T> Claims<T> {
         (!waits).then_some(is_late)
     }
 
-    /// Whether a silent worker can have had a key that now belongs to `owner`. It must not delay all other keys.
+    /// Whether a silent worker whose keys follow the hash can have had one that now belongs to `owner`.
     fn may_hold(&self, silent: &Link, key: RouteKey, owner: &Link, now: Instant) -> bool {
         let is_predecessor =
             |(at, loaded): &(Instant, Vec<LinkId>)| now < *at + ARRIVAL_TIME && loaded.contains(&silent.id());

@@ -66,7 +66,8 @@ impl<'a, G: Host> Driver<'a, G> {
                 workers.review_handshakes();
                 let links = workers.links();
                 workers.connections.claims_mut().note_workers(&links, self.now);
-                Mover::new(self.gateway, self.now).reroute();
+                let returned = workers.stickiness.note_workers(&links);
+                Mover::new(self.gateway, self.now).reroute(&returned);
             }
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::Batch(Batch { link, inputs, turn, memory, .. }) => {
@@ -79,6 +80,7 @@ impl<'a, G: Host> Driver<'a, G> {
                 let Some(peer) = workers.peers.get_mut(&id) else { return };
                 peer.unlinked_at = Some(self.now);
                 let link = peer.link.clone();
+                workers.stickiness.note_unlinked(&link);
                 let source = link.hello().source();
                 if workers.peers.values().all(|peer| peer.unlinked_at.is_some() || peer.link.hello().source() != source)
                 {
@@ -136,6 +138,9 @@ impl<'a, G: Host> Driver<'a, G> {
             }
             Input::Handover(HandoverReply::Claimed { conn, key, granted }) => {
                 workers.connections.claims_mut().handle_claimed(link.id(), conn, key, granted);
+            }
+            Input::Handover(HandoverReply::Kept { request }) => {
+                workers.connections.claims_mut().handle_kept(link.id(), request);
             }
             Input::Handover(HandoverReply::Vacated { request, highest }) => {
                 workers.connections.claims_mut().handle_vacated(link.id(), request, highest);
@@ -254,8 +259,14 @@ impl<'a, G: Host> Driver<'a, G> {
             }
         }
         Restorer::new(self.gateway, self.now).wake_caught_up();
+        let Parts { workers, env, .. } = self.gateway.parts();
+        if workers.enabled && workers.stickiness.note_old_nodes(env.context.old_peers.any()) {
+            Mover::new(self.gateway, self.now).reroute(&[]);
+        }
         Mover::new(self.gateway, self.now).place_held();
         handover::run_granted(self.gateway, self.now);
+        // A connection whose key another worker keeps is held again.
+        Mover::new(self.gateway, self.now).place_held();
         Tracker::new(self.gateway, self.now).write_records();
         let Parts { workers, clients, env, .. } = self.gateway.parts();
         workers.output.backlogs().check(clients, &workers.connections, env);

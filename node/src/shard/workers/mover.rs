@@ -28,7 +28,7 @@ use crate::{
         ConnId,
         command::Verdict,
         event::{Event, Restore},
-        link::Link,
+        link::{Link, LinkId},
         route::RouteKey,
     },
 };
@@ -57,7 +57,8 @@ impl<'a, G: Host> Mover<'a, G> {
     }
 
     /// Moves or closes the connections whose worker goes on running but must not have them.
-    pub(crate) fn reroute(&mut self) {
+    /// The keys that hash to a worker in `returned` are placed again, even if they could stay.
+    pub(crate) fn reroute(&mut self, returned: &[LinkId]) {
         let Workers { connections, peers, .. } = self.gateway.workers();
         if self.gateway.env().settings.config.workers.route_by.is_none()
             && peers.values().all(|peer| peer.link.is_serving() || peer.link.connections() == 0)
@@ -66,7 +67,19 @@ impl<'a, G: Host> Mover<'a, G> {
         }
         let is_running = |key: &ConnKey| connections.get(*key).is_some_and(|owned| owned.link.is_open());
         let keys: Vec<ConnKey> = connections.keys().filter(is_running).collect();
-        keys.into_iter().for_each(|key| self.evacuate(key));
+        for key in keys {
+            let workers = self.gateway.workers();
+            let worker = workers.connections.get(key).and_then(|owned| workers.worker_for(owned.route?));
+            self.evacuate_unless(key, !worker.is_some_and(|link| returned.contains(&link.id())));
+        }
+    }
+
+    /// Takes a connection that is waiting for its key to the worker that keeps it, if there is one.
+    pub(super) fn divert(&mut self, key: ConnKey, keeper: Option<LinkId>) {
+        self.redirect(key);
+        if let Some(plan) = self.gateway.parts().workers.connections.moves_mut().plan_mut(key) {
+            plan.keeper = keeper;
+        }
     }
 
     /// Takes a connection from a worker that has none of its sockets.
@@ -89,8 +102,18 @@ impl<'a, G: Host> Mover<'a, G> {
 
     /// Moves or closes a connection if its worker stops, is gone, or is not the right one for it.
     pub(crate) fn evacuate(&mut self, key: ConnKey) {
+        self.evacuate_unless(key, true);
+    }
+
+    /// As `evacuate`. If `may_stay`, a running worker that has the connection's key keeps it.
+    fn evacuate_unless(&mut self, key: ConnKey, may_stay: bool) {
         let workers = self.gateway.workers();
         let Some(Owned { link, route, saved, ending, .. }) = workers.connections.get(key) else { return };
+        let has_sockets = self.gateway.clients().get(key).is_some_and(|connection| !connection.sockets.is_empty());
+        let has_key = !workers.connections.awaits_keys(key) || (has_sockets && !workers.connections.is_moving(key));
+        if may_stay && has_key && workers.stickiness.applies_to(link) {
+            return;
+        }
         let must_close = !link.is_serving() || route.is_some_and(|route| self.is_split(key, route));
         if !must_close && link.is_open() && !route.is_some_and(|route| workers.is_elsewhere(route, link)) {
             return;
@@ -174,16 +197,23 @@ impl<G: Host> Mover<'_, G> {
     /// Returns `None` if the connection has to stay held.
     fn place(&mut self, key: ConnKey, links: &[Arc<Link>]) -> Option<()> {
         let workers = self.gateway.workers();
-        let (Owned { link: from, route, .. }, plan) =
+        let (Owned { link: from, route, reserved, .. }, plan) =
             workers.connections.get(key).zip(workers.connections.moves().plan(key))?;
         let (route, sockets) = (*route, self.gateway.clients().sockets_of(key));
+        let keeper = links.iter().find(|link| plan.keeper == Some(link.id()) && link.takes_clients());
+        // A connection without sockets is routed by the CONNECT that it has sent.
+        let first = reserved.first().filter(|_| sockets.is_empty()).cloned();
         let link = match route {
-            Some(route) => route.worker(links.iter()),
+            Some(route) => keeper.or_else(|| route.worker(links.iter())),
             None if plan.balance.is_none() && plan.refused_by.is_empty() => placement::successor(links, Some(from)),
             None => placement::planned(links, plan),
         };
         let keys: Vec<(RouteKey, &str)> = if workers.routes_by_namespace {
-            sockets.iter().map(|socket| (RouteKey::of(socket.namespace.as_bytes()), &*socket.namespace)).collect()
+            sockets
+                .iter()
+                .chain(&first)
+                .map(|socket| (RouteKey::of(socket.namespace.as_bytes()), &*socket.namespace))
+                .collect()
         } else {
             route.map(|route| (route, "")).into_iter().collect()
         };
@@ -202,6 +232,9 @@ impl<G: Host> Mover<'_, G> {
                     self.open(key);
                 } else {
                     connections.claim(key, &keys, Deferred::Move, self.now);
+                    if let Some(conn) = keeper.and(connections.get(key)).map(|owned| owned.id) {
+                        connections.claims_mut().only_join(conn);
+                    }
                 }
             }
         }
@@ -301,8 +334,9 @@ impl<G: Host> Mover<'_, G> {
                 self.gateway.handle_packet(key, connect, self.now);
             }
         }
-        if let Some(owned) = self.gateway.parts().workers.connections.get_mut(key) {
-            owned.settle();
+        let connections = &mut self.gateway.parts().workers.connections;
+        if !connections.awaits_keys(key) {
+            connections.get_mut(key).into_iter().for_each(Owned::settle);
         }
         self.release_input(key);
     }

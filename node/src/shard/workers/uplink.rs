@@ -24,9 +24,6 @@ use crate::{
     worker::{event::Event, route::RouteKey},
 };
 
-const OTHER_WORKER: &str =
-    "this namespace belongs to another worker (workers.route_by): connect to it with the option forceNew";
-
 /// The most keys that a connection may claim beyond `limits.namespaces`. Its worker holds them until it ends.
 const FORMER_KEYS_MAX: usize = 256;
 
@@ -143,10 +140,12 @@ impl<'a, G: Host> Uplink<'a, G> {
             route.zip(workers.connections.get(key)).is_some_and(|(route, it)| workers.is_elsewhere(route, &it.link));
         let Some(owned) = workers.connections.get_mut(key) else { return };
         // The connection follows its own key if that has just moved.
-        if is_elsewhere && owned.route.is_some() && owned.route != route {
-            tally.rejected.push(RejectReason::BadRequest);
-            warn_limited!("refusing a CONNECT: {OTHER_WORKER}");
-            return gateway.refuse_connect(key, namespace, &Refused::bad_request(OTHER_WORKER));
+        if is_elsewhere
+            && owned.route.is_some()
+            && owned.route != route
+            && !route.is_some_and(|it| owned.claimed.contains(&it))
+        {
+            return handover::refuse_elsewhere(gateway, key, namespace);
         }
         if connection.sockets.len() + owned.reserved.len() >= env.settings.config.limits.namespaces {
             tally.rejected.push(RejectReason::Namespaces);
@@ -171,11 +170,13 @@ impl<'a, G: Host> Uplink<'a, G> {
             if is_elsewhere {
                 return Mover::new(gateway, self.now).redirect(key);
             }
-            owned.settle();
         }
         let Some(route) = route else { return handover::connect(gateway, socket, packet, may_recover, self.now) };
         let namespace = socket.namespace.clone();
         let new = (!owned.claimed.contains(&route)).then_some((route, &*namespace));
+        if new.is_none() && !workers.connections.awaits_keys(key) {
+            return handover::connect(gateway, socket, packet, may_recover, self.now);
+        }
         let step = Deferred::Connect { socket, packet: packet.clone(), may_recover };
         workers.connections.claim(key, new.as_slice(), step, self.now);
     }

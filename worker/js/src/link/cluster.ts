@@ -288,7 +288,7 @@ export class Cluster {
       this.#handler.relayed(frame.sender, frame.bytes);
     } else if (frame.kind === "evict") {
       this.#handler.evict(link, frame);
-    } else if (frame.kind === "vacate" || frame.kind === "grant") {
+    } else if (frame.kind === "vacate" || frame.kind === "locate" || frame.kind === "grant") {
       this.#handler.keyFrame(link, frame);
     } else if (frame.kind === "welcome") {
       view.node = frame.body.node;

@@ -17,8 +17,8 @@ interface Hold {
   claims: number;
   /** The number of the first grant. */
   number: number | undefined;
-  /** The requests that get their reply when the hold ends. */
-  readonly waiting: { link: Link; request: number }[];
+  /** The requests that get their reply when the hold ends or, if the worker may keep the key, with the grant. */
+  waiting: { link: Link; request: number; mayKeep: boolean }[];
 }
 
 interface Claim {
@@ -63,10 +63,13 @@ export class Keys {
       this.#highest = Math.max(this.#highest, frame.number);
       if (hold) hold.number ??= frame.number;
     } else if (hold) {
-      hold.waiting.push({ link, request: frame.number });
+      hold.waiting.push({ link, request: frame.number, mayKeep: frame.kind === "locate" });
     } else {
       link.send(frames.vacated(frame.number, this.#highest));
     }
+    if (hold?.number === undefined) return;
+    for (const each of hold.waiting) if (each.mayKeep) each.link.send(frames.kept(each.request));
+    hold.waiting = hold.waiting.filter(({ mayKeep }) => !mayKeep);
   }
 
   /** Ends the claims of a connection that has ended, once its work has. */

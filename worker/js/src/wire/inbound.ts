@@ -71,7 +71,7 @@ export interface Moved {
 
 /** `number` is that of the request to vacate, or of the handover. */
 export interface KeyFrame {
-  kind: "vacate" | "grant";
+  kind: "vacate" | "locate" | "grant";
   key: string;
   number: number;
 }
@@ -175,6 +175,8 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "vacate", number: r.u32(), key: r.str() };
     case 25:
       return { kind: "grant", key: r.str(), number: r.u64() };
+    case 26:
+      return { kind: "locate", number: r.u32(), key: r.str() };
     case 30:
       return { kind: "drained", conn: r.u64() };
     case 31:

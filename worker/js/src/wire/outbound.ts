@@ -152,6 +152,7 @@ export const frames = {
   tried: (conn: number, namespace: string, accepted: boolean) =>
     w.begin(95).u64(conn).str(namespace).u8(Number(accepted)).finish(),
   claimed: (conn: number, key: string, granted: boolean) => w.begin(96).u64(conn).str(key).u8(Number(granted)).finish(),
+  kept: (number: number) => w.begin(98).u32(number).finish(),
   vacated: (number: number, highest: number) => w.begin(97).u32(number).u64(highest).finish(),
 };
 

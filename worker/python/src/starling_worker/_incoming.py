@@ -77,6 +77,8 @@ class Claim(NamedTuple):
 class Vacate(NamedTuple):
     request: int
     key: str
+    may_keep: bool = False
+    """The frame is `LOCATE`."""
 
 
 class Grant(NamedTuple):
@@ -172,6 +174,7 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     22: lambda r, _: Moved(r.u64(), bool(r.u8()), r.items(r.text), r.text()),
     23: lambda r, _: Claim(r.u64(), r.text(), r.text()),
     24: lambda r, _: Vacate(r.u32(), r.text()),
+    26: lambda r, _: Vacate(r.u32(), r.text(), may_keep=True),
     25: lambda r, _: Grant(r.text(), r.u64()),
     31: lambda r, _: Cause(r.u64(), r.text()),
     32: lambda r, _: InterestChange(r.items(r.u32), r.items(r.u32)),

@@ -17,8 +17,8 @@ class Hold:
     claims: int = 0
     number: int | None = None
     """The number of the first grant."""
-    vacates: list[tuple[Link, int]] = field(default_factory=list)
-    """The requests that wait for the end of the hold."""
+    vacates: list[tuple[Link, Vacate]] = field(default_factory=list)
+    """The requests that wait for the end of the hold or, if the worker may keep the key, for the grant."""
 
 
 class Keys:
@@ -36,13 +36,18 @@ class Keys:
                 self._claims.setdefault((link, frame.conn), []).append((frame.namespace, hold))
                 link.send(_outgoing.claimed(frame.conn, frame.key, granted=hold.number is not None))
             case Vacate() if hold:
-                hold.vacates.append((link, frame.request))
+                hold.vacates.append((link, frame))
             case Vacate():
                 link.send(_outgoing.vacated(frame.request, self._highest))
             case Grant():
                 self._highest = max(self._highest, frame.number)
                 if hold and hold.number is None:
                     hold.number = frame.number
+        if hold and hold.number is not None:
+            for waiting, vacate in hold.vacates:
+                if vacate.may_keep:
+                    waiting.send(_outgoing.kept(vacate.request))
+            hold.vacates = [(waiting, vacate) for waiting, vacate in hold.vacates if not vacate.may_keep]
 
     def claimed_by(self, link: Link, conn: int) -> tuple[tuple[str, Hold], ...]:
         """The connection's keys, each with its namespace."""
@@ -56,5 +61,5 @@ class Keys:
             hold.claims -= 1
             if hold.claims == 0:
                 del self._holds[hold.key]
-                for waiting, request in hold.vacates:
-                    waiting.send(_outgoing.vacated(request, self._highest))
+                for waiting, vacate in hold.vacates:
+                    waiting.send(_outgoing.vacated(vacate.request, self._highest))

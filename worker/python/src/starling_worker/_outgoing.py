@@ -156,5 +156,9 @@ def claimed(conn: int, key: str, granted: bool) -> bytes:
     return frame(96, u64(conn), text(key), u8(granted))
 
 
+def kept(request: int) -> bytes:
+    return frame(98, u32(request))
+
+
 def vacated(request: int, highest: int) -> bytes:
     return frame(97, u32(request), u64(highest))

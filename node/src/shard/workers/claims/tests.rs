@@ -47,7 +47,9 @@ impl Rig {
     fn at(&mut self, seconds: u64) -> Option<bool> {
         self.claims.tick();
         let workers = self.links.iter().zip([self.stop_by, None]);
-        self.claims.next_granted(&workers, self.start + Duration::from_secs(seconds)).map(|granted| granted.is_forced)
+        let workers = workers.map(|(link, stop_by)| Worker { link, stop_by, keeps_keys: false });
+        let ended = self.claims.next_ended(&workers, self.start + Duration::from_secs(seconds));
+        ended.map(|ended| ended.outcome == Outcome::Forced)
     }
 
     fn output(&self, link: usize) -> Vec<u8> {

@@ -52,6 +52,19 @@ impl Connections {
         (id, decided)
     }
 
+    /// Takes a handshake that is not open yet to the worker that keeps its key. Without one, it is offered anew.
+    pub(crate) fn divert(&mut self, id: ConnId, keeper: Option<&Arc<Link>>, request: Value, now: Instant) {
+        let Some(handshake) = self.handshakes.get_mut(&id) else { return };
+        let Some((keeper, route)) = keeper.zip(handshake.route) else { return handshake.verdict = None };
+        handshake.link.remove_connection();
+        handshake.link.queue(Event::Closed(id, reason_text(CloseReason::TransportClose)));
+        keeper.add_connection();
+        handshake.link = keeper.clone();
+        handshake.saved = keeper.hello().resume.then(|| Box::new(Saved::new(&request)));
+        self.claims.insert(id, keeper, &[(route, "")], Deferred::Handshake(request), now);
+        self.claims.only_join(id);
+    }
+
     /// Passes a worker's decision to the task that serves the handshake.
     pub(crate) fn decide(&mut self, link: LinkId, id: ConnId, verdict: Verdict, totals: &Totals, now: Instant) {
         let Some(handshake) = self.handshakes.get_mut(&id).filter(|it| it.link.id() == link) else { return };

@@ -34,6 +34,8 @@ pub(crate) struct Plan {
     /// For a move that is only for balance: the old worker, and the one that has accepted the trial.
     pub(crate) balance: Option<(LinkId, LinkId)>,
     pub(crate) refused_by: Vec<LinkId>,
+    /// The worker that has replied that it keeps the connection's key.
+    pub(crate) keeper: Option<LinkId>,
 }
 
 struct Move {
