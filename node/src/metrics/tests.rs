@@ -100,6 +100,7 @@ fn label_names_are_a_fixed_set() {
         "le",
         "path",
         "event",
+        "credential",
     ];
     let labels: BTreeSet<_> = samples.iter().flat_map(|(_, labels, _)| labels.keys().map(String::as_str)).collect();
     assert_eq!(labels, allowed.into_iter().collect());

@@ -59,7 +59,7 @@ impl OldPeers {
             tokio::time::sleep(INTERVAL).await;
             self.update(mesh, own).await;
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     fn replies(&self) -> MutexGuard<'_, BTreeMap<NodeId, (u64, bool)>> {

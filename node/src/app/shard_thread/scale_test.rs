@@ -201,9 +201,10 @@ fn a_delivery_allocates_nothing_and_wakes_no_task() {
             until(&counters.events, round * MEMBERS).await;
             costs.push((allocated() - before.0, counters.reads.load(Ordering::Relaxed) - before.1));
         }
-        // Take the cheapest round: the first fills long-lived buffers, and other threads may allocate meanwhile. The
-        // smallest allocation is eight bytes, so under two bytes per member rules out an allocation per delivery.
-        let (bytes, reads) = costs.iter().min().unwrap();
+        // The first round includes the last reads of the joins. Take the cheapest of the others, because other threads
+        // may allocate meanwhile. The smallest allocation is eight bytes, so under two bytes per member rules out an
+        // allocation per delivery.
+        let (bytes, reads) = costs[1..].iter().min().unwrap();
         println!("bytes allocated and reads for {MEMBERS} deliveries: {costs:?}");
         assert!(*bytes < 2 * MEMBERS && *reads <= 2, "{costs:?}");
     });

@@ -14,7 +14,7 @@ use crate::{
 
 #[tokio::test]
 async fn a_request_that_precedes_every_event_of_the_mesh_opens_no_slot_alone() {
-    let text = "store.kind = 'memory'\nserver.shards = 1";
+    let text = "store.kind = 'memory'\nserver.shards = 1\nworkers.enabled = true";
     let mut config = NodeConfig::load(&Sources::of_text(Some(text)), "").unwrap();
     config.cluster.seeds.push("127.0.0.1:9".to_owned());
     let settings = Settings::new(config);
