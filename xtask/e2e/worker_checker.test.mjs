@@ -187,6 +187,9 @@ allows("two documents in two workers", open("w0", 100, 5), open("w1", 200, 1, 1)
 allows("a document opened again by its worker", ...usedByFirst, open("w0", 11_001, 5));
 allows("a killed worker's document", open("w0", 100, 5), killWorker, open("w1", 11_005, 6));
 allows("a document in two released workers", released, open("w0", 100), open("w1", 200));
+const releasedAtFirst = (s) => (s.record.steps[0].released = true);
+allows("the document of a released worker that has exited", releasedAtFirst, open("w0", 100), stopWorker, open("w1", 12_000, 6));
+finds("open-twice", "the document of a released worker that still runs", releasedAtFirst, open("w0", 100), stopWorker, open("w1", 11_005, 6));
 finds("open-twice", "a document opened before it is saved", ...usedByFirst, open("w1", 10_999, 6));
 finds("open-twice", "a stopped worker's document that is never closed", open("w0", 100, 5), stopWorker, open("w1", 12_000, 6));
 finds("stale-handover", "a handover with the same number", ...usedByFirst, open("w1", 11_001, 5));
