@@ -17,7 +17,7 @@ export const WAIT_MS = 60_000;
 const REPORT_AGE_MS = 2500;
 const ROUTE_BY = { query: "query:document", namespace: "namespace" };
 const settingsFor = ({ routeBy }) => `
-workers = { enabled = true, history = ["chat:*"], timeout = "12s", route_by = "${ROUTE_BY[routeBy] ?? ""}" }
+workers = { enabled = true, history = ["chat:*"], timeout = "12s"${routeBy ? `, route_by = "${ROUTE_BY[routeBy]}"` : ""} }
 socketio = { ping_interval = "3s", ping_timeout = "10s" }
 limits = { per_ip = 0, per_ip_rate = 0 }
 drain.window = "1s"
