@@ -103,7 +103,7 @@ export class Client {
 
   /** Starts a new session, as a page reload does. With `firstNode`, the client tries only that node until it is admitted. */
   open(firstNode = undefined) {
-    this.#socket?.disconnect().off();
+    this.close();
     [this.#fresh, this.#firstNode] = [true, firstNode];
     this.#buffered.clear();
     // The old session's last requests must still reach its own node.
@@ -115,6 +115,11 @@ export class Client {
     this.#socket = io(this.#attempt.node.url + namespaceOf(this.#setup, group), options);
     this.#followConnections(this.#socket);
     this.#followFailures(this.#socket);
+  }
+
+  /** Ends the session, as closing the page does. */
+  close() {
+    this.#socket?.disconnect().off();
   }
 
   /** Signs the next user in on the same socket, as Socket.IO's manual advises. The library keeps the previous user's session id. */

@@ -1,8 +1,9 @@
-// The network of one client: an HTTP agent that relays its connections to one node over loopback, and can delay or fail.
+// The network of one client: an HTTP agent that relays its connections to one node, and can delay or fail.
 
 import { Agent } from "node:http";
 import { connect } from "node:net";
 import { Duplex } from "node:stream";
+import { urlToHttpOptions } from "node:url";
 import { now } from "./clock.mjs";
 
 /**
@@ -24,7 +25,7 @@ function delayLine(delay) {
 }
 
 export class Network extends Agent {
-  #port;
+  #target;
   #oneWayMs;
   #stalledUntil = 0;
   #offline = false;
@@ -44,7 +45,8 @@ export class Network extends Agent {
 
   /** Sends later connections to this URL. */
   route(url) {
-    this.#port = Number(new URL(url).port);
+    const { hostname: host, port } = urlToHttpOptions(new URL(url));
+    this.#target = { host, port };
   }
 
   /** Holds back the client's bytes for this many milliseconds, as an upload on a slow link does. */
@@ -70,7 +72,7 @@ export class Network extends Agent {
   createConnection(_options, done) {
     if (this.#offline) return void setImmediate(done, new Error("the network is down"));
     // Without `allowHalfOpen`, the node's FIN would end this side before the delayed bytes have left.
-    const tcp = connect({ host: "127.0.0.1", port: this.#port, noDelay: true, allowHalfOpen: true });
+    const tcp = connect({ ...this.#target, noDelay: true, allowHalfOpen: true });
     let broken = false;
     const passes = () => !this.#silent && !broken;
     const uplink = delayLine(() => Math.max(this.#oneWayMs, this.#stalledUntil - now()));
