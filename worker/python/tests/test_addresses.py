@@ -88,4 +88,4 @@ def test_http_port_is_checked_and_sent(monkeypatch):
     with pytest.raises(ValueError, match="http_port must be a port"):
         use_starling(SERVERS[1](), dead_url(), http_port=0)
     options = Options(parse_seeds(dead_url()), None, "test", False, 1, {}, http_port=8000)
-    assert Profiler(Application.inspect(SERVERS[1]()), options).profile()["http_port"] == 8000
+    assert Profiler(Application.inspect(SERVERS[1]()), options, lambda: False).profile()["http_port"] == 8000

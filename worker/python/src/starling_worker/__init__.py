@@ -13,10 +13,25 @@ from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
 from ._jobs import Emitter
 from ._options import Options, clean_key, parse_seeds, port_option, switch_option
+from ._presence import Count, Presence, PresentUser
+from ._statuses import StatusEvent
 from ._threaded import Starling
 from ._worker import Worker
 
-__all__ = ["AsyncStarling", "Emitter", "History", "Joined", "Starling", "StarlingError", "StoredEvent", "use_starling"]
+__all__ = [
+    "AsyncStarling",
+    "Count",
+    "Emitter",
+    "History",
+    "Joined",
+    "Presence",
+    "PresentUser",
+    "Starling",
+    "StarlingError",
+    "StatusEvent",
+    "StoredEvent",
+    "use_starling",
+]
 
 
 class _AsyncServer(Protocol):

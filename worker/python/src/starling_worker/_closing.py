@@ -10,6 +10,7 @@ from ._errors import StarlingError
 from ._incoming import Reply
 from ._links import Links
 from ._requests import new_future
+from ._statuses import Statuses
 
 log = logging.getLogger("starling_worker")
 
@@ -21,11 +22,12 @@ _FLUSH_SECONDS = 1
 class Closing:
     """The caller holds the worker's lock. `drained` completes before the links end, and `stopped` after that."""
 
-    def __init__(self, links: Links, dispatcher: Dispatcher) -> None:
+    def __init__(self, links: Links, dispatcher: Dispatcher, statuses: Statuses) -> None:
         self.drained: Future[None] = new_future()
         self.stopped: Future[None] = new_future()
         self._links = links
         self._dispatcher = dispatcher
+        self._statuses = statuses
         self._deadline: float | None = None
         self._flushes: list[Future[Reply]] | None = None
         self._ends_links = False
@@ -63,7 +65,7 @@ class Closing:
                 if link.silent and link.ready:
                     log.warning("Closing without the silent node at %s, which may miss the last events", link.address)
                     link.fail(StarlingError("timeout", "the node is silent"))
-        if busy or (self._dispatcher.endings and seconds_left > _FLUSH_SECONDS):
+        if busy or ((self._dispatcher.endings or self._statuses.is_busy()) and seconds_left > _FLUSH_SECONDS):
             self._flushes = None
         elif self._flushes is None:
             self._flushes = self._links.sync()

@@ -9,19 +9,20 @@ from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from ._flask_session import CookieSession
-from ._incoming import Closed, Data, Disconnected, Moved, Open, Release, Restore
+from ._identity import Identity
+from ._incoming import Closed, Data, Disconnected, Moved, Open, Release, Restore, Verify
 from ._keys import Hold
 from ._link import Link
 from ._wire import Packet
 
-Queued = Open | Data | Restore | Disconnected | Closed | Moved
+Queued = Open | Data | Restore | Verify | Disconnected | Closed | Moved
 
 
 class Admission(Enum):
     PENDING = auto()
     """The connect handler is running, and the node does not have the socket yet."""
     EARLY = auto()
-    """The connect handler is running, and a history join has admitted the socket."""
+    """The connect handler is running, and a history join or a query has admitted the socket."""
     DONE = auto()
 
 
@@ -42,7 +43,7 @@ class Recoverable:
     """The position of the last `EMIT`."""
     last_at_pong: int = 0
     changes: int = 0
-    """The number of joins and leaves that were sent to the socket's node."""
+    """The number of joins, leaves and `IDENTIFY` frames that were sent to the socket's node."""
     early: list[tuple[Packet, bool]] = field(default_factory=list)
     """The events for a new socket that wait for its admission, each with whether it requests an ack."""
     unconfirmed: list[Emitted] = field(default_factory=list)
@@ -87,6 +88,12 @@ class Socket:
     kicked: bool = False
     """The application disconnected the socket while it was being restored."""
     recoverable: Recoverable | None = None
+    identity: Identity | None = None
+    """None if it was never named. A restored socket gets its saved identity at its admission."""
+
+    @property
+    def declined(self) -> bool:
+        return self.connection.declined and self.restoring is not None
 
     @property
     def parked(self) -> bool:
@@ -124,6 +131,10 @@ class Connection:
     """When the newest of those was started."""
     restoring: Restore | None = None
     """Set while the connect handler of a resumed or recovered socket runs."""
+    saved_identity: Identity | None = None
+    """The identity in the state of that socket."""
+    declined: bool = False
+    """That handler has named another user than the saved one, so the client must not get the session."""
     next_recoverable: Recoverable | None = None
     """The session of the socket that the current CONNECT packet creates."""
     cookie_session: CookieSession | None = None
@@ -146,5 +157,7 @@ class Connection:
 
 # The sockets whose disconnect handlers run in this context although their sessions go on.
 released_sids: ContextVar[frozenset[str]] = ContextVar("released_sids", default=frozenset())
+# The socket whose connect handler runs in this context.
+connecting_sid: ContextVar[str | None] = ContextVar("connecting_sid", default=None)
 # The stand-in connection whose handlers run in this context.
 current_stand_in: ContextVar[Connection | None] = ContextVar("current_stand_in", default=None)

@@ -16,6 +16,11 @@ def is_socket_id(sid: object) -> bool:
     return isinstance(sid, str) and _SOCKET_ID.fullmatch(sid) is not None
 
 
+def check_namespace(namespace: str) -> None:
+    if not isinstance(namespace, str) or not namespace.startswith("/") or "," in namespace or "\0" in namespace:
+        raise ValueError(f"{namespace!r} is not a namespace")
+
+
 def as_list(rooms: Any) -> list[Any]:
     """Reads one room or a collection of rooms, as python-socketio does."""
     return list(rooms) if hasattr(rooms, "__len__") and not isinstance(rooms, str) else [rooms]

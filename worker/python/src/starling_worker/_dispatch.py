@@ -29,6 +29,7 @@ from ._incoming import (
     Release,
     Restore,
     Upgraded,
+    Verify,
 )
 from ._keys import Keys
 from ._link import Link
@@ -178,6 +179,8 @@ class Dispatcher:
                     yield from self._releaser.release(connection, *connection.release)
                 case Restore():
                     yield from self._restorer.restore(connection, frame)
+                case Verify():
+                    yield from self._restorer.verify(connection, frame)
                 case Open():
                     yield from self.steps.handshake(connection, frame.request)
                 case Data():

@@ -45,7 +45,7 @@ class _EngineSocket:
 
     def _close_transport(self) -> None:
         with self._lock:
-            self._connection.link.send(_outgoing.close(self._connection.conn))
+            self._connection.link.send_change(_outgoing.close(self._connection.conn))
 
 
 class EngineSocket(_EngineSocket):

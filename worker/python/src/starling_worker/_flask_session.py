@@ -4,6 +4,7 @@ Invariant: a saved copy is restored only if the application still accepts the co
 cookie or a deleted server-side session therefore signs out a resumed or recovered client too.
 """
 
+import copy
 import hashlib
 import importlib
 from collections.abc import Mapping
@@ -16,6 +17,11 @@ COPY = "saved_session"
 # Server-side sessions have this entry from the start.
 _PERMANENT = "_permanent"
 _LOGIN_USER = "_user_id"
+
+
+def copy_environ(environ: Mapping[str, Any]) -> dict[str, Any]:
+    """A copy with its own `flask.session`."""
+    return {name: copy.copy(value) if name == COPY else value for name, value in dict(environ).items()}
 
 
 class CookieSession:

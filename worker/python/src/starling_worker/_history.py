@@ -6,7 +6,7 @@ from typing import Any
 
 from socketio.packet import EVENT
 
-from ._convert import arguments, encode, payload_of
+from ._convert import arguments, check_namespace, encode, payload_of
 from ._errors import StarlingError
 from ._incoming import Reply
 from ._wire import Json, Packet
@@ -78,8 +78,7 @@ def query(
 def check_position(namespace: str, epoch: str, offset: int) -> None:
     if type(offset) is not int or not 0 <= offset < 2**53 or not isinstance(epoch, str) or not epoch.isascii():
         raise ValueError("pass the epoch and the offset of a stored event")
-    if not namespace.startswith("/") or "," in namespace or "\0" in namespace:
-        raise ValueError(f"{namespace!r} is not a namespace")
+    check_namespace(namespace)
 
 
 def replacement(packet_class: Any, namespace: str, event: str, data: object) -> Packet:

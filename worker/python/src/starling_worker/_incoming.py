@@ -44,6 +44,21 @@ class Restore(NamedTuple):
         return self.claim > 0
 
 
+class Verify(NamedTuple):
+    """Requests the user of a client that wants to recover the session `sid` with other credentials."""
+
+    conn: int
+    namespace: str
+    sid: str
+    packet: Packet
+
+
+class Status(NamedTuple):
+    event: int
+    user: str
+    online: bool
+
+
 class Release(NamedTuple):
     conn: int
     timeout_ms: int
@@ -142,9 +157,11 @@ class Error(NamedTuple):
     message: str
 
 
-ConnectionFrame = Open | Data | Restore | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected
+ConnectionFrame = (
+    Open | Data | Restore | Verify | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected
+)
 KeyFrame = Claim | Vacate | Grant
-Frame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | KeyFrame | ConnectionFrame
+Frame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | KeyFrame | ConnectionFrame
 
 
 def _enter(fields: Reader, length: int) -> Data:
@@ -176,6 +193,8 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     24: lambda r, _: Vacate(r.u32(), r.text()),
     26: lambda r, _: Vacate(r.u32(), r.text(), may_keep=True),
     25: lambda r, _: Grant(r.text(), r.u64()),
+    27: lambda r, _: Verify(r.u64(), r.text(), r.text(), r.packet()),
+    28: lambda r, _: Status(r.u64(), r.text(), bool(r.u8())),
     31: lambda r, _: Cause(r.u64(), r.text()),
     32: lambda r, _: InterestChange(r.items(r.u32), r.items(r.u32)),
 }

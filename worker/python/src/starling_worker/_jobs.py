@@ -10,6 +10,14 @@ from . import _outgoing, _tls
 from ._convert import as_list, encode, is_socket_id, payload_of, room_name
 from ._errors import StarlingError
 from ._options import clean_key, parse_seeds
+from ._presence import (
+    Count,
+    Presence,
+    count_query,
+    parse_count,
+    parse_presence,
+    presence_query,
+)
 from ._sender import TIMEOUT_SECONDS, Sender
 from ._wire import Target
 
@@ -87,6 +95,16 @@ class Emitter(Operations):
     ) -> None:
         seeds = parse_seeds(url)
         super().__init__(Sender(seeds, clean_key(key), _tls.context_for(seeds[0], tls), timeout), Packet)
+
+    def count(self, room: Hashable = None, *, namespace: str | None = None) -> Count:
+        """Counts the sockets and users of a room, or of the namespace, in the whole cluster."""
+        return parse_count(self._sender.query(count_query(namespace or "/", room)))
+
+    def presence(
+        self, room: Hashable = None, *, limit: int = 100, after: str | None = None, namespace: str | None = None
+    ) -> Presence:
+        """Lists up to `limit` users of a room, or of the namespace. `after` is the `next` of the previous page."""
+        return parse_presence(self._sender.query(presence_query(namespace or "/", room, limit, after)))
 
     def close(self) -> None:
         """Closes the connection. A later call opens a new one."""

@@ -41,6 +41,7 @@ class Link:
         self.recovers = False
         self.interest = Interest()
         self.urgent = True
+        self.changes = 0
         self.failure: StarlingError | None = None
         self.on_output: Callable[[], object] = lambda: None
         self.on_failure: Callable[[], object] = lambda: None
@@ -61,14 +62,28 @@ class Link:
         return self.node is not None and self.failure is None
 
     @property
+    def quiet_ticks(self) -> int:
+        return self._ticks - self._last_input
+
+    @property
     def silent(self) -> bool:
         """Whether requests must avoid the node. It still gets every broadcast, because it may only be paused."""
-        return self._ticks - self._last_input > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else _AVOID_TICKS)
+        return self.quiet_ticks > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else _AVOID_TICKS)
 
     @property
     def reports_moves(self) -> bool:
         """Whether the node sends `MOVED`."""
         return (self.revision or 1) >= 3
+
+    @property
+    def has_users(self) -> bool:
+        """Whether the node has the frames for users and presence."""
+        return (self.revision or 1) >= 4
+
+    def send_change(self, frame: bytes) -> None:
+        """Sends a frame that changes the members of a room or their users. A later query waits until it has effect."""
+        self.changes += 1
+        self.send(frame)
 
     def send_revised(self, frame: bytes, lazy: bool = False) -> None:
         """Sends a frame of revision 2, unless the node has revision 1."""
@@ -121,7 +136,7 @@ class Link:
 
     def tick(self) -> None:
         self._ticks += 1
-        if self._ticks - self._last_input > _SILENCE_TICKS:
+        if self.quiet_ticks > _SILENCE_TICKS:
             self.fail(StarlingError("timeout", f"the node sent nothing for {_SILENCE_TICKS * TICK_SECONDS:g} s"))
         elif self._ticks % _PING_TICKS == 0:
             self.send(_outgoing.PING)

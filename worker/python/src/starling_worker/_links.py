@@ -71,7 +71,7 @@ class Links:
             "interest": True,
             "seq": 0,
             "number": self._published,
-            "revision": 3,
+            "revision": 4,
             "resume": self._options.resume,
             "recover": self._options.recover,
             "recovery_ms": round(self._options.recovery_window * 1000) if self._options.recover else 0,
@@ -134,12 +134,18 @@ class Links:
         return any(pattern.fullmatch(room) for pattern in self._history)
 
     def send_all(self, frame: bytes, rooms: Iterable[str] = ()) -> None:
-        """Sends a broadcast or a bulk operation. A node without members in any of `rooms` gets it a little later."""
+        """Sends a frame to every node. A node without members in any of `rooms` gets it a little later."""
         position, buckets = self._next_position(), [bucket_of(room) for room in rooms]
         for link in self._links:
             lazy = not link.interest.may_have(buckets)
             link.send_revised(position, lazy)
             link.send(frame, lazy)
+
+    def send_change(self, frame: bytes) -> None:
+        """Sends a bulk operation, which a later query must see."""
+        for link in self._links:
+            link.changes += 1
+        self.send_all(frame)
 
     def send_one(self, link: Link, frame: bytes) -> int:
         """Sends an `EMIT`, and returns its position."""

@@ -162,3 +162,27 @@ def kept(request: int) -> bytes:
 
 def vacated(request: int, highest: int) -> bytes:
     return frame(97, u32(request), u64(highest))
+
+
+def identify(conn: int, namespace: str, user: str, info: str) -> bytes:
+    return frame(99, u64(conn), text(namespace), text(user), text(info))
+
+
+def verified(conn: int, namespace: str, sid: str, user: str) -> bytes:
+    return frame(100, u64(conn), text(namespace), text(sid), text(user))
+
+
+def decline(conn: int, namespace: str) -> bytes:
+    return frame(101, u64(conn), text(namespace))
+
+
+def count(request: int, query: Json) -> bytes:
+    return frame(102, u32(request), document(query))
+
+
+def list_users(request: int, query: Json) -> bytes:
+    return frame(103, u32(request), document(query))
+
+
+def handled(request: int, event: int, user: str, succeeded: bool) -> bytes:
+    return frame(104, u32(request), u64(event), text(user), u8(succeeded))

@@ -27,9 +27,10 @@ _UNKNOWN_PATH = (
 
 
 class Profiler:
-    def __init__(self, application: Application, options: Options) -> None:
+    def __init__(self, application: Application, options: Options, has_status_handlers: Callable[[], bool]) -> None:
         self.on_path: Callable[[], None] = lambda: None
         self._application = application
+        self._has_status_handlers = has_status_handlers
         self._is_supervised = options.supervised
         self._server = application.server
         self._clients = options.serve_clients
@@ -45,6 +46,8 @@ class Profiler:
     def profile(self) -> Json:
         handlers = bool(self._server.handlers or self._server.namespace_handlers)
         profile = {"handlers": handlers, "path": self._path, "clients": self._clients, "guarded": self._guarded}
+        if self._has_status_handlers():
+            profile["presence"] = True
         return profile | ({"http_port": self._http_port} if self._http_port else {})
 
     def settings(self) -> Json:

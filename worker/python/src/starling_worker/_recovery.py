@@ -55,12 +55,14 @@ class Recovery:
         if session and (session.parked or session.in_transit or is_ending):
             # A `JOIN` or `LEAVE` that arrives after the socket's end would prevent the recovery.
             bulk = _outgoing.bulk_join if joins else _outgoing.bulk_leave
-            self._links.send_all(bulk(Target(socket.namespace, [socket.sid]), room))
+            self._links.send_change(bulk(Target(socket.namespace, [socket.sid]), room))
             return
         connection.link.send((_outgoing.join if joins else _outgoing.leave)(connection.conn, socket.namespace, room))
         self.count_change(socket)
 
     def count_change(self, socket: Socket) -> None:
+        """Records that a join, a leave or an `IDENTIFY` was sent to the socket's node."""
+        socket.connection.link.changes += 1
         if socket.recoverable:
             socket.recoverable.changes += 1
 
@@ -103,6 +105,8 @@ class Recovery:
                     backup.send(_outgoing.position(position) + _outgoing.emit(0, socket.sid, previous, packet))
             report = session.claim, session.last, session.changes, state
             self._links.send_park(_outgoing.park(socket.namespace, socket.sid, *report))
+            # After a graceful close the node keeps the socket until this frame.
+            socket.connection.link.changes += 1
         self.forget(socket)
         session.parked = True
 

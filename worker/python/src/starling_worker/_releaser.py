@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import copy
 import time
 from collections.abc import Collection
 from concurrent.futures import Future
@@ -101,9 +100,7 @@ class Releaser:
 
     def _snapshot(self, connection: Connection) -> Snapshot:
         """Copies the sessions, because a disconnect handler often removes their entries."""
-        environ = dict(self._server.environ.get(connection.eio_sid, {}))
-        if _flask_session.COPY in environ:
-            environ[_flask_session.COPY] = copy.copy(environ[_flask_session.COPY])
+        environ = _flask_session.copy_environ(self._server.environ.get(connection.eio_sid, {}))
         sessions = {
             name: each.copy() if type(each) is dict else each for name, each in connection.sessions.copy().items()
         }

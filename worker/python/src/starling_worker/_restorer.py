@@ -1,19 +1,23 @@
 """Creates sockets from what a node has saved: resumed ones, recovered ones, and stand-ins for a trial before a move.
 
 Invariant: the connect handler decides about each of them, because a deploy may have changed who is allowed in.
+
+Before a recovery with other credentials, a stand-in without saved state finds the client's user.
 """
 
+from collections.abc import Generator
 from functools import partial
 from typing import Any
 
 from socketio.packet import CONNECT_ERROR
 
-from . import _outgoing
-from ._connection import Admission, Connection, current_stand_in, released_sids
-from ._incoming import Restore
+from . import _flask_session, _outgoing
+from ._connection import Admission, Connection, Socket, current_stand_in, released_sids
+from ._environ import TRIAL
+from ._incoming import Restore, Verify
 from ._notices import Notices
 from ._sockets import Sockets
-from ._steps import MOVE_REASON, Calls, Steps
+from ._steps import MOVE_REASON, Call, Calls, Steps
 
 
 class Restorer:
@@ -44,12 +48,39 @@ class Restorer:
             connection.restoring = frame
             connection.resumed |= not frame.recovers
         returned = yield from self._steps.connect(connection, frame.sid, frame.packet, claim)
-        yield from (self._end_trial if connection.stand_in else self._complete)(connection, frame, returned)
+        if connection.stand_in:
+            accepted = yield from self._end_trial(connection, frame.namespace, returned)
+            with self._lock:
+                connection.link.send(_outgoing.tried(connection.conn, frame.namespace, accepted is not None))
+        else:
+            yield from self._complete(connection, frame, returned)
+
+    def verify(self, connection: Connection, frame: Verify) -> Calls:
+        """The stand-in has its own id and environ, so its handlers change neither the session nor the connection."""
+        steps, link, user = self._steps, connection.link, ""
+        if not connection.closing:
+            trial = Connection(link, connection.conn, steps.random_id(), connection.upgraded, stand_in=True)
+            with self._lock:
+                environ = _flask_session.copy_environ(self._server.environ.get(connection.eio_sid, {}))
+                self._sockets.connections[trial.eio_sid], trial.holds = trial, connection.holds
+            token = current_stand_in.set(trial)
+            yield steps.register(trial, environ | {TRIAL: True})
+            returned = yield from steps.connect(trial, steps.random_id(), frame.packet, None)
+            accepted = yield from self._end_trial(trial, frame.namespace, returned)
+            current_stand_in.reset(token)
+            user = accepted.identity.user if accepted and accepted.identity else ""
+            with self._lock:
+                steps.unregister(trial)
+        with self._lock:
+            link.send(_outgoing.verified(connection.conn, frame.namespace, frame.sid, user))
 
     def _complete(self, connection: Connection, frame: Restore, returned: bool) -> Calls:
         """The server has deleted the socket if the connect handler has refused it."""
         with self._lock:
             socket = connection.sockets.get(frame.namespace)
+            if connection.declined:
+                self._decline(connection, frame)
+                return
             if socket is None:
                 self._sockets.sessions.undo_restore(connection, frame.namespace)
             elif frame.recovers and returned:
@@ -64,19 +95,32 @@ class Restorer:
         if socket and socket.kicked:
             yield partial(self._server.disconnect, socket.sid, socket.namespace)
 
-    def _end_trial(self, connection: Connection, frame: Restore, returned: bool) -> Calls:
+    def _decline(self, connection: Connection, frame: Restore) -> None:
+        """Gives a new session to a client that is not the user of the saved one."""
+        socket = connection.sockets.get(frame.namespace)
+        if connection.link.has_users and (socket is None or socket.admission is Admission.PENDING):
+            connection.link.send(_outgoing.decline(connection.conn, frame.namespace))
+        else:
+            self._fail(connection, frame, "the connect handler has named another user")
+        if socket:
+            self._server.manager.basic_disconnect(socket.sid, socket.namespace)
+        self._sockets.sessions.undo_restore(connection, frame.namespace)
+        connection.restoring, connection.declined = None, False
+
+    def _end_trial(self, trial: Connection, namespace: str, returned: bool) -> Generator[Call, None, Socket | None]:
+        """Removes the stand-in's socket, and returns it if the connect handler has accepted it."""
         with self._lock:
-            socket, connection.restoring = connection.sockets.get(frame.namespace), None
-            accepted = returned and socket is not None
-        if accepted:
-            token = released_sids.set(frozenset([frame.sid]))
-            yield partial(self._server._handle_disconnect, connection.eio_sid, frame.namespace, MOVE_REASON)
+            socket, trial.restoring = trial.sockets.get(namespace), None
+        if socket is None:
+            return None
+        if returned:
+            token = released_sids.set(frozenset([socket.sid]))
+            yield partial(self._server._handle_disconnect, trial.eio_sid, namespace, MOVE_REASON)
             released_sids.reset(token)
         with self._lock:
-            if frame.namespace in connection.sockets:
-                self._server.manager.basic_disconnect(frame.sid, frame.namespace)
-            is_welcome = accepted and socket is not None and not socket.kicked
-            connection.link.send(_outgoing.tried(connection.conn, frame.namespace, is_welcome))
+            if namespace in trial.sockets:
+                self._server.manager.basic_disconnect(socket.sid, namespace)
+        return socket if returned and not socket.kicked else None
 
     def _fail(self, connection: Connection, frame: Restore, cause: str) -> None:
         self._notices.count(f"A saved session cannot be restored: {cause}")

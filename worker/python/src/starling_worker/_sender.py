@@ -1,4 +1,4 @@
-"""Posts an emitter's frames to a node, and again to any node until one confirms them.
+"""Posts an emitter's frames to a node, and again to any node until one confirms them. It also sends its queries.
 
 The nodes recognize a repeat by its number. Nothing is buffered and no thread runs, so a process can fork or end at any
 time.
@@ -21,17 +21,47 @@ from ._dialer import Dialer
 from ._errors import StarlingError
 from ._notices import Notices
 from ._options import Address
+from ._presence import Query, needs_upgrade
 from ._wire import Json
 
 TIMEOUT_SECONDS = 30
 _CONNECT_SECONDS = 2
 # Longer than a node waits for a silent peer and for a room's owner together.
 _RESPONSE_SECONDS = 8
-_MAX_RESPONSE = 1 << 20
+# A query goes to the next address after this long. A node waits up to 1 s for a silent peer.
+_QUERY_SECONDS = 1.25
+_LAST_QUERY_SECONDS = 2
+# A page of users has up to 1.6 MB.
+_MAX_RESPONSE = 4 << 20
 
 
 class _Refusal(StarlingError):
     """A failure that another attempt at the same address would repeat."""
+
+
+def _is_idle_close(outcome: object) -> bool:
+    """Whether a request on an open connection may have failed because the node had closed that as idle."""
+    return isinstance(outcome, OSError) and not isinstance(outcome, TimeoutError)
+
+
+def _failure(status: int, reply: Json) -> StarlingError:
+    reason = (status != 404 and reply.get("message")) or "this is not the admin address of a node that serves emitters"
+    kind = _Refusal if status < 500 and status != 429 else StarlingError
+    return kind(reply.get("code", "refused"), f"HTTP {status}: {reason}")
+
+
+class _Channel:
+    """A connection that one thread uses at a time, and the address that it was last opened to."""
+
+    def __init__(self, dialer: Dialer) -> None:
+        self.dialer = dialer
+        self.address: Address | None = None
+        self.connection: http.client.HTTPConnection | None = None
+
+    def disconnect(self) -> None:
+        if self.connection:
+            self.connection.close()
+        self.connection = None
 
 
 class _Process:
@@ -41,12 +71,15 @@ class _Process:
         self.lock = threading.Lock()
         self.id = secrets.randbits(64)
         self.numbers = itertools.count(1)
-        self.connection: http.client.HTTPConnection | None = None
+        self.batches = _Channel(Dialer(_CONNECT_SECONDS))
+        # A query can take a second, so it does not share a connection with batches or with another thread's query.
+        self.idle: deque[_Channel] = deque()
 
-    def disconnect(self) -> None:
-        if self.connection:
-            self.connection.close()
-        self.connection = None
+    def take_idle(self) -> _Channel:
+        try:
+            return self.idle.pop()
+        except IndexError:
+            return _Channel(Dialer(_QUERY_SECONDS / 2))
 
 
 class Sender:
@@ -59,7 +92,6 @@ class Sender:
         others: Iterable[Address] = (),
     ) -> None:
         self._seeds = seeds
-        self._dialer = Dialer(_CONNECT_SECONDS)
         self._tls = tls
         self._headers = {"Authorization": f"Bearer {key}"} if key else {}
         self._timeout = timeout
@@ -77,13 +109,12 @@ class Sender:
             causes: dict[Address, str] = {}
             refusal: StarlingError | None = None
             for attempt in itertools.count():
-                address, was_open = self._addresses[0], process.connection is not None
-                cause = self._attempt(process, address, path + ("&retry=true" if attempt else ""), frames)
+                address, was_open = self._addresses[0], process.batches.connection is not None
+                cause = self._attempt(process.batches, address, path + ("&retry=true" if attempt else ""), frames)
                 if cause is None:
                     return
                 causes[address] = f"{address}: {cause}"
-                # A node closes a connection that has been idle.
-                if was_open and isinstance(cause, OSError) and not isinstance(cause, TimeoutError):
+                if was_open and _is_idle_close(cause):
                     continue
                 # An address that a node has listed may lead somewhere else from here.
                 if isinstance(cause, _Refusal) and address in self._seeds:
@@ -95,25 +126,50 @@ class Sender:
                     raise StarlingError("unreachable", f"no node confirmed the operation: {'; '.join(causes.values())}")
                 time.sleep(min(0.05 * (attempt // len(self._addresses)), 1))
 
+    def query(self, query: Query) -> Json:
+        """Returns the reply of the first address that has one. Each address gets one attempt."""
+        process, path = self._process(), query.path()
+        channel, failures = process.take_idle(), dict[Address, Exception]()
+        addresses = sorted(self._addresses, key=lambda each: each != channel.address)
+        try:
+            for address in addresses:
+                seconds = _LAST_QUERY_SECONDS if address == addresses[-1] else _QUERY_SECONDS
+                was_open = channel.connection is not None
+                outcome = self._request(channel, address, path, None, seconds)
+                if was_open and _is_idle_close(outcome):
+                    outcome = self._request(channel, address, path, None, seconds)
+                if isinstance(outcome, Exception):
+                    failures[address] = outcome
+                    continue
+                status, reply = outcome
+                if status == 200 and "complete" in reply:
+                    return reply
+                channel.disconnect()
+                failures[address] = needs_upgrade() if status == 404 and "code" in reply else _failure(status, reply)
+        finally:
+            process.idle.append(channel)
+        for address, failure in failures.items():
+            if isinstance(failure, StarlingError) and address in self._seeds:
+                raise StarlingError(failure.code, failure.message)
+        causes = "; ".join(f"{address}: {failure}" for address, failure in failures.items())
+        raise StarlingError("unreachable", f"no node replied: {causes}")
+
     def close(self) -> None:
         process = self._process()
         with process.lock:
-            process.disconnect()
+            process.batches.disconnect()
+        while process.idle:
+            process.take_idle().disconnect()
 
     def _process(self) -> _Process:
         return self._processes.get(os.getpid()) or self._processes.setdefault(os.getpid(), _Process())
 
-    def _attempt(self, process: _Process, address: Address, path: str, frames: bytes) -> Exception | None:
+    def _attempt(self, channel: _Channel, address: Address, path: str, frames: bytes) -> Exception | None:
         """Returns an error after which another address can succeed, and raises any other."""
-        try:
-            status, reply = self._post(process, address, path, frames)
-        except BaseException as error:
-            process.disconnect()
-            if isinstance(error, OSError) and (failure := _tls.explain(error)):
-                return _Refusal(failure.code, failure.message)
-            if isinstance(error, (OSError, http.client.HTTPException)):
-                return error
-            raise
+        outcome = self._request(channel, address, path, frames, _RESPONSE_SECONDS)
+        if isinstance(outcome, Exception):
+            return outcome
+        status, reply = outcome
         if status == 200 and "problems" in reply:
             if "nodes" in reply:
                 others = map(self._seeds[0].of_peer, reply["nodes"])
@@ -121,31 +177,45 @@ class Sender:
             for problem in reply["problems"]:
                 self._notices.count(f"An emit was incomplete: {problem}")
             return None
-        process.disconnect()
-        reason = (
-            status != 404 and reply.get("message")
-        ) or "this is not the admin address of a node that serves emitters"
-        code, message = reply.get("code", "refused"), f"HTTP {status}: {reason}"
+        channel.disconnect()
+        failure = _failure(status, reply)
         if status == 413:
-            raise StarlingError(code, message)
-        return (_Refusal if status < 500 and status != 429 else StarlingError)(code, message)
+            raise StarlingError(failure.code, failure.message)
+        return failure
 
-    def _post(self, process: _Process, address: Address, path: str, frames: bytes) -> tuple[int, Json]:
-        if process.connection is None or process.connection.sock is None:
-            process.connection = http.client.HTTPConnection(address.host, address.port)
-            process.connection.sock = self._dialer.connect(address)
-            process.connection.sock.settimeout(_RESPONSE_SECONDS)
+    def _request(
+        self, channel: _Channel, address: Address, path: str, body: bytes | None, seconds: float
+    ) -> tuple[int, Json] | Exception:
+        """Sends a POST, or without a body a GET. Returns the status and the reply, or the connection's failure."""
+        try:
+            return self._exchange(channel, address, path, body, seconds)
+        except BaseException as error:
+            channel.disconnect()
+            if isinstance(error, OSError) and (failure := _tls.explain(error)):
+                return _Refusal(failure.code, failure.message)
+            if isinstance(error, (OSError, http.client.HTTPException)):
+                return error
+            raise
+
+    def _exchange(
+        self, channel: _Channel, address: Address, path: str, body: bytes | None, seconds: float
+    ) -> tuple[int, Json]:
+        if channel.connection is None or channel.connection.sock is None:
+            channel.address, channel.connection = address, http.client.HTTPConnection(address.host, address.port)
+            channel.connection.sock = channel.dialer.connect(address)
+            channel.connection.sock.settimeout(seconds)
             if self._tls:
                 name = _tls.server_name(address, self._seeds)
-                process.connection.sock = self._tls.wrap_socket(process.connection.sock, server_hostname=name)
+                channel.connection.sock = self._tls.wrap_socket(channel.connection.sock, server_hostname=name)
+        channel.connection.sock.settimeout(seconds)
         # A node that refuses a large body replies without reading it.
         with contextlib.suppress(ConnectionError):
-            process.connection.request("POST", path, frames, self._headers)
-        response = process.connection.getresponse()
-        body = response.read(_MAX_RESPONSE)
+            channel.connection.request("GET" if body is None else "POST", path, body, self._headers)
+        response = channel.connection.getresponse()
+        content = response.read(_MAX_RESPONSE)
         if response.length:
-            raise http.client.IncompleteRead(body)
+            raise http.client.IncompleteRead(content)
         try:
-            return response.status, dict(json.loads(body))
+            return response.status, dict(json.loads(content))
         except (ValueError, TypeError):
             return response.status, {}

@@ -5,6 +5,7 @@ from typing import Any
 
 from . import _flask_session, _outgoing, _state
 from ._connection import Admission, Connection, Socket
+from ._identity import Identity
 from ._incoming import Restore
 from ._notices import Notices
 
@@ -65,6 +66,8 @@ class Sessions:
             saved["cookie"] = connection.cookie_session.digests
         if socket.recoverable:
             saved["claim"] = socket.recoverable.claim
+        if socket.identity:
+            saved["identity"] = list(socket.identity)
         try:
             return _state.encode(saved)
         except ValueError as error:
@@ -84,6 +87,7 @@ class Sessions:
             if "flask" in saved:
                 environ.setdefault(_flask_session.COPY, cookie.merge(saved["flask"], saved.get("cookie")))
         connection.sessions[frame.namespace] = saved.get("socketio", {})
+        connection.saved_identity = Identity(*saved["identity"]) if "identity" in saved else None
         return claim
 
     def undo_restore(self, connection: Connection, namespace: str) -> None:

@@ -50,6 +50,14 @@ class Sockets:
         socket = self._by_sid.get(sid)
         return socket if socket and socket.namespace == namespace else None
 
+    def find_own(self, sid: Hashable, namespace: str) -> Socket | None:
+        """As `find`, but the handlers of a stand-in find that."""
+        return self._own_stand_in(sid, namespace) or self.find(sid, namespace)
+
+    def check_namespace(self, sid: Hashable, namespace: str) -> None:
+        if (socket := self._by_sid.get(sid)) and socket.namespace != namespace:
+            raise StarlingError("not_connected", f"{sid!r} is not in {namespace}: pass namespace={socket.namespace!r}")
+
     def is_taken(self, sid: str, namespace: str) -> bool:
         """Whether the manager has the id, so that no other socket can get it."""
         return (sid, namespace) in self._stand_ins or self.find(sid, namespace) is not None
@@ -109,7 +117,7 @@ class Sockets:
 
     def handover(self, sid: str, namespace: str) -> int | None:
         with self.lock:
-            socket = self._own_stand_in(sid, namespace) or self.find(sid, namespace)
+            socket = self.find_own(sid, namespace)
             holds = dict(socket.connection.holds if socket else ())
             hold = holds.get(namespace) or holds.get("")
             return hold.number if hold else None
@@ -122,6 +130,8 @@ class Sockets:
             if connection is None or connection.stand_in:
                 return
             socket = connection.sockets.get(packet.namespace or "/")
+            if socket and socket.declined:
+                return
             if socket and packet.packet_type == CONNECT:
                 # The missed events follow the admission, so even with `always_connect` the handler decides first.
                 if not (socket.restoring and socket.restoring.recovers):
@@ -137,9 +147,20 @@ class Sockets:
         socket.connection.environ_size = len(self._server.environ.get(socket.connection.eio_sid, ()))
         self.sessions.save(socket.connection)
 
+    def admit_early(self, socket: Socket) -> None:
+        """Admits a socket whose connect handler is still running."""
+        if socket.admission is Admission.PENDING:
+            self._admit(socket, Admission.EARLY)
+
+    def send_identity(self, socket: Socket) -> None:
+        connection = socket.connection
+        if socket.identity and connection.link.has_users:
+            connection.link.send(_outgoing.identify(connection.conn, socket.namespace, *socket.identity))
+            self.recovery.count_change(socket)
+
     def enter_room(self, sid: str, namespace: str, room: Hashable) -> None:
         with self.lock:
-            socket = self._own_stand_in(sid, namespace) or self.find(sid, namespace)
+            socket = self.find_own(sid, namespace)
             if socket is None:
                 self._send_for_remote(sid, namespace, lambda to: _outgoing.bulk_join(to, room_name(room)))
                 return
@@ -151,7 +172,7 @@ class Sockets:
 
     def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
         with self.lock:
-            socket, is_old = self._own_stand_in(sid, namespace) or self.find(sid, namespace), sid in released_sids.get()
+            socket, is_old = self.find_own(sid, namespace), sid in released_sids.get()
             # A task that a disconnect handler has started must not change the socket's successor.
             if socket and not (is_old and self._server.manager.is_connected(sid, namespace)):
                 self._server.manager.basic_leave_room(sid, namespace, room)
@@ -167,7 +188,7 @@ class Sockets:
         with self.lock:
             self._server.manager.basic_close_room(room, namespace)
             for name in map(room_name, room if isinstance(room, (list, tuple)) else [room]):
-                self._links.send_all(_outgoing.bulk_leave(Target(namespace, [name]), name))
+                self._links.send_change(_outgoing.bulk_leave(Target(namespace, [name]), name))
 
     def can_disconnect(self, sid: str, namespace: str) -> bool:
         """Whether the server must disconnect the socket itself. The nodes disconnect a socket of another worker."""
@@ -213,8 +234,8 @@ class Sockets:
     def join_with_history(self, sid: str, namespace: str, room: str, query: Json, positions: bool) -> "Future[Joined]":
         joined: Future[Joined] = new_future()
         with self.lock:
-            socket = self._own_stand_in(sid, namespace) or self.find(sid, namespace)
-            if socket is None:
+            socket = self.find_own(sid, namespace)
+            if socket is None or socket.declined:
                 raise StarlingError("not_connected", f"{sid!r} is not connected to {namespace} on this worker")
             if not self._links.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
@@ -235,8 +256,7 @@ class Sockets:
             query = ({"last": 0} if room in socket.restored_rooms else query) | (
                 {"positions": True} if positions else {}
             )
-            if socket.admission is Admission.PENDING:
-                self._admit(socket, Admission.EARLY)
+            self.admit_early(socket)
             was_member = self.is_member(socket, room)
             self._server.manager.basic_enter_room(sid, namespace, room)
 
@@ -270,7 +290,7 @@ class Sockets:
         )
         if frame and not frame.recovers and is_refusal and not is_pending:
             # The credentials may only have expired, and a client does not reconnect after a DISCONNECT packet.
-            connection.link.send(_outgoing.close(connection.conn))
+            connection.link.send_change(_outgoing.close(connection.conn))
             return
         if frame and frame.recovers and is_pending:
             # Despite `always_connect`, the client has no CONNECT packet.
@@ -280,12 +300,12 @@ class Sockets:
             # The client is already connected, so the refusal becomes a disconnect, as with `always_connect`.
             packet = packet_class(DISCONNECT, namespace=socket.namespace)
         self.recovery.refused(socket)
-        connection.link.send(_outgoing.write(connection.conn, encode(packet)))
+        connection.link.send_change(_outgoing.write(connection.conn, encode(packet)))
 
     def _send_for_remote(self, sid: str, namespace: str, frame: Callable[[Target], bytes]) -> None:
         """A frame addresses another worker's socket by its room, so any other name would select a whole room."""
         if is_socket_id(sid):
-            self._links.send_all(frame(Target(namespace, [sid])))
+            self._links.send_change(frame(Target(namespace, [sid])))
 
     def _admit(self, socket: Socket, admission: Admission) -> None:
         was_pending, socket.admission = socket.admission is Admission.PENDING, admission
@@ -296,7 +316,10 @@ class Sockets:
         ids = {"sid": socket.sid} | ({"pid": session.pid} if session and session.pid else {})
         connect = encode(self._server.packet_class(CONNECT, ids, namespace=socket.namespace))
         flags = _outgoing.RECOVERABLE if session else 0
-        connection.link.send(_outgoing.admit(connection.conn, socket.namespace, flags, rooms, connect))
+        connection.link.send_change(_outgoing.admit(connection.conn, socket.namespace, flags, rooms, connect))
+        if socket.restoring and socket.identity is None:
+            socket.identity = connection.saved_identity
+        self.send_identity(socket)
         socket.early_rooms.clear()
         self._pending.discard(socket)
         self.recovery.admitted(socket)

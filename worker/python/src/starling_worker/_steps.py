@@ -6,15 +6,23 @@ awaits it, without the lock.
 
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
 from . import _flask_session, _outgoing
-from ._connection import Admission, Connection, Recoverable, released_sids
+from ._connection import (
+    Admission,
+    Connection,
+    Recoverable,
+    connecting_sid,
+    released_sids,
+)
 from ._endings import Endings
 from ._engine import AsyncEngineSocket, EngineSocket
 from ._environ import RECOVERED, RESUMED, TRIAL, build_environ
+from ._identity import Declined
 from ._incoming import Data
 from ._private_id import new_private_id, split_private_id
 from ._sessions import is_saved
@@ -45,6 +53,15 @@ _reserved_sid: ContextVar[str | None] = ContextVar("reserved_sid", default=None)
 def python_reason(reason: str) -> str:
     """python-socketio's name for a node's disconnect reason."""
     return _REASONS.get(reason, reason)
+
+
+@contextmanager
+def _until_declined() -> Iterator[None]:
+    """A task group wraps the exception, and `contextlib.suppress` unwraps it only from Python 3.12."""
+    try:
+        yield
+    except* Declined:
+        pass
 
 
 class Steps:
@@ -127,16 +144,20 @@ class Steps:
 
         def call() -> None:
             nonlocal returned
-            server._handle_eio_message(connection.eio_sid, packet.text)
-            returned = True
+            with _until_declined():
+                server._handle_eio_message(connection.eio_sid, packet.text)
+                returned = True
 
         async def call_async() -> None:
             nonlocal returned
-            await server._handle_eio_message(connection.eio_sid, packet.text)
-            returned = True
+            with _until_declined():
+                await server._handle_eio_message(connection.eio_sid, packet.text)
+                returned = True
 
         _reserved_sid.set(sid)
+        token = connecting_sid.set(sid)
         yield call_async if server.is_asyncio_based() else call
+        connecting_sid.reset(token)
         _reserved_sid.set(None)
         connection.next_recoverable, connection.environ_size = None, len(environ)
         return returned
@@ -171,12 +192,15 @@ class Steps:
             return not all(self._server.manager.is_connected(socket.sid, socket.namespace) for socket in admitted)
 
     def forget(self, connection: Connection) -> None:
+        self.unregister(connection)
+        self._endings.add(connection)
+
+    def unregister(self, connection: Connection) -> None:
         server = self._server
         # Sockets remain if a connect or disconnect handler has raised an exception.
         for socket in list(connection.sockets.values()):
             server.manager.basic_disconnect(socket.sid, socket.namespace)
         connection.closing = True
-        self._endings.add(connection)
         for table in (self._sockets.connections, server.eio.sockets, server.environ, server._binary_packet):
             table.pop(connection.eio_sid, None)
 

@@ -7,16 +7,29 @@ import multiprocessing.util
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Hashable, Iterator
 from concurrent import futures
 from functools import partial
+from typing import overload
 
-from . import _forks, _reloader, _signals
+from . import _forks, _reloader, _signals, _users
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
+from ._identity import parse_identity
 from ._link import LAZY_SECONDS, TICK_SECONDS, Link
+from ._presence import (
+    Count,
+    Presence,
+    Query,
+    count_query,
+    parse_count,
+    parse_presence,
+    presence_query,
+)
 from ._receipts import collect_receipts
+from ._statuses import Handler, StatusName
 from ._tls import TlsStream
+from ._wire import Json
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
@@ -96,6 +109,41 @@ class Starling:
         """
         return self._worker.sockets.handover(sid, namespace)
 
+    def identify(self, sid: str, user: str | None, info: object = None, *, namespace: str = "/") -> None:
+        """Names the user of a client of this worker, or with None clears the name. `info` is for `presence`.
+
+        Call it first in a connect handler: it ends the handler if the client is recovering another user's session.
+        It does nothing once the client has disconnected.
+        """
+        _users.identify(self._worker.sockets, sid, namespace, parse_identity(user, info))
+
+    def count(self, room: Hashable = None, *, namespace: str = "/") -> Count:
+        """Counts the sockets and users of a room, or of the namespace, in the whole cluster.
+
+        In a connect handler that has entered the client into the room, or without a room has named its user, this
+        call accepts the client and includes it.
+        """
+        return parse_count(self._query(count_query(namespace, room), room))
+
+    def presence(
+        self, room: Hashable = None, *, limit: int = 100, after: str | None = None, namespace: str = "/"
+    ) -> Presence:
+        """As `count`, but lists up to `limit` users. `after` is the `next` of the previous page."""
+        return parse_presence(self._query(presence_query(namespace, room, limit, after), room))
+
+    @overload
+    def on(self, event: StatusName) -> Callable[[Handler], Handler]: ...
+
+    @overload
+    def on(self, event: StatusName, handler: Handler) -> Handler: ...
+
+    def on(self, event: StatusName, handler: Handler | None = None) -> Handler | Callable[[Handler], Handler]:
+        """Adds a handler for `online` or `offline`, which gets a `StatusEvent`. This also works as a decorator.
+
+        One worker gets each event, at least once and in order for each user. An event whose handler raises is repeated.
+        """
+        return self._worker.statuses.on(event, handler)
+
     def close(self, window: float | None = None) -> None:
         """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks.
 
@@ -108,6 +156,11 @@ class Starling:
     def wait(self) -> None:
         """Blocks until the worker has closed. This keeps a process without a web server running."""
         _wait(self._worker.stopped)
+
+    def _query(self, query: Query, room: Hashable) -> Json:
+        if self._worker.lock.inherited:
+            return self._worker.child_sender().query(query)
+        return self._worker.query(query, room).result()
 
 
 def start(worker: Worker) -> Starling:

@@ -47,9 +47,13 @@ def blob(value: bytes) -> bytes:
     return u32(len(value)) + value
 
 
-def text(value: str) -> bytes:
+def utf8(value: str) -> bytes:
     # A lone surrogate has no UTF-8 encoding, and invalid UTF-8 would end the link. Its escape is valid in JSON.
-    return blob(value.encode("utf-8", "backslashreplace"))
+    return value.encode("utf-8", "backslashreplace")
+
+
+def text(value: str) -> bytes:
+    return blob(utf8(value))
 
 
 def texts(values: Collection[str]) -> bytes:

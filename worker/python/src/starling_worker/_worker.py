@@ -6,11 +6,11 @@ One lock guards all state, including that of the links and sockets.
 import logging
 import math
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from concurrent.futures import Future
 from functools import cache, partial
 
-from . import _outgoing, _seams
+from . import _outgoing, _seams, _users
 from ._application import Application
 from ._closing import Closing
 from ._dialer import Dialer
@@ -30,6 +30,7 @@ from ._incoming import (
     Grant,
     InterestChange,
     Reply,
+    Status,
     Vacate,
     Welcome,
 )
@@ -40,11 +41,14 @@ from ._lock import Lock
 from ._notices import Notices
 from ._options import Address, Options
 from ._outages import Outages
+from ._presence import Query
 from ._profile import Profiler
+from ._queries import Queries
 from ._requests import new_future
 from ._seeds import SeedFailures
 from ._sender import TIMEOUT_SECONDS, Sender
 from ._sockets import Sockets
+from ._statuses import Statuses
 from ._wire import Json
 
 log = logging.getLogger("starling_worker")
@@ -87,21 +91,26 @@ class Worker:
         self._remind_at = time.monotonic() + _FIRST_REMINDER_SECONDS
         self._signalled = False
         self._seed_failures = SeedFailures(options.seeds)
-        self._closing = Closing(self._links, self._dispatcher)
+        self.statuses = Statuses(application, self._links, self.lock)
+        self._queries = Queries(self._links)
+        self._closing = Closing(self._links, self._dispatcher, self.statuses)
         self.stopped = self._closing.stopped
         self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
         self._options = options
-        self.profiler = Profiler(application, options)
+        self.profiler = Profiler(application, options, self.statuses.has_handlers)
         self._outages = Outages()
         self._notices = Notices()
         emitter = Emitter(application.server, self._links, self.sockets)
 
         @cache
-        def in_child() -> Operations:
-            sender = Sender(options.seeds, options.key, options.tls, TIMEOUT_SECONDS, self._discovery.addresses())
-            return Operations(sender, application.server.packet_class)
+        def child_sender() -> Sender:
+            return Sender(options.seeds, options.key, options.tls, TIMEOUT_SECONDS, self._discovery.addresses())
 
+        def in_child() -> Operations:
+            return Operations(child_sender(), application.server.packet_class)
+
+        self.child_sender = child_sender
         self._restore_server = _seams.install(
             application, self.sockets, emitter, in_child, self._dispatcher, self._yield_to_test_client
         )
@@ -178,6 +187,8 @@ class Worker:
             if self._options.resume or self._options.recover:
                 self.sockets.sessions.tick(self.sockets.connections.values())
             self._links.requests.expire_acks(now)
+            self._queries.tick()
+            self.statuses.tick()
             if self._closing.has_begun:
                 self._closing.advance()
             elif not self.started.done():
@@ -200,6 +211,12 @@ class Worker:
                 if connection.link is link:
                     self.sockets.sessions.save(connection)
             return self._links.requests.call(link, _outgoing.sync)
+
+    def query(self, query: Query, room: Hashable) -> "Future[Json]":
+        """`room` is the application's value for the query's room."""
+        with self.lock:
+            _users.admit_caller(self.sockets, query.namespace, room)
+            return self._queries.submit(query)
 
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
         frame = partial(_outgoing.read, namespace=namespace, room=room, query=query)
@@ -320,6 +337,9 @@ class Worker:
                 link.interest.update(frame.added, frame.removed)
             case Evict():
                 self._dispatcher.evict(link, frame)
+            case Status():
+                if calls := self.statuses.receive(link, frame):
+                    return [Job(calls)]
             case Claim() | Vacate() | Grant():
                 self._dispatcher.receive_key(link, frame)
             case Error():
