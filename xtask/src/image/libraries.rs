@@ -55,7 +55,7 @@ impl Libraries {
     }
 
     /// Copies the libraries and their licences into the root folder of an image.
-    pub(super) fn copy_to(&self, root: &Path) -> Result<()> {
+    pub(crate) fn copy_to(&self, root: &Path) -> Result<()> {
         let copy = |path: &str| archive::copy(Path::new(path), root, path);
         self.packaged.values().flatten().chain(&self.unknown).try_for_each(|path| copy(path))?;
         for Package { name, .. } in self.packaged.keys() {
@@ -70,6 +70,9 @@ impl Libraries {
 
     /// The text that names each library's package, licence and source.
     pub(crate) fn notice(&self) -> String {
+        if self.packaged.is_empty() && self.unknown.is_empty() {
+            return "The image contains no shared library.\n".to_owned();
+        }
         let mut text = format!("The image contains these unmodified shared libraries of {}.\n", distribution());
         text += "You may replace them: mount or copy a compatible file to the same path.\n";
         for (Package { name, version, source }, paths) in &self.packaged {
