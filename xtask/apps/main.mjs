@@ -22,7 +22,7 @@ const USAGE = `Usage: cargo xtask apps [OPTIONS], or STARLING_BIN=FILE node xtas
   --levels A,B    ${CHOICES.levels.join(", ")} (all)
   --faults A,B    ${CHOICES.faults.join(", ")} (all)
   --modes A,B     line: with the documented lines; run: unedited, through starling run (both)
-  --short         The form of cargo xtask test
+  --short         The form of cargo xtask test --all
   --patience S    How many seconds a user waits for one result (30). Raise it on a busy machine
   --jobs N        Trials at a time (twice the number of cores)
   --dir DIR       Where a failed run leaves its logs

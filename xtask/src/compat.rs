@@ -3,7 +3,8 @@
 //! `xtask/released.txt` lists the names that the release exposes, so comparing them needs neither the Git history nor a
 //! build of the release. Only the comparison of the Rust API needs both.
 //!
-//! Invariants: the list and the current names come from the same code; no version number allows a break.
+//! Invariants: the list and the current names come from the same code; no version number allows a break. Each release
+//! has therefore kept everything of the previous one, and the latest is the only baseline.
 
 mod command_line;
 mod crates;
@@ -38,16 +39,27 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     if options.record {
         return record().map(|()| true);
     }
-    let names_remain = options.package.is_some() || quick()?.failed == 0;
+    let names_remain = options.package.is_some() || names()?.failed == 0;
     crates::check(options.package.as_deref())?;
     ensure!(names_remain, "names of {LATEST} are gone: see above");
     println!("compatible with {LATEST}");
     Ok(true)
 }
 
+/// The `rust-api` step of `cargo xtask test --all`. Each library counts as a test. The tests must also run in a tree
+/// without the Git history, where this step checks nothing.
+pub(crate) fn rust_api() -> Result<Count> {
+    if !released::is_in_history(LATEST) {
+        println!("NOT CHECKED: this checkout lacks commit {LATEST}. Fetch the full history to compare the Rust API");
+        return Ok(Count::default());
+    }
+    crates::check(None)?;
+    Ok(Count::passed(crates::LIBRARIES.len()))
+}
+
 /// The `compat` step of `cargo xtask test`: everything except the Rust API. Each kind of name counts as a test.
-pub(crate) fn quick() -> Result<Count> {
-    let text = fs::read_to_string(run::root().join(RECORD)).with_context(|| format!("cannot read {RECORD}"))?;
+pub(crate) fn names() -> Result<Count> {
+    let text = read_record()?;
     let text = text.strip_prefix(&heading());
     let released = Surface::parse(text.with_context(|| format!("{RECORD} is not of {LATEST}: run with --record"))?);
     binaries::build()?;
@@ -63,8 +75,14 @@ pub(crate) fn quick() -> Result<Count> {
 
 fn record() -> Result<()> {
     let binaries = released::build_tools(LATEST)?;
-    let surface = collect(&released::tree(LATEST), &binaries, &Surface::default())?;
+    // A flag of an earlier release may now be a hidden alias, which only the previous list names.
+    let previous = Surface::parse(read_record()?.split_once('\n').map_or("", |(_heading, names)| names));
+    let surface = collect(&released::tree(LATEST), &binaries, &previous)?;
     fs::write(run::root().join(RECORD), format!("{}{surface}", heading())).context("cannot write the list")
+}
+
+fn read_record() -> Result<String> {
+    fs::read_to_string(run::root().join(RECORD)).with_context(|| format!("cannot read {RECORD}"))
 }
 
 fn heading() -> String {

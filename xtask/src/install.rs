@@ -17,8 +17,8 @@ const KUBECTL_PACKAGE: &str = "kubernetes-client>=1.30";
 /// The oldest Node.js whose built-in test runner supports the suites.
 const NODE_MAJOR_MIN: u32 = 20;
 
-/// Installs everything that `cargo xtask test` needs. All failures are reported together, so that they can be fixed at
-/// once.
+/// Installs everything that `cargo xtask test --all` needs. All failures are reported together, so that they can be
+/// fixed at once.
 pub(crate) fn everything() -> Result<()> {
     // Install the quick prerequisites first, because building cargo-nextest takes minutes.
     let outcomes = [
@@ -106,7 +106,29 @@ pub(crate) fn worker_js() -> Result<PathBuf> {
 
 fn package(folder: &str) -> Result<PathBuf> {
     let folder = run::root().join(folder);
-    if binaries::are_built() { Ok(folder) } else { npm_build(folder) }
+    if binaries::are_built() {
+        return Ok(folder);
+    }
+    npm_of(&folder)?;
+    if is_up_to_date(&folder)? { Ok(folder) } else { npm_build(folder) }
+}
+
+/// Whether the file that the build of this npm package writes last is newer than all inputs of the build.
+fn is_up_to_date(package: &Path) -> Result<bool> {
+    let modified = |path: &Path| path.metadata().and_then(|metadata| metadata.modified());
+    let Ok(built) = modified(&package.join("dist/cjs/package.json")) else { return Ok(false) };
+    let mut inputs = run::list(package)?;
+    inputs.retain(|path| path.ends_with("src") || path.extension().is_some_and(|extension| extension == "json"));
+    while let Some(input) = inputs.pop() {
+        // The time of a folder changes when a file is removed from it.
+        if modified(&input)? >= built {
+            return Ok(false);
+        }
+        if input.is_dir() {
+            inputs.extend(run::list(&input)?);
+        }
+    }
+    Ok(true)
 }
 
 /// Builds the npm package in this folder, and returns the folder.
@@ -302,6 +324,7 @@ fn apt(packages: &[&str]) -> Result<()> {
 mod tests {
     use super::*;
     use std::cell::Cell;
+    use std::time::Duration;
 
     #[test]
     fn work_is_done_once_and_again_only_after_the_wanted_file_changed() {
@@ -321,6 +344,24 @@ mod tests {
         std::fs::write(&wanted, "two").unwrap();
         work().unwrap();
         assert_eq!(done.get(), 2);
+    }
+
+    #[test]
+    fn a_package_is_built_again_only_after_an_input_changed() {
+        let package = tempfile::tempdir().unwrap();
+        let touch = |name: &str, hours_ahead: u64| {
+            let path = package.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            let time = package.path().metadata().unwrap().modified().unwrap() + Duration::from_hours(hours_ahead);
+            std::fs::File::create(path).unwrap().set_modified(time).unwrap();
+            is_up_to_date(package.path()).unwrap()
+        };
+        assert!(!touch("src/deep/a.ts", 0));
+        assert!(touch("dist/cjs/package.json", 1));
+        assert!(touch("README.md", 2));
+        assert!(!touch("src/deep/a.ts", 2));
+        assert!(touch("dist/cjs/package.json", 3));
+        assert!(!touch("tsconfig.json", 4));
     }
 
     #[test]

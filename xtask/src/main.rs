@@ -52,15 +52,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Install what is missing, then run every check and test in order; the last line counts them.
-    Test {
-        /// Run only this step (repeatable), as named in the step headings.
-        #[arg(long = "only", value_name = "STEP")]
-        only: Vec<String>,
-        /// Print the steps and stop.
-        #[arg(long)]
-        list: bool,
-    },
+    /// Run the linters and the quick tests, or with --all every test; the last line counts them.
+    Test(steps::Options),
     /// Check the repository conventions.
     Tidy,
     /// Check that nothing of the latest release is gone: routes, keys, flags, metrics, chart values, exports, Rust items.
@@ -145,7 +138,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
-        Command::Test { only, list } => steps::test(&only, list),
+        Command::Test(options) => steps::test(&options),
         Command::Tidy => tidy::command(),
         Command::Compat(options) => compat::command(&options),
         Command::Advisories(options) => advisories::command(&options),

@@ -3,88 +3,150 @@
 //! Invariants: the last line is `N passed, N failed`, summed from the runners' output, even when a step fails; each
 //! step installs its own prerequisites, so it can run alone with `--only`; no test is retried.
 
+mod files;
 mod lanes;
 mod lint;
+mod plan;
+mod rust;
 mod workers;
 
-use crate::binaries::{self, with_binaries};
+use crate::binaries::with_binaries;
 use crate::counts::{self, Count};
 use crate::run::Finished;
 use crate::{apps, chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
+use Work::{Build, Split, Whole};
 use anyhow::{Context, Result, bail, ensure};
-use lanes::Lane::{self, Binaries, Checks, Compute, Processes, Suites, Tools, Trials};
+use clap::Args;
+use plan::Part;
+use std::process::Command;
 
-/// A step of `cargo xtask test`.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Run the quick part: linters, and tests that need no root and no more system packages. This is the default.
+    #[arg(long, group = "part")]
+    quick: bool,
+    /// Run only the tests that the quick part leaves out.
+    #[arg(long, group = "part")]
+    rest: bool,
+    /// Run the quick part, and then the rest.
+    #[arg(long, group = "part")]
+    all: bool,
+    /// Run only this step (repeatable). Without --quick or --rest, it runs its tests of both parts.
+    #[arg(long, value_name = "STEP")]
+    only: Vec<String>,
+    /// Print the steps and their parts, and stop. Without --quick or --rest, it prints those of both parts.
+    #[arg(long)]
+    list: bool,
+}
+
+impl Options {
+    fn parts(&self) -> &'static [Part] {
+        if self.rest {
+            &[Part::Rest]
+        } else if !self.quick && (self.all || self.list || !self.only.is_empty()) {
+            Part::BOTH
+        } else {
+            &[Part::Quick]
+        }
+    }
+
+    /// The steps that these options select.
+    fn steps(&self) -> Result<Vec<&'static Step>> {
+        let mut steps: Vec<&Step> = STEPS.iter().filter(|step| !step.parts(self.parts()).is_empty()).collect();
+        for name in &self.only {
+            ensure!(
+                STEPS.iter().any(|step| step.name == name),
+                "no step is called `{name}`: see `cargo xtask test --list`"
+            );
+            ensure!(steps.iter().any(|step| step.name == name), "the step `{name}` belongs to the other part");
+        }
+        steps.retain(|step| self.only.is_empty() || self.only.iter().any(|name| name == step.name));
+        Ok(steps)
+    }
+}
+
+/// A step of `cargo xtask test`. `plan` defines when it runs.
 struct Step {
     name: &'static str,
-    lane: Lane,
     /// What the step checks.
     description: &'static str,
-    run: fn() -> Result<Count>,
+    work: Work,
 }
 
-const fn step(name: &'static str, lane: Lane, description: &'static str, run: fn() -> Result<Count>) -> Step {
-    Step { name, lane, description, run }
+enum Work {
+    /// Runs in one part.
+    Whole(fn() -> Result<Count>),
+    /// Runs in both parts, and does only the work of those that it receives.
+    Split(fn(&[Part]) -> Result<Count>),
+    /// Runs in both parts, and does nothing if its output is up to date.
+    Build(fn() -> Result<Count>),
 }
 
-const STEPS: [Step; 27] = [
-    step("fmt", Tools, "the sources are formatted", fmt),
-    step("install", Tools, "what is missing is installed", || install::everything().map(|()| Count::ONE)),
-    step("tidy", Tools, "the repository conventions hold", tidied),
-    step("eslint", Tools, "JavaScript and TypeScript pass ESLint", lint::eslint),
-    step("ruff", Tools, "Python passes Ruff's default rules", lint::ruff),
-    step("deny", Tools, "licences, sources and bans of the dependency tree", deny),
-    step("packages", Tools, "the npm packages type-check and build", packages),
-    step("build", Binaries, "the binaries that the tests start", || binaries::build().map(|()| Count::ONE)),
-    step("simulation", Compute, "the Rust tests that use no real time: codecs and simulators", || {
-        rust_tests("simulation")
-    }),
-    step("clippy", Checks, "no lint warns", clippy),
-    step("instructions", Compute, "no hot function is 10 % above its instruction baseline", instructions::check),
-    step("doctest", Compute, "examples in the documentation of the code", doctest),
-    step("fuzz-check", Checks, "the fuzz targets compile, which no other step checks", fuzz::compiles),
-    step("e2e-js", Suites, "the official JavaScript client on one and on three processes", e2e_js),
-    step("k8s", Suites, "the chart and the manifests render, validate and agree with each other", kube::run),
-    step("compat", Suites, "no route, key, flag, metric, chart value or export of the release is gone", compat::quick),
-    step("client", Processes, "the client package loses no room messages, also in React", client),
-    step("e2e-python", Processes, "python-socketio on one and on three processes", e2e_python),
-    step("worker-js", Processes, "socket.io applications run behind real nodes", workers::js),
-    step("worker-py", Processes, "python-socketio applications run behind real nodes", workers::python),
-    step("docs", Processes, "the commands in README.md and docs/ succeed", docs::run),
-    step("nextest", Processes, "the other unit and integration tests of all crates", || rust_tests("ci")),
-    step("promises", Trials, "revocation, token expiry and reload meet their documented time limits", promises),
-    step("browser", Trials, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
-    step("chaos", Trials, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
-    step("worker-chaos", Trials, "workers deploy and crash; clients lose nothing", chaos::workers::short),
-    step("apps", Trials, "real applications deploy no worse than on a stock server", apps::short),
+impl Step {
+    /// Those of these parts in which the step runs.
+    fn parts(&self, parts: &[Part]) -> Vec<Part> {
+        parts.iter().copied().filter(|part| part.steps().any(|name| name == self.name)).collect()
+    }
+}
+
+const fn step(name: &'static str, description: &'static str, work: Work) -> Step {
+    Step { name, description, work }
+}
+
+const STEPS: &[Step] = &[
+    step("fmt", "the sources are formatted", Whole(fmt)),
+    step("tidy", "the repository conventions hold", Whole(tidied)),
+    step("test-files", "each JavaScript and Python test file runs in exactly one part", Whole(files::check)),
+    step("ruff", "Python passes Ruff", Whole(lint::ruff)),
+    step("mypy", "the Python package type-checks", Whole(lint::mypy)),
+    step("deny", "licences, sources and bans of the dependency tree", Whole(deny)),
+    step("eslint", "JavaScript and TypeScript pass ESLint", Whole(lint::eslint)),
+    step("packages", "the npm packages type-check and build", Build(packages)),
+    step("clippy", "no lint warns", Whole(clippy)),
+    step("install", "what is missing is installed", Split(prerequisites)),
+    step(plan::BUILD, "the Rust tests, and the binaries that the tests start", Build(rust::build)),
+    step("nextest", "the unit and integration tests of all crates", Split(rust::nextest)),
+    step("simulation", "the simulators of replication and membership", Whole(rust::simulation)),
+    step("instructions", "no hot function is 10 % above its instruction baseline", Whole(instructions::check)),
+    step("doctest", "examples in the documentation of the code", Whole(rust::doctest)),
+    step("fuzz-check", "the fuzz targets compile, which no other step checks", Whole(fuzz::compiles)),
+    step("e2e-js", "the official JavaScript client on one and on three processes", Split(e2e_js)),
+    step("k8s", "the chart and the manifests render, validate and agree with each other", Whole(kube::run)),
+    step("compat", "no route, key, flag, metric, chart value or export of the release is gone", Whole(compat::names)),
+    step("rust-api", "programs that use the library crates of the release still compile", Whole(compat::rust_api)),
+    step("client", "the client package loses no room messages, also in React", Whole(client)),
+    step("e2e-python", "python-socketio on one and on three processes", Whole(e2e_python)),
+    step("worker-js", "socket.io applications run behind real nodes", Split(workers::js)),
+    step("worker-py", "python-socketio applications run behind real nodes", Split(workers::python)),
+    step("docs", "the commands in README.md and docs/ succeed", Whole(docs::run)),
+    step("promises", "revocation, token expiry and reload meet their documented time limits", Whole(promises)),
+    step("browser", "the chat page, the demo, the Admin UI and a report in a headless browser", Whole(browser)),
+    step("chaos", "real nodes scale and are killed; clients see one order and lose nothing", Whole(chaos::short)),
+    step("worker-chaos", "workers on three nodes deploy and crash; clients lose nothing", Split(workers::trials)),
+    step("apps", "real applications deploy no worse than on a stock server", Whole(apps::short)),
 ];
 
 /// Starts the last two lines of a run.
 const TOTALS: &str = "\nall steps took";
 
-/// The suites that need a browser.
-const BROWSER: [&str; 5] =
-    ["admin_ui.test.mjs", "browser.test.mjs", "demo.test.mjs", "endings_browser.test.mjs", "report.test.mjs"];
-
-/// The suite that needs an idle machine.
-const PROMISES: &str = "promises.test.mjs";
-
-/// Runs all steps in their lanes, or the named ones in sequence; true when none failed.
-pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
-    if list {
-        STEPS.iter().for_each(|step| println!("{:<12} {}", step.name, step.description));
+/// Runs the parts in their lanes, or the named steps in sequence; true when none failed.
+pub(crate) fn test(options: &Options) -> Result<bool> {
+    let (parts, steps) = (options.parts(), options.steps()?);
+    if options.list {
+        for step in steps {
+            let parts: Vec<&str> = step.parts(parts).into_iter().map(Part::name).collect();
+            println!("{:<13} {:<12} {}", step.name, parts.join(", "), step.description);
+        }
         return Ok(true);
     }
-    if let Some(unknown) = only.iter().find(|name| STEPS.iter().all(|step| step.name != **name)) {
-        bail!("no step is called `{unknown}`: see `cargo xtask test --list`");
-    }
     let start = clock::now();
-    let total = if only.is_empty() {
-        run_in_lanes()?
+    let total = if options.only.is_empty() {
+        run_in_lanes(parts)?
     } else {
-        let (total, failure) = run_all(STEPS.iter().filter(|step| only.iter().any(|name| name == step.name)));
+        let (total, failure) = run_all(steps.into_iter(), parts);
         if let Some((step, error)) = &failure {
-            println!("\nstep `{step}` failed: {error:#}\nto run it alone: cargo xtask test --only {step}");
+            let part = if let [part] = parts { format!(" --{}", part.name()) } else { String::new() };
+            println!("\nstep `{step}` failed: {error:#}\nto run it alone: cargo xtask test{part} --only {step}");
         }
         total
     };
@@ -93,27 +155,35 @@ pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
     Ok(total.failed == 0)
 }
 
-fn run_in_lanes() -> Result<Count> {
-    // The build needs `make`, and starts at the same time as the `install` step.
+fn run_in_lanes(parts: &[Part]) -> Result<Count> {
+    // Clippy and the build need `make`, and do not wait for the `install` step.
     install::make()?;
     let children = lanes::Children::new()?;
-    let mut total = Count::default();
-    for outcome in lanes::run_all(&STEPS.map(|step| (step.name, step.lane)), |step, lane| children.run(step, lane)) {
-        total += outcome.count;
-        if let Some(output) = outcome.failure {
-            println!("\n--- the output of the failed step {}\n{output}", outcome.step);
+    let outcomes = lanes::run_all(parts, |job| children.run(job));
+    for outcome in &outcomes {
+        if let Some(output) = &outcome.failure {
+            println!("\n--- the output of the failed step {}\n{output}", outcome.job.step);
         }
+    }
+    println!("\n--- the time of each step; some ran at the same time");
+    let mut total = Count::default();
+    for outcome in &outcomes {
+        println!("{outcome}");
+        total += outcome.count;
     }
     Ok(total)
 }
 
 /// Runs steps until one fails. Returns the total test count, and the name and error of the failed step, if any.
-fn run_all<'a>(steps: impl Iterator<Item = &'a Step>) -> (Count, Option<(&'a str, anyhow::Error)>) {
+fn run_all<'a>(steps: impl Iterator<Item = &'a Step>, parts: &[Part]) -> (Count, Option<(&'a str, anyhow::Error)>) {
     let mut total = Count::default();
     for step in steps {
         println!("\n=== {}: {}", step.name, step.description);
         let start = clock::now();
-        let outcome = (step.run)();
+        let outcome = match step.work {
+            Whole(run) | Build(run) => run(),
+            Split(run) => run(parts),
+        };
         let seconds = start.elapsed().as_secs_f64();
         match outcome {
             Ok(count) if count.failed == 0 => {
@@ -132,6 +202,16 @@ fn run_all<'a>(steps: impl Iterator<Item = &'a Step>) -> (Count, Option<(&'a str
         }
     }
     (total, None)
+}
+
+fn prerequisites(parts: &[Part]) -> Result<Count> {
+    if parts.contains(&Part::Rest) {
+        install::everything()?;
+    } else {
+        install::npm()?;
+        install::nextest()?;
+    }
+    Ok(Count::ONE)
 }
 
 fn packages() -> Result<Count> {
@@ -164,62 +244,57 @@ fn deny() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// Runs the tests that a profile of `.config/nextest.toml` selects.
-fn rust_tests(profile: &str) -> Result<Count> {
-    install::nextest()?;
-    let arguments = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--profile", profile];
-    counted(&run::tee(&mut run::cargo(&arguments))?, counts::nextest)
-}
-
-fn doctest() -> Result<Count> {
-    counted(&run::tee(&mut run::cargo(&["test", "--locked", "--workspace", "--doc"]))?, counts::libtest)
-}
-
-fn e2e_js() -> Result<Count> {
-    install::npm()?;
-    install::balancers()?;
-    install::redis()?;
-    install::prometheus()?;
-    node_tests(|name| name.ends_with(".test.mjs") && !BROWSER.contains(&name) && name != PROMISES)
+fn e2e_js(parts: &[Part]) -> Result<Count> {
+    let mut node = node_tests("e2e-js", parts)?;
+    if parts.contains(&Part::Rest) {
+        install::balancers()?;
+        install::redis()?;
+        install::prometheus()?;
+        with_browser(&mut node)?;
+    }
+    run_node(&mut node)
 }
 
 fn promises() -> Result<Count> {
-    install::npm()?;
-    node_tests(|name| name == PROMISES)
+    run_node(&mut node_tests("promises", Part::BOTH)?)
+}
+
+fn browser() -> Result<Count> {
+    run_node(with_browser(&mut node_tests("browser", Part::BOTH)?)?)
 }
 
 fn client() -> Result<Count> {
     install::npm()?;
-    let folder = install::client()?;
     let mut node = run::command("node");
-    node.args(["--test", "--test-concurrency=1", "--test-reporter=spec", "test/"]).current_dir(&folder);
-    counted(&run::tee(with_binaries(&mut node)?)?, counts::node)
+    node.args(["--test", "--test-concurrency=1", "--test-reporter=spec"]).args(files::of("client", Part::BOTH)?);
+    run_node(node.current_dir(install::client()?))
 }
 
-fn browser() -> Result<Count> {
+/// The command for a step's files in `xtask/e2e`. Two files run at a time, because each mostly waits for its own server
+/// processes.
+fn node_tests(step: &str, parts: &[Part]) -> Result<Command> {
     install::npm()?;
-    node_tests(|name| BROWSER.contains(&name))
+    let mut node = run::command("node");
+    node.args(["--test", "--test-concurrency=2", "--test-reporter=spec"]).args(files::of(step, parts)?);
+    node.current_dir(install::e2e());
+    Ok(node)
 }
 
-/// Runs the end-to-end suites whose file name matches. Two files run at a time, because each mostly waits for its own
-/// server processes.
-fn node_tests(wanted: impl Fn(&str) -> bool) -> Result<Count> {
-    let folder = install::e2e();
-    let mut files = run::list(&folder)?;
-    files.retain(|path| path.file_name().is_some_and(|name| wanted(&name.to_string_lossy())));
-    let chromium = install::chromium()?;
-    let mut node = run::command("node");
-    node.args(["--test", "--test-concurrency=2", "--test-reporter=spec"]).args(&files);
-    node.current_dir(&folder).env("CHROMIUM", &chromium).env("STARLING_SCREENSHOTS", run::target().join("screenshots"));
-    counted(&run::tee(with_binaries(&mut node)?)?, counts::node)
+fn with_browser(node: &mut Command) -> Result<&mut Command> {
+    Ok(node.env("CHROMIUM", install::chromium()?).env("STARLING_SCREENSHOTS", run::target().join("screenshots")))
+}
+
+fn run_node(node: &mut Command) -> Result<Count> {
+    counted(&run::tee(with_binaries(node)?)?, counts::node)
 }
 
 fn e2e_python() -> Result<Count> {
     install::npm()?;
-    let program = install::python()?;
-    let mut python = run::command(&program);
-    python.args(["-m", "unittest", "discover", "-v", "-p", "*_test.py"]).current_dir(install::e2e());
-    counted(&run::tee(with_binaries(&mut python)?)?, counts::unittest)
+    install::openssl()?;
+    let files = files::of("e2e-python", Part::BOTH)?;
+    let mut python = run::command(install::python()?);
+    python.args(["-m", "unittest", "-v"]).args(files.iter().filter_map(|file| file.file_stem()));
+    counted(&run::tee(with_binaries(python.current_dir(install::e2e()))?)?, counts::unittest)
 }
 
 /// Parses a test runner's counts. A runner that reports no failure but exits non-zero is an error.
@@ -234,9 +309,46 @@ fn counted(finished: &Finished, read: fn(&str) -> Result<Count>) -> Result<Count
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Cli {
+        #[command(flatten)]
+        options: Options,
+    }
+
+    fn options(words: &str) -> Options {
+        Cli::parse_from(["test"].into_iter().chain(words.split_whitespace())).options
+    }
 
     fn step(name: &'static str, run: fn() -> Result<Count>) -> Step {
-        super::step(name, Tools, "something", run)
+        super::step(name, "something", Whole(run))
+    }
+
+    #[test]
+    fn the_plan_runs_each_step_and_repeats_no_work() {
+        for step in STEPS {
+            let runs = [Part::Quick, Part::Rest].map(|part| part.steps().filter(|name| *name == step.name).count());
+            match step.work {
+                Whole(_) => assert_eq!(runs[0] + runs[1], 1, "{}", step.name),
+                Split(_) | Build(_) => assert_eq!(runs, [1, 1], "{}", step.name),
+            }
+        }
+        for name in Part::BOTH.iter().flat_map(|part| part.steps()) {
+            assert!(STEPS.iter().any(|step| step.name == name), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_flags_select_the_parts() {
+        for words in ["", "--quick", "--quick --only nextest"] {
+            assert_eq!(options(words).parts(), [Part::Quick], "{words}");
+        }
+        for words in ["--all", "--list", "--only nextest"] {
+            assert_eq!(options(words).parts(), Part::BOTH, "{words}");
+        }
+        assert_eq!(options("--rest --only nextest").parts(), [Part::Rest]);
+        assert_eq!(options("--all").steps().unwrap().len(), STEPS.len());
     }
 
     #[test]
@@ -246,7 +358,7 @@ mod tests {
             step("bad", || Ok(Count::of(1, 2))),
             step("never", || Ok(Count::of(100, 0))),
         ];
-        let (total, failure) = run_all(steps.iter());
+        let (total, failure) = run_all(steps.iter(), Part::BOTH);
         assert_eq!(total, Count::of(4, 2));
         assert_eq!(failure.unwrap().0, "bad");
     }
@@ -254,7 +366,7 @@ mod tests {
     #[test]
     fn a_step_that_cannot_run_counts_as_one_failure() {
         let steps = [step("good", || Ok(Count::ONE)), step("broken", || bail!("no compiler"))];
-        let (total, failure) = run_all(steps.iter());
+        let (total, failure) = run_all(steps.iter(), Part::BOTH);
         assert_eq!(total, Count::of(1, 1));
         assert_eq!(failure.unwrap().0, "broken");
     }
@@ -267,7 +379,8 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_step_is_refused_before_anything_runs() {
-        assert!(test(&["nonsense".to_owned()], false).is_err());
+    fn an_unknown_step_or_one_of_the_other_part_is_refused() {
+        assert!(options("--only nonsense").steps().is_err());
+        assert!(options("--quick --only browser").steps().is_err());
     }
 }

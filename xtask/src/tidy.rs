@@ -91,7 +91,7 @@ fn check(files: &[File]) -> Result<Vec<Finding>> {
 
 /// Returns the text files below `root`, sorted by path, and a finding for each unexpected binary file. A stray binary
 /// is easily committed and then stays in the git history.
-fn walk(root: &Path) -> Result<(Vec<File>, Vec<Finding>)> {
+pub(crate) fn walk(root: &Path) -> Result<(Vec<File>, Vec<Finding>)> {
     let (mut files, mut strangers) = (Vec::new(), Vec::new());
     let mut folders = vec![root.to_path_buf()];
     while let Some(folder) = folders.pop() {

@@ -16,7 +16,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --clients N           (1000)
   --steps N             The number of steps (each kind once)
   --kinds A,B           Run these steps instead: ${Object.keys(STEPS).join(", ")}
-  --short               The form of cargo xtask test: a few trials with 30 clients, a few steps, and --in-flight 3000
+  --short               The form of cargo xtask test --all: a few trials with 30 clients, a few steps, and --in-flight 3000
   --in-flight MS        How long an event may be on its way (1000). Raise it on a busy machine
   --upgrade             First replace the nodes of RELEASED_BIN and the workers of RELEASED_WORKERS, a built worker/ folder
   --from COMMIT         The release that those are: ${Object.keys(RELEASES).join(" or ")}. Without it, cargo xtask builds and runs each

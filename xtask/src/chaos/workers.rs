@@ -67,14 +67,14 @@ fn run_trial(options: &Options, arguments: &[String]) -> Result<bool> {
     Ok(trial.status()?.success())
 }
 
-/// Runs the short trials of `cargo xtask test` in both languages. Each of their steps counts as one test.
-pub(crate) fn short() -> Result<Count> {
+/// Runs `--short` with these arguments in both languages. Each step of a trial counts as one test.
+pub(crate) fn short(arguments: &[&str]) -> Result<Count> {
     install::npm()?;
     install::worker_js()?;
     let mut sum = Count::default();
     for language in ["js", "python"] {
         let mut trial = script();
-        trial.args(["--short", "--language", language]).env("PYTHON", install::worker_python()?);
+        trial.args(["--short", "--language", language]).args(arguments).env("PYTHON", install::worker_python()?);
         sum += count_rounds(binaries::with_binaries(&mut trial)?, "workers")?;
     }
     Ok(sum)

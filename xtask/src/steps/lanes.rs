@@ -2,71 +2,70 @@
 //!
 //! The steps of one lane run one after another, each as a child process. The lanes of one stage run at the same time.
 //!
-//! Invariants: no stage starts after a step has failed; the output of steps is not interleaved, and that of a failed step
-//! is printed last.
+//! Invariants: no stage starts after a step has failed; the output of steps is not interleaved, and that of a failed
+//! step is printed after the last stage.
 
+use super::plan::{self, Lane, Part};
 use crate::counts::{self, Count};
 use crate::{binaries, clock, run};
 use anyhow::{Context, Result};
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::thread;
+use std::time::Duration;
+use std::{fmt, thread};
 
-/// A sequence of steps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
-    /// Installs the tools, and runs the checks that take seconds.
-    Tools,
-    /// Builds the binaries.
-    Binaries,
-    /// Steps that only compute. They run at the lowest priority, so that they do not delay tests that have timeouts.
-    Compute,
-    /// The suites of `xtask/e2e` for Node.js.
-    Suites,
-    /// All other tests that depend on real time.
-    Processes,
-    /// Trials that load the machine themselves, and check the product's own time limits. No other test runs beside them.
-    Trials,
-    /// The compiler's checks. They run at the lowest priority, in the time that the trials leave idle.
-    Checks,
+/// A step, and how the plan runs it.
+#[derive(Clone, Copy)]
+pub(super) struct Job {
+    pub(super) step: &'static str,
+    part: Part,
+    lane: Lane,
+    /// Whether an earlier stage has built the binaries.
+    is_after_build: bool,
 }
 
-/// A stage starts when all lanes of the previous one have finished.
-const STAGES: [&[Lane]; 3] =
-    [&[Lane::Tools, Lane::Binaries], &[Lane::Compute, Lane::Suites, Lane::Processes], &[Lane::Trials, Lane::Checks]];
-
-/// The result of one step.
+/// The result of one step. It displays as a row of the table of times.
 pub(super) struct Outcome {
-    pub(super) step: &'static str,
+    pub(super) job: Job,
     pub(super) count: Count,
+    time: Duration,
     /// The step's output if it failed. That of a step that passed is already printed.
     pub(super) failure: Option<String>,
 }
 
-/// Runs the steps in their lanes with `run_step`, and returns the outcomes of those that ran.
-pub(super) fn run_all(
-    steps: &[(&'static str, Lane)],
-    run_step: impl Fn(&'static str, Lane) -> Outcome + Sync,
-) -> Vec<Outcome> {
-    let run_lane = |lane: Lane| -> Vec<Outcome> {
-        steps.iter().filter(|(_, of)| *of == lane).map(|(step, _)| run_step(step, lane)).collect()
-    };
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Job { step, part, .. }, Count { passed, failed }) = (self.job, self.count);
+        write!(f, "{:<6} {step:<13} {:>5.0} s {passed:>5} ok", part.name(), self.time.as_secs_f64())?;
+        if failed > 0 { write!(f, ", {failed} FAILED") } else { Ok(()) }
+    }
+}
+
+/// Runs the stages of these parts with `run_job`, and returns the outcomes of the steps that ran.
+pub(super) fn run_all(parts: &[Part], run_job: impl Fn(Job) -> Outcome + Sync) -> Vec<Outcome> {
     let mut outcomes: Vec<Outcome> = Vec::new();
-    for stage in STAGES {
-        if outcomes.iter().any(|outcome| outcome.failure.is_some()) {
-            break;
-        }
-        thread::scope(|scope| {
-            let lanes: Vec<_> = stage.iter().map(|lane| scope.spawn(|| run_lane(*lane))).collect();
-            for lane in lanes {
-                outcomes.extend(lane.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+    for &part in parts {
+        let mut is_after_build = false;
+        for stage in part.stages() {
+            let run_lane = |lane: Lane| -> Vec<Outcome> {
+                lane.steps().iter().map(|step| run_job(Job { step, part, lane, is_after_build })).collect()
+            };
+            thread::scope(|scope| {
+                let lanes: Vec<_> = stage.iter().map(|lane| scope.spawn(|| run_lane(*lane))).collect();
+                for lane in lanes {
+                    outcomes.extend(lane.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+                }
+            });
+            if outcomes.iter().any(|outcome| outcome.failure.is_some()) {
+                return outcomes;
             }
-        });
+            is_after_build |= stage.iter().any(|lane| lane.steps().contains(&plan::BUILD));
+        }
     }
     outcomes
 }
 
-/// Runs steps as `xtask test --only STEP`, with their output in a file each.
+/// Runs steps as `xtask test --PART --only STEP`, with their output in a file each.
 pub(super) struct Children {
     folder: PathBuf,
     /// A copy of this program, because the `build` step replaces the original.
@@ -85,27 +84,28 @@ impl Children {
     }
 
     /// Runs one step. A step that cannot start, or ends without its counts, is one failure.
-    pub(super) fn run(&self, step: &'static str, lane: Lane) -> Outcome {
-        println!("--- {step} started");
+    pub(super) fn run(&self, job: Job) -> Outcome {
+        println!("--- {} started", job.step);
         let start = clock::now();
-        let (success, output) = self.output_of(step, lane).unwrap_or_else(|error| (false, format!("{error:#}\n")));
+        let (success, output) = self.output_of(job).unwrap_or_else(|error| (false, format!("{error:#}\n")));
+        let time = start.elapsed();
         let count = counts::xtask(&output).filter(|count| success == (count.failed == 0)).unwrap_or(Count::of(0, 1));
         if count.failed > 0 {
-            println!("--- {step} FAILED after {:.0} s; its output follows at the end", start.elapsed().as_secs_f64());
-            return Outcome { step, count, failure: Some(output) };
+            println!("--- {} FAILED after {:.0} s; its output follows at the end", job.step, time.as_secs_f64());
+            return Outcome { job, count, time, failure: Some(output) };
         }
         // The child's totals would read like those of the whole run.
         println!("{}", output.rsplit_once(super::TOTALS).map_or(&*output, |(own, _)| own));
-        Outcome { step, count, failure: None }
+        Outcome { job, count, time, failure: None }
     }
 
-    fn output_of(&self, step: &str, lane: Lane) -> Result<(bool, String)> {
-        let path = self.folder.join(step).with_extension("log");
+    fn output_of(&self, Job { step, part, lane, is_after_build }: Job) -> Result<(bool, String)> {
+        let path = self.folder.join(format!("{}-{step}.log", part.name()));
         let log = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
         let mut child = run::command("nice");
-        child.args(["-n", if matches!(lane, Lane::Compute | Lane::Checks) { "19" } else { "0" }]).arg(&self.program);
-        child.args(["test", "--only", step]).stdout(log.try_clone()?).stderr(log);
-        if !STAGES[0].contains(&lane) {
+        child.args(["-n", if matches!(lane, Lane::Background(_)) { "19" } else { "0" }]).arg(&self.program);
+        child.args(["test", &format!("--{}", part.name()), "--only", step]).stdout(log.try_clone()?).stderr(log);
+        if is_after_build {
             child.env(binaries::BUILT, "1");
         }
         let status = child.status().context("cannot start nice")?;
@@ -116,32 +116,44 @@ impl Children {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::{Barrier, Mutex};
+    use std::sync::Barrier;
 
-    fn outcome(step: &'static str) -> Outcome {
-        let failure = (step == "bad").then(String::new);
-        Outcome { step, count: Count::ONE, failure }
-    }
-
-    #[test]
-    fn lanes_run_at_the_same_time_and_after_the_previous_stage() {
-        let steps = [("a", Lane::Compute), ("b", Lane::Suites), ("c", Lane::Processes), ("build", Lane::Binaries)];
-        let (started, all_three) = (Mutex::new(Vec::new()), Barrier::new(3));
-        let outcomes = run_all(&steps, |step, _| {
-            started.lock().unwrap().push(step);
-            if step != "build" {
-                all_three.wait();
-            }
-            outcome(step)
+    /// Runs both parts with one step that fails, and returns the jobs that ran.
+    fn jobs(failing: &str, before: impl Fn(Job) + Sync) -> Vec<Job> {
+        let outcomes = run_all(Part::BOTH, |job| {
+            before(job);
+            Outcome { job, count: Count::ONE, time: Duration::ZERO, failure: (job.step == failing).then(String::new) }
         });
-        assert_eq!(started.into_inner().unwrap()[0], "build");
-        assert_eq!(outcomes.len(), 4);
+        outcomes.iter().map(|outcome| outcome.job).collect()
     }
 
     #[test]
-    fn a_failure_ends_the_run_after_its_stage() {
-        let steps = [("good", Lane::Tools), ("bad", Lane::Tools), ("next", Lane::Tools), ("later", Lane::Suites)];
-        let outcomes = run_all(&steps, |step, _| outcome(step));
-        assert_eq!(outcomes.iter().map(|outcome| outcome.step).collect::<Vec<_>>(), ["good", "bad", "next"]);
+    fn the_lanes_of_a_stage_run_at_the_same_time() {
+        let both = Barrier::new(2);
+        let jobs = jobs("", |job| {
+            if ["fmt", "eslint"].contains(&job.step) {
+                both.wait();
+            }
+        });
+        assert_eq!(jobs.len(), Part::Quick.steps().chain(Part::Rest.steps()).count());
+    }
+
+    #[test]
+    fn a_lint_error_ends_the_run_before_the_build() {
+        for linter in ["fmt", "tidy", "ruff", "mypy", "eslint", "packages", "clippy"] {
+            let steps: Vec<&str> = jobs(linter, drop).iter().map(|job| job.step).collect();
+            assert!(steps.contains(&linter) && !steps.contains(&plan::BUILD), "{linter}: {steps:?}");
+        }
+    }
+
+    #[test]
+    fn each_part_builds_before_its_tests() {
+        for job in jobs("", drop) {
+            match job.step {
+                "packages" | "install" | plan::BUILD => assert!(!job.is_after_build, "{}", job.step),
+                "nextest" | "e2e-js" | "worker-chaos" => assert!(job.is_after_build, "{}", job.step),
+                _ => {}
+            }
+        }
     }
 }

@@ -1,8 +1,9 @@
-//! The `eslint` and `ruff` steps of `cargo xtask test`.
+//! The `eslint`, `ruff` and `mypy` steps of `cargo xtask test`.
 //!
 //! Invariants: every JavaScript and Python file is linted unless `xtask/lint/exempt.txt` lists it; a step passes if
 //! there is nothing to lint.
 
+use super::workers::python_module;
 use crate::{counts::Count, install, run};
 use anyhow::{Context, Result};
 
@@ -15,12 +16,20 @@ pub(super) fn eslint() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// Lints Python with Ruff's default rules.
+/// Lints Python with Ruff's default rules, and `worker/python` also with its own rules and format.
 pub(super) fn ruff() -> Result<Count> {
     let list = run::root().join("xtask/lint/exempt.txt");
     let list = std::fs::read_to_string(&list).with_context(|| format!("cannot read {}", list.display()))?;
     let exempt: Vec<&str> = list.lines().filter(|line| line.ends_with(".py")).chain(["target"]).collect();
     let mut ruff = run::command(install::python()?.with_file_name("ruff"));
     run::check(ruff.args(["check", "--isolated", "--no-cache", "--extend-exclude", &exempt.join(","), "."]))?;
+    run::check(&mut python_module(&["ruff", "check", "--no-cache", "."])?)?;
+    run::check(&mut python_module(&["ruff", "format", "--check", "--no-cache", "."])?)?;
+    Ok(Count::ONE)
+}
+
+/// Type-checks `worker/python`.
+pub(super) fn mypy() -> Result<Count> {
+    run::check(python_module(&["mypy", "--cache-dir"])?.arg(run::target().join("mypy")))?;
     Ok(Count::ONE)
 }
