@@ -47,7 +47,7 @@ use crate::{
         admin_ui,
         backend::{Webhooks, backup_node, socket_backup},
     },
-    runtime::{self, clock},
+    runtime::{self, clock, echo::Echo},
     server::tls,
     shard::{
         context::Context,
@@ -199,12 +199,16 @@ async fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
 
 /// Starts a graceful shutdown at the first signal and speeds it up at each further signal. Never returns.
 async fn listen_for_signals(mut terminate: Signal, mut interrupt: Signal, context: &Context) {
+    let mut echo = Echo::default();
     loop {
         let signal = tokio::select! {
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
-        context.shutdown.escalate(signal);
+        // A script may send SIGTERM twice on purpose.
+        if echo.is_new(clock::now()) || (signal == "SIGTERM" && context.settings().config.launch.is_none()) {
+            context.shutdown.escalate(signal);
+        }
     }
 }
 

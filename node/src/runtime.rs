@@ -1,9 +1,10 @@
 //! What every thread runs on. Each has its own Tokio runtime, so tasks never move between threads.
 //!
-//! - Time and pacing: `clock`, `rate`, `pace`.
+//! - Time and pacing: `clock`, `rate`, `pace`, `echo`.
 //! - Queues and memory: `mailbox`, `pressure`.
 
 pub(crate) mod clock;
+pub(crate) mod echo;
 pub(crate) mod mailbox;
 pub(crate) mod pace;
 pub(crate) mod pressure;

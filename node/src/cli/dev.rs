@@ -16,7 +16,7 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::runtime;
+use crate::runtime::{self, clock, echo::Echo};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -58,7 +58,7 @@ async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
     let ready = nodes.all_serve();
     let stop_timeout = tokio::time::sleep(Duration::MAX);
     tokio::pin!(ready, stop_timeout);
-    let mut waiting = true;
+    let (mut waiting, mut echo) = (true, Echo::default());
     // Every arm is cancel safe: receivers, joins, and futures pinned outside the loop.
     loop {
         tokio::select! {
@@ -66,7 +66,9 @@ async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
                 waiting = false;
                 print_line(plan.welcome(demo));
             }
-            Some(_) = interrupt.recv() => advance(&phase),
+            Some(_) = interrupt.recv() => if echo.is_new(clock::now()) {
+                advance(&phase);
+            },
             Some(_) = terminate.recv() => advance(&phase),
             Some(_) = hangup.recv() => advance(&phase),
             () = &mut stop_timeout => {

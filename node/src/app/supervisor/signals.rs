@@ -4,17 +4,12 @@
 use std::{
     io,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
 };
 
 use rustix::process::Signal;
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::Instant,
-};
+use tokio::signal::unix::{SignalKind, signal};
 
-/// Launchers such as npm pass on a Ctrl-C that has also arrived directly. Signals that close together count as one.
-const ECHO: Duration = Duration::from_millis(200);
+use crate::runtime::{clock, echo::Echo};
 
 #[derive(Default)]
 pub(super) struct Signals {
@@ -25,16 +20,15 @@ impl Signals {
     /// Completes at the second signal.
     pub(super) async fn until_repeated(&self) -> io::Result<()> {
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        let mut first = None;
-        loop {
+        let (mut echo, mut count) = (Echo::default(), 0);
+        while count < 2 {
             tokio::select! {
                 _ = interrupt.recv() => self.interrupted.store(true, Relaxed),
                 _ = terminate.recv() => {}
             }
-            if first.get_or_insert_with(Instant::now).elapsed() >= ECHO {
-                return Ok(());
-            }
+            count += u8::from(echo.is_new(clock::now()));
         }
+        Ok(())
     }
 
     /// The signal that stops a process. After Ctrl-C it is the one that the application would have received.
