@@ -3,5 +3,6 @@
 pub(crate) mod certificate;
 pub(crate) mod durable;
 pub(crate) mod file_watch;
+pub(crate) mod git_ignore;
 pub(crate) mod key_file;
 pub(crate) mod tls_pair;

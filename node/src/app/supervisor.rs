@@ -42,6 +42,7 @@ use self::{
 };
 use crate::{
     config::{Launch, NodeConfig, StoreKind},
+    files::git_ignore,
     shard::context::Context,
     state::{NodeState, shutdown::Urgency},
 };
@@ -100,7 +101,7 @@ async fn supervise(context: &Arc<Context>, launch: Launch, stop: &CancellationTo
 fn hide_default_store(config: &NodeConfig) {
     if config.store.kind == StoreKind::Sled
         && !config.origins.contains_key("store.dir")
-        && let Err(error) = std::fs::write(config.store.dir.join(".gitignore"), "*\n")
+        && let Err(error) = git_ignore::add(&config.store.dir, "/*\n")
     {
         tracing::warn!(%error, "cannot hide the data directory from Git");
     }

@@ -54,10 +54,13 @@ pub(super) fn adopt(node: &NodeState, options: &ServerOptions) {
         tracing::warn!(problems = problems.join("; "), "the node cannot use an option of the application");
     };
     let mut flags = options.flags();
-    flags.retain(|flag| with_adopted(&before.config, vec![flag.clone()]).map_err(warn).is_ok());
-    let paths: Vec<_> = flags.iter().map(|flag| flag.path).collect();
-    let Ok(config) = with_adopted(&before.config, flags).map_err(warn) else { return };
-    let overruled = paths.into_iter().filter(|path| config.origins.get(*path) != Some(&Origin::Flag(SOURCE)));
+    let loaded = with_adopted(&before.config, flags.clone()).or_else(|_| {
+        flags.retain(|flag| with_adopted(&before.config, vec![flag.clone()]).map_err(warn).is_ok());
+        with_adopted(&before.config, flags.clone())
+    });
+    let Ok(config) = loaded.map_err(warn) else { return };
+    let overruled =
+        flags.iter().map(|flag| flag.path).filter(|path| config.origins.get(*path) != Some(&Origin::Flag(SOURCE)));
     for key in overruled {
         tracing::info!(key, "the node's configuration applies instead of the application's option");
     }

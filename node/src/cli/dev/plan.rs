@@ -2,12 +2,12 @@
 //!
 //! Invariants: everything listens on loopback. All ports derive from the first one. Each run has a new cluster key.
 
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::{cli::DevArgs, config::Url};
+use crate::{cli::DevArgs, config::Url, files::git_ignore};
 
 /// The variables of worker mode that the user may set otherwise. A breakpoint in a handler must not end a link.
 const WORKER_DEFAULTS: [(&str, &str); 2] =
@@ -78,21 +78,11 @@ impl Plan {
     /// Creates the data directory and a new cluster key for this run.
     pub(super) fn prepare(&self) -> anyhow::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        self.hide_from_git()?;
+        git_ignore::add(&self.dir, IGNORED)?;
         let mut options = OpenOptions::new();
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(self.key_file())?;
         file.write_all(secret::<32>()?.as_bytes())?;
         Ok(())
-    }
-
-    fn hide_from_git(&self) -> std::io::Result<()> {
-        let path = self.dir.join(".gitignore");
-        let addition = match fs::read(&path) {
-            Ok(text) if String::from_utf8_lossy(&text).contains(IGNORED) => return Ok(()),
-            Ok(_) => format!("\n{IGNORED}"),
-            Err(_) => format!("/.gitignore\n{IGNORED}"),
-        };
-        OpenOptions::new().append(true).create(true).open(path)?.write_all(addition.as_bytes())
     }
 
     /// The command line of one node.
@@ -161,6 +151,8 @@ pub(super) fn secret<const N: usize>() -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn plan(nodes: u16, port: u16) -> anyhow::Result<Plan> {
