@@ -31,8 +31,9 @@ pub use by::{By, ByThread, ByTwo, Highest};
 pub use label::{
     ApiResult, BridgeDrop, CloseReason, Credential, Direction, DropReason, ForwardKind, ForwardResult, HandshakeError,
     Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
-    RecoveryResult, RejectReason, ReloadResult, Replay, Sent, SlotRole, Source, TokenResult, Transport, UpgradeResult,
-    UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait,
+    RecoveryResult, RejectReason, ReloadResult, Replay, Sent, SlotRole, Source, StatusResult, TokenResult, Transport,
+    UpgradeResult, UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove,
+    WorkerWait,
 };
 
 pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
@@ -172,6 +173,7 @@ metrics! {
     worker_dropped: By<WorkerDrop, Counter> = "Packets and connections dropped between clients and workers";
     worker_connections_held: Gauge = "Connections that wait for a worker to resume them";
     worker_moves: By<WorkerMove, Counter> = "Moves of connections between workers, by result";
+    worker_status_events: By<StatusResult, Counter> = "The events online and offline, by result";
     workers_refusing: Gauge = "Workers that refuse every new client of this node";
     worker_handshakes_waiting: Gauge = "Client handshakes that wait for a worker to link";
     worker_trials_refused: Counter = "Connections that stayed with their worker because a new worker refused them in a trial";

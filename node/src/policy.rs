@@ -288,6 +288,7 @@ impl Retention for Policy {
 
     fn show(&self, room: &RoomKey) -> RetentionLimits {
         let History { size, ttl } = self.history(room.namespace(), room.room());
+        let size = if room.holds_users() { recovery::USER_RECORDS_KEPT } else { size };
         RetentionLimits { size: u32::try_from(size).unwrap_or(u32::MAX), ttl, since_ms: 0 }
     }
 }

@@ -10,12 +10,13 @@
 //! | `recovery` | Sessions, their records, and the decision whether one can be recovered |
 //! | `connection` | The connections with their sockets, input limits and output |
 //! | `delivery` | Finds the recipients of a message, and writes it to them |
+//! | `online` | Sends the workers an event when a user comes online or goes offline |
 //! | `workers` | Worker mode. It reaches the gateway only through the traits in `workers::host` |
 //! | `gateway` | The state machine that composes these: it takes client input and `message`s, and runs in turns |
 //!
 //! - Shared by the folders: `env`, `audience`, `socket_ref`, `disconnect`, `emit_error` and `counters`.
-//! - Between threads and nodes: `context`, `message`, `commands`, `cluster_commands`, `export`, `stored_history` and
-//!   `deletion`.
+//! - Between threads and nodes: `context`, `message`, `commands`, `cluster_commands`, `room_users`, `export`,
+//!   `survey`, `stored_history` and `deletion`.
 //! - `recovery_task` drives a recovery in `gateway` or `workers` through the [`Shard`].
 //!
 //! Invariants:
@@ -38,11 +39,14 @@ pub(crate) mod export;
 pub(crate) mod gateway;
 pub mod handler;
 pub(crate) mod message;
+pub(crate) mod online;
 pub(crate) mod recovery;
 pub(crate) mod recovery_task;
 pub(crate) mod room;
+pub(crate) mod room_users;
 pub(crate) mod socket_ref;
 pub(crate) mod stored_history;
+pub(crate) mod survey;
 pub(crate) mod transport;
 pub(crate) mod workers;
 

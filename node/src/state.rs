@@ -2,10 +2,12 @@
 //!
 //! - Configuration in force: `settings`, `client_limits`.
 //! - Admission of clients: `admission` and `ip_limits` (connection limits).
-//! - Condition of the process: `health`, `peers`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
+//! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
+//! - Other nodes: `peers`, `absences`, `old_peers`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
+pub(crate) mod absences;
 pub(crate) mod admission;
 pub(crate) mod anti_entropy;
 pub(crate) mod client_limits;

@@ -15,6 +15,7 @@
 //! | `reconnects` | Orders a polling client's new connection behind its old one |
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `rooms` | The names under which the node knows the workers' rooms |
+//! | `user` | The user that a worker names for a socket |
 //! | `route` | The worker for a key of `workers.route_by` |
 //! | `batch` | What a link passes to a shard |
 //! | `emitted` | The batches of emitters |
@@ -34,12 +35,13 @@ mod reconnects;
 pub(crate) mod registry;
 pub(crate) mod rooms;
 pub(crate) mod route;
+pub(crate) mod user;
 
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
 /// The newest revision of the protocol. A link uses the frames that both of its ends know.
-pub(crate) const REVISION: u16 = 3;
+pub(crate) const REVISION: u16 = 4;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.
 pub(crate) const PUBLISH_ID_PREFIX: char = '\u{1}';

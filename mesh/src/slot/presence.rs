@@ -41,6 +41,7 @@ mod owner;
 mod parts;
 mod requests;
 mod subscriber;
+mod users;
 
 use member_list::{ListFull, MemberList, Stream};
 use parts::DecodedPart;
@@ -92,6 +93,8 @@ pub(crate) struct Presence {
     /// Presence queries sent to owners, by request id.
     queries: HashMap<u64, (RoomKey, RequestId)>,
     effects: VecDeque<Effect>,
+    /// The ids that have entered or left the lists of users, until the driver takes them.
+    changed_users: Vec<ByteString>,
 }
 
 impl Presence {
@@ -109,6 +112,7 @@ impl Presence {
             wake_at: None,
             queries: HashMap::new(),
             effects: VecDeque::new(),
+            changed_users: Vec::new(),
         }
     }
 
@@ -133,15 +137,23 @@ impl Presence {
         self.taken_over.insert(slot, now + self.grace_period);
     }
 
-    /// Adds a local member. Its join continues once the owner has listed it.
-    fn enter(&mut self, room: &RoomKey, owner: Option<NodeId>, member: Member, join: PendingJoin, now: Instant) {
+    /// Adds a member on a local shard. Its join, if it has one, continues once the owner has listed it.
+    fn enter(
+        &mut self,
+        room: &RoomKey,
+        owner: Option<NodeId>,
+        (member, shard): (Member, u8),
+        join: Option<PendingJoin>,
+        now: Instant,
+    ) {
         let me = self.me;
         let list = self.list_mut(room, owner, now);
-        let is_new = list.add_own(member.clone(), join.request_id.shard);
+        let is_new = list.add_own(member.clone(), shard);
         if list.owner == Some(me) {
             if self.add_member(room, me, member.clone()) == Err(ListFull) {
-                self.effects.push_back(Effect::Refuse { request_id: join.request_id, why: Refusal::LimitReached });
-                return;
+                let refuse =
+                    |join: PendingJoin| Effect::Refuse { request_id: join.request_id, why: Refusal::LimitReached };
+                return self.effects.extend(join.map(refuse));
             }
         } else if is_new {
             match (list.owner, list.stream) {
@@ -156,7 +168,7 @@ impl Presence {
             }
         }
         if let Some(list) = self.lists.get_mut(room) {
-            list.waiting.push((member.id, join));
+            list.waiting.extend(join.map(|join| (member.id, join)));
         }
         self.wait(room, now);
         self.advance(room);

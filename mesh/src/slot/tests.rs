@@ -35,6 +35,7 @@ mod scenarios;
 mod schedule;
 mod simulation;
 mod sorting;
+mod users;
 mod volatile;
 mod votes;
 

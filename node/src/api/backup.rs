@@ -164,6 +164,10 @@ fn retained_size(node: &Node, frame: &Frame) -> Option<u32> {
 /// How much of a room's history can be read; `None` if the room has none.
 fn history_limits(node: &Node, room: &RoomKey) -> Option<RetentionLimits> {
     let name = room.room();
-    let is_internal = room.holds_edits() || name.is_empty() || recovery::is_record(name) || node.is_socket_id(name);
+    let is_internal = room.holds_edits()
+        || name.is_empty()
+        || recovery::is_record(name)
+        || crate::worker::user::is_room(name)
+        || node.is_socket_id(name);
     Some(node.context().settings().policy.show(room)).filter(|shown| shown.size > 0 && !is_internal)
 }

@@ -11,6 +11,7 @@ use crate::{
     formats::envelope::{self, Name},
     policy::USER_ROOM,
     shard::handler::{Args, Emitter},
+    worker::user,
 };
 
 /// The default namespace.
@@ -108,7 +109,9 @@ impl Caller {
                     "socket: {socket:?} is not a socket id issued by this cluster"
                 )));
             }
-            Selector { socket: None, user: Some(user), room: None } if !user.is_empty() => [USER_ROOM, &user].concat(),
+            Selector { socket: None, user: Some(user), room: None } if !user.is_empty() => {
+                return self.user_target(namespace, &user).map(Some);
+            }
             Selector { socket: None, user: None, room: Some(room) } => room.into(),
             Selector { socket: None, user: None, room: None } => return Ok(None),
             Selector { .. } => {
@@ -116,6 +119,18 @@ impl Caller {
             }
         };
         Ok(Some(self.emitter(namespace)?.to(&room)))
+    }
+
+    /// Returns an emitter for the sockets of a user. In worker mode these are the sockets that a worker has identified,
+    /// and those that it has added to the room `user:NAME` itself.
+    fn user_target(&self, namespace: &str, user: &str) -> Result<Emitter, ApiError> {
+        let (emitter, context, room) =
+            (self.emitter(namespace)?, self.state.node.context(), [USER_ROOM, user].concat());
+        if !context.settings().config.workers.enabled {
+            return Ok(emitter.to(&room));
+        }
+        let emitter = emitter.to(&user::room_of(user));
+        Ok(if context.names.room(&room).is_ok() { emitter.to(&room) } else { emitter })
     }
 
     /// Like `optional_target`, but an empty selector is an error.

@@ -30,7 +30,7 @@ use super::{
     response::{ApiResponse, ResponseBody},
     rights, rooms,
     schemas::Schemas,
-    sockets, tap, workers,
+    sockets, tap, users, workers,
 };
 use crate::{
     config::{Role, nearest},
@@ -44,6 +44,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The calls that need no shard, and so work while the node waits for its peers.
 const SERVED_WHILE_WAITING: [&str; 5] = ["cluster", "bootstrap", "workers", "draining", "drain"];
+
+/// The calls that the key of a worker may make too. Emitters use them.
+const OPEN_TO_WORKERS: [&str; 2] = ["count", "users"];
 
 /// The admin calls that a command repeats many times, after a first call that is logged.
 const UNLOGGED: [&str; 3] = ["scan", "restore", "reloading"];
@@ -101,6 +104,8 @@ calls! {
     POST "/api/leave" "leave" Admin sockets::leave: "Removes sockets from rooms.";
     POST "/api/disconnect" "disconnect" Admin sockets::disconnect: "Disconnects sockets.";
     GET "/api/sockets" "sockets" Read sockets::sockets: "Lists sockets.";
+    GET "/api/count" "count" Read users::count: "Counts the sockets and the users in a room or a namespace.";
+    GET "/api/users" "users" Read users::users: "Lists the users in a room or a namespace.";
     GET "/api/rooms" "rooms" Read rooms::rooms: "Lists the rooms that have members.";
     GET "/api/rooms/{room}" "room" Read rooms::room: "Describes a room: its members, its position and the nodes that store it.";
     GET "/api/rooms/{room}/history" "history" Read rooms::history: "Reads a room's history.";
@@ -160,7 +165,7 @@ impl Call {
     ) -> Response {
         let metrics = caller.state.metrics.clone();
         let answered = async {
-            caller.role.require(self.role)?;
+            self.authorize(&caller)?;
             let (head, body) = request.into_parts();
             let query = head.uri.query().unwrap_or_default();
             if !self.has_body() {
@@ -185,7 +190,7 @@ impl Call {
 
     /// Checks the caller's role and runs the call with a timeout.
     pub(super) async fn invoke(&self, caller: Caller, params: RawParams) -> Result<ResponseBody, ApiError> {
-        let role = caller.role.require(self.role)?;
+        let role = self.authorize(&caller)?;
         if self.role == Role::Admin && !UNLOGGED.contains(&self.name) {
             tracing::info!(call = self.name, key = role.as_str(), "the HTTP API was asked");
         }
@@ -194,6 +199,12 @@ impl Call {
         }
         let timed_out = |_| ApiError::timeout("timed out; the operation may have taken effect");
         timeout(CALL_TIMEOUT, (self.run)(caller, params)).await.map_err(timed_out)?
+    }
+
+    /// Returns the role under which the caller may make this call.
+    fn authorize(&self, caller: &Caller) -> Result<Role, ApiError> {
+        let is_open = OPEN_TO_WORKERS.contains(&self.name) && caller.role.require_worker().is_ok();
+        if is_open { Ok(self.role) } else { caller.role.require(self.role) }
     }
 
     /// Whether the parameters are in the body rather than in the path and query.

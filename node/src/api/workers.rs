@@ -6,6 +6,7 @@
 //! | `session` | One link from `HELLO` to its end |
 //! | `dispatch` | Passes a link's commands to the shards, within the link's budgets |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
+//! | `edits`, `queries` | Run the requests that concern no single shard |
 //! | `vetting` | Decides which workers serve clients |
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
 //! | `directory` | The admin addresses and the workers of all nodes |
@@ -18,6 +19,7 @@ mod edits;
 pub(crate) mod emitters;
 mod exporting;
 mod journaling;
+mod queries;
 pub(crate) mod readiness;
 mod session;
 mod socket;

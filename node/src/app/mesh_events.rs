@@ -42,6 +42,7 @@ use crate::{
             HandlerMessage, Message, PeerMessage,
             broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
         },
+        room_users,
         transport::{deflate::Window, forwarded::Forwarded},
         workers::journals,
     },
@@ -147,6 +148,7 @@ impl Peers {
                 responder.answer(self.rebalancer.handle_peer(balance).encode());
             }
             Ok(Request::Facts { kind: repair::KIND, said }) => repair::serve(&self.context.store, said, responder),
+            Ok(Request::Facts { kind: room_users::KIND, said }) => room_users::serve(&self.context, said, responder),
             Ok(Request::Facts { kind: emitted::KIND, said }) => {
                 self.context.workers.emitted().send(emitted::Input::Peer(body.slice_ref(said), responder));
             }
@@ -239,6 +241,9 @@ impl Handler for Peers {
         match event {
             Event::View(view) => {
                 tracing::info!(view = view.version, members = view.members.len(), "the cluster changed");
+                // The other side of a partition reports this side's users as offline, on a clock of its own.
+                let long = self.context.settings().config.workers.offline_after / 2;
+                self.context.absences.note_view(view.members.iter().chain(&view.outside), long, clock::now());
                 if let Some(before) = self.view.swap(Some(view.clone())) {
                     changes(&before, &view).for_each(|event| {
                         self.context.metrics.member_changes.of(event).inc();

@@ -7,11 +7,14 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use serde_json::value::RawValue;
 
-use crate::policy::{Capability, USER_ROOM};
+use crate::{
+    formats::names,
+    policy::{Capability, USER_ROOM},
+};
 
 /// Maximum size of the `info` that other clients see, since every presence notice carries it. A larger one is stored
 /// but not shown.
-pub const INFO_BYTES_MAX: usize = 1_024;
+pub const INFO_BYTES_MAX: usize = names::INFO_BYTES_MAX;
 
 /// The user and metadata of a socket's client. The default is anonymous.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +28,8 @@ pub struct Identity {
     /// When the client's login session with the application expires, in Unix seconds. It applies instead of, or in
     /// addition to, a token's expiry.
     pub(crate) until: Option<u64>,
+    /// When a worker set the user and `info`, in Unix microseconds, or 0.
+    pub(crate) named_us: u64,
 }
 
 /// The claims of a token other than the user name.

@@ -318,6 +318,7 @@ keys! {
         workers.timeout: "How long a worker may send nothing, not even its pings, before the node ends its link.";
         workers.resume_timeout: "How long a node holds the connections of a worker with `resume` while no worker can take them.";
         workers.recovery_window: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
+        workers.offline_after: "How long a user must have had no socket before a worker gets the event `offline`.";
         workers.route_by: "Connections with the same value share a worker: \"query:NAME\", \"cookie:NAME\", \"header:NAME\" or\n\
             \"namespace\". Give every node the same setting.";
         workers.serve_http: "Forward the requests that the client port does not serve to the HTTP ports of the ready workers,\n\

@@ -20,6 +20,8 @@ pub(crate) struct Workers {
     pub(crate) resume_timeout: Duration,
     /// The longest time for which a worker's disconnected session can be recovered.
     pub(crate) recovery_window: Duration,
+    /// How long a user has had no socket when the workers get `offline`.
+    pub(crate) offline_after: Duration,
     /// Connections with the same key share a worker.
     pub(crate) route_by: Option<RouteBy>,
     /// The client port forwards other requests to the workers' HTTP ports.
@@ -38,6 +40,7 @@ impl Default for Workers {
             timeout: Duration::from_secs(30),
             resume_timeout: Duration::from_secs(30),
             recovery_window: Duration::from_secs(600),
+            offline_after: Duration::from_secs(10),
             route_by: None,
             serve_http: false,
             client_buffer: Size(128 << 20),

@@ -6,6 +6,11 @@ use std::borrow::Cow;
 
 use protocol::socketio::RESERVED_EVENTS;
 
+/// Maximum size of the `info` that other clients see, since every presence notice carries it.
+pub(crate) const INFO_BYTES_MAX: usize = 1_024;
+/// Maximum size of the name that a worker gives a user.
+pub(crate) const USER_BYTES_MAX: usize = 256;
+
 /// The built-in requests and notices, without `socketio.builtin_prefix`.
 const BUILTIN_EVENTS: [&str; 10] =
     ["join", "leave", "publish", "history", "presence", "gap", "position", "joined", "left", "removed"];

@@ -13,6 +13,8 @@ use crate::runtime::clock;
 /// The number of messages retained in the internal room that stores a session: enough for its newest record and the
 /// later claims by reconnecting clients.
 pub(crate) const RECORDS_KEPT: usize = 16;
+/// The number of messages retained in an internal room that records which users are online.
+pub(crate) const USER_RECORDS_KEPT: usize = 128;
 /// How long a session's recovery record is retained after its last write. A live session rewrites it more than twice in
 /// that time.
 pub(crate) const RECORD_TTL: Duration = Duration::from_secs(600);
@@ -25,7 +27,7 @@ pub(crate) const MISSED_MAX: u32 = 5_000;
 /// it. Clients cannot use it in a room name.
 pub(crate) const RECORDS: char = '\u{2}';
 
-/// Whether a room holds the record of a session.
+/// Whether a room holds the record of a session, or those of the users that are online.
 pub(crate) fn is_record(room: &str) -> bool {
     room.starts_with(RECORDS)
 }

@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytestring::ByteString;
-use mesh::{MemberState, NodeId, wire::sockets::Done};
+use mesh::{NodeId, wire::sockets::Done};
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{
@@ -13,6 +13,7 @@ use super::{
     context::Context,
     message::{HandlerMessage, Message},
 };
+use crate::state::node::running_peers;
 
 /// How long a node works on a peer's command. The issuer has stopped waiting by then.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,8 +52,7 @@ fn send_to_peers(
 ) -> Vec<(String, impl Future<Output = Result<bytes::Bytes, mesh::RequestError>> + use<>)> {
     let Some(mesh) = &context.mesh else { return Vec::new() };
     let view = mesh.view();
-    let alive = view.members.iter().chain(&view.outside).filter(|member| member.state != MemberState::Down);
-    let others = alive.filter(|member| member.node != context.node && concerns(command, context, member.node));
+    let others = running_peers(&view, context.node).filter(|member| concerns(command, context, member.node));
     let body = command.encode();
     others.map(|member| (member.name.clone(), mesh.request(member.node, body.clone(), reply_timeout))).collect()
 }

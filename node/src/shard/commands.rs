@@ -136,7 +136,11 @@ impl Command {
             CommandAction::Disconnect(_) => Effect::Disconnect,
             CommandAction::List { .. } | CommandAction::Rooms { .. } | CommandAction::Flush(_) => return,
         };
-        journal.append(&self.audience.namespace, Entry::new(&self.audience.rooms, &self.audience.except, effect));
+        let Audience { namespace, rooms, except } = &self.audience;
+        let mut entry = Entry::new(rooms, except, effect);
+        // A command has the node's names already, which matters for the room of a user.
+        entry.rooms.iter_mut().zip(rooms).for_each(|(escaped, name)| *escaped = name.to_string());
+        journal.append(namespace, entry);
     }
 
     /// The page size of a listing, or 0 for other actions.

@@ -4,7 +4,7 @@
 
 use std::{any::Any, ops::Deref, sync::Arc};
 
-use mesh::{MemberState, NodeId};
+use mesh::NodeId;
 use protocol::sid::Sid;
 
 use super::{
@@ -16,7 +16,10 @@ use super::{
     message::{HandlerMessage, Message},
     socket_ref::Requester,
 };
-use crate::{runtime::mailbox, state::NodeState};
+use crate::{
+    runtime::mailbox,
+    state::{NodeState, node::running_peers},
+};
 
 /// Maximum bytes of history queued for the disk. New messages are refused once half of that is queued.
 pub(crate) const STORE_QUEUE_BYTES: usize = 16 * 1024 * 1024;
@@ -65,9 +68,7 @@ impl Context {
     /// The other nodes that are not known to be down.
     pub(crate) fn live_peers(&self) -> Vec<NodeId> {
         let Some(mesh) = &self.mesh else { return Vec::new() };
-        let view = mesh.view();
-        let alive = view.members.iter().chain(&view.outside).filter(|member| member.state != MemberState::Down);
-        alive.map(|member| member.node).filter(|node| *node != self.node).collect()
+        running_peers(&mesh.view(), self.node).map(|member| member.node).collect()
     }
 
     /// Waits until the shard that will run an emitter's operation has room in its mailbox.

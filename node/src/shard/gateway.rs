@@ -5,7 +5,8 @@
 //!
 //! 1. **Components** are the fields of `Gateway`. Each keeps its state private, and none has access to the gateway.
 //! 2. **Views** borrow the components that one job needs: [`Members`], [`Unicast`], [`Fanout`], [`Presence`],
-//!    [`Reader`] (history and presence reads) and [`Records`]. A view cannot call the handler or close a connection.
+//!    [`Reader`] (history and presence reads), [`Records`] and [`Users`]. A view cannot call the handler or close a
+//!    connection.
 //! 3. **`Gateway`** coordinates them, with one file for each input source or operation:
 //!
 //! | File | Job |
@@ -54,6 +55,7 @@ use self::{
     records::Records,
     slots::SlotDriver,
     unicast::Unicast,
+    users::{BucketSlots, Users},
     webhooks::WebhookEvents,
 };
 use crate::{
@@ -68,6 +70,7 @@ use crate::{
         env::Env,
         handler::{AskError, Outcome, Refused},
         message::{SlotEvent, reply},
+        online::{self, Online},
         recovery::RecordSchedule,
         room::Rooms,
         transport::deflate::Deflater,
@@ -100,6 +103,7 @@ mod sessions;
 mod slots;
 mod sockets;
 mod unicast;
+mod users;
 mod webhooks;
 mod worker_host;
 
@@ -128,6 +132,8 @@ pub(crate) struct Gateway {
     schedule: RecordSchedule,
     webhooks: WebhookEvents,
     workers: Workers,
+    user_members: online::Members,
+    online: Online,
     overload: Overload,
     quota: Quota,
     tally: Tally,
@@ -153,6 +159,8 @@ impl Gateway {
             schedule: RecordSchedule::default(),
             webhooks: WebhookEvents::new(&env),
             workers: Workers::new(&env),
+            user_members: online::Members::default(),
+            online: Online::default(),
             overload: Overload::default(),
             quota: Quota::default(),
             tally: Tally::default(),
@@ -178,6 +186,7 @@ impl Gateway {
         for _ in 0..ROUNDS_MAX {
             self.poll_slots();
             Driver::new(self, now).run_ready();
+            self.users(now).run();
             // Before the local members, so that other shards and nodes serve theirs meanwhile.
             self.flush_outgoing(now);
             self.fanout().deliver_rooms(&mut allowance);
@@ -212,6 +221,7 @@ impl Gateway {
             self.schedule.poll_timeout(),
             self.clients.poll_timeout(),
             self.workers.poll_timeout(),
+            self.online.poll_timeout(),
         ];
         timeouts.into_iter().flatten().min()
     }
@@ -224,6 +234,7 @@ impl Gateway {
     /// Passes the last writes to the store, and returns the state of each slot for the next start.
     pub(crate) fn save_slots(&mut self) -> BTreeMap<u16, Bytes> {
         self.poll_slots();
+        self.online.save(&self.env);
         self.slots.save(&mut self.tally)
     }
 
@@ -311,6 +322,9 @@ impl Gateway {
             (Request::WriteRecord, Answer::Published(result)) => {
                 return self.handle_written(&socket_ref, result, clock::now());
             }
+            (Request::Bucket(bucket), answer) => {
+                return self.users(clock::now()).handle_answer((bucket, token), answer);
+            }
             (Request::Task(to), answer) => return reply(to, answer),
             // A reply of the wrong kind is a bug, and must not look like success.
             (_, _) => Err(Refusal::Internal.into()),
@@ -392,6 +406,11 @@ impl Gateway {
     fn reader(&mut self) -> Reader<'_> {
         let Gateway { env, pending, list_requests, slots, outgoing, .. } = self;
         Reader { env, pending, list_requests, slots, outgoing }
+    }
+
+    fn users(&mut self, now: Instant) -> Users<'_> {
+        let Gateway { env, clients, rooms, user_members: members, online, slots: driver, pending, outgoing, .. } = self;
+        Users { env, clients, rooms, members, online, slots: BucketSlots { driver, pending, outgoing, now } }
     }
 
     pub(crate) fn records(&mut self) -> Records<'_> {

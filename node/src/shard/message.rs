@@ -32,6 +32,7 @@ use crate::{
         commands::Command,
         handler::{Ack, host::SocketTask},
         socket_ref::Requester,
+        survey::Survey,
         transport::{deflate::Window, forwarded::Forwarded, poll_reply::PollReply, tcp::Tcp},
     },
     worker::batch::WorkerMessage,
@@ -82,7 +83,9 @@ pub(crate) enum SlotRequest {
     Join { room: RoomKey, want: Want, ask: RequestId },
     /// As `Join`, and adds the socket to the room's presence list.
     JoinPresent { room: RoomKey, want: Want, member: Member, ask: RequestId },
-    /// Removes a socket from the room's presence list.
+    /// Adds a user to the presence list of its bucket.
+    Enter { room: RoomKey, id: ByteString, shard: u8 },
+    /// Removes a member from the room's presence list.
     Depart { room: RoomKey, id: ByteString, shard: u8 },
     /// Reads the room's presence list.
     Presence { room: RoomKey, ask: RequestId },
@@ -116,6 +119,8 @@ pub(crate) enum HandlerMessage {
     AckReport { from: NodeId, broadcast: u64, report: AckReport },
     /// A command to execute on this shard's sockets.
     Command { command: Arc<Command>, reply: oneshot::Sender<Done> },
+    /// A query for the users in a room, to which this shard adds its members.
+    Survey(Arc<Survey>),
     /// A closure to call with a socket of this shard.
     SocketTask { socket: ByteString, task: SocketTask },
     /// A closure to call on behalf of a sender that has no socket.
@@ -261,6 +266,7 @@ impl HandlerMessage {
             HandlerMessage::BroadcastAck(broadcast) => broadcast.payload.len(),
             HandlerMessage::AckReport { report: AckReport::Sent { .. } | AckReport::NoAck, .. }
             | HandlerMessage::Command { .. }
+            | HandlerMessage::Survey(_)
             | HandlerMessage::SocketTask { .. }
             | HandlerMessage::SocketlessTask { .. } => 0,
         }

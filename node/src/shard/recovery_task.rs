@@ -32,11 +32,11 @@ use self::{
 };
 use super::{
     Shard,
-    recovery::{Claimant, Kind, Mode},
+    recovery::{Claimant, Kind, Mode, Record},
 };
 use crate::{
     logging::log_limit::warn_limited,
-    metrics::{Label as _, RecoveryResult},
+    metrics::{Credential, Label as _, RecoveryResult},
 };
 
 /// The time for the whole task. It outlasts a failover, and ends well within the default `socketio.connect_timeout`.
@@ -58,7 +58,7 @@ async fn recover(shard: &Shard, claimant: &Claimant, target: &impl Target) {
 
 async fn prepare(shard: &Shard, claimant: &Claimant, target: &impl Target) -> Result<(), RecoveryResult> {
     let (records, record) = Records::find(shard, claimant, target).await?;
-    if let Err(credential) = claimant.check(&record, || record.kind == Kind::Away || target.has_ended(&record)) {
+    if let Err(credential) = check(claimant, &record, target).await {
         shard.context().metrics.recovery_mismatches.of(credential).inc();
         warn_limited!(
             credential = credential.as_str(),
@@ -71,4 +71,15 @@ async fn prepare(shard: &Shard, claimant: &Claimant, target: &impl Target) -> Re
     records.write(&record, target).await?;
     // A later claimant either finds that record and evicts this attempt, or its claim shows here.
     claim.read(target).await.map(drop)
+}
+
+/// Fails unless the client has the session's credentials, or new ones of the same user.
+async fn check(claimant: &Claimant, record: &Record, target: &impl Target) -> Result<(), Credential> {
+    let checked = claimant.check(record, || record.kind == Kind::Away || target.has_ended(record));
+    let Some(owner) = record.user.as_deref().filter(|_| checked.is_err()) else { return checked };
+    match target.find_user().await {
+        Some(user) if user == owner => Ok(()),
+        Some(_) => Err(Credential::User),
+        None => checked,
+    }
 }

@@ -44,6 +44,13 @@ impl RoomId {
     }
 }
 
+/// The number of a room's members on this shard, and the sorted hashes of their users, each once.
+#[derive(Debug, Default)]
+pub(crate) struct UserSummary {
+    pub(crate) sockets: u64,
+    pub(crate) hashes: Vec<u64>,
+}
+
 /// The members and streams of one room on this shard.
 #[derive(Debug)]
 pub(crate) struct Room {
@@ -62,6 +69,8 @@ pub(crate) struct Room {
     recoverable: Option<Box<RecoverableMembers>>,
     /// When the presence notices that are held back must be delivered.
     notices_due: Option<Instant>,
+    /// Present from a count of the room until its members or their users change.
+    users: Option<Box<UserSummary>>,
     /// Listeners, which receive the room's frames without being members.
     pub(crate) listeners: Vec<ListenerTx>,
 }
@@ -77,6 +86,7 @@ impl Room {
             others: Vec::new(),
             recoverable: None,
             notices_due: None,
+            users: None,
             listeners: Vec::new(),
         }
     }
@@ -89,6 +99,17 @@ impl Room {
     /// All members, in any encoding.
     pub(crate) fn members(&self) -> impl Iterator<Item = &ConnKey> {
         self.streams().flat_map(Stream::members).chain(self.recoverable())
+    }
+
+    /// The summary of the members, which `compute` is called for only after a change.
+    pub(crate) fn user_summary(&mut self, compute: impl FnOnce(&Room) -> UserSummary) -> &UserSummary {
+        let summary = self.users.take().unwrap_or_else(|| Box::new(compute(self)));
+        self.users.insert(summary)
+    }
+
+    /// Must be called when the user of a member has changed.
+    pub(crate) fn forget_user_summary(&mut self) {
+        self.users = None;
     }
 
     fn streams(&self) -> impl Iterator<Item = &Stream> {
@@ -117,6 +138,7 @@ impl Room {
     /// Adds a member with this encoding, and returns whether it is new. A member that once requested positions or
     /// presence keeps them until it leaves. If its encoding changes, it does not get the frames still pending for it.
     pub(crate) fn insert(&mut self, member: ConnKey, encoding: Encoding) -> bool {
+        self.forget_user_summary();
         let before = self.encoding_of(&member);
         let encoding = before.map_or(encoding, |before| encoding.with_options_of(before));
         if before.is_some_and(|before| before != encoding) {
@@ -137,6 +159,7 @@ impl Room {
 
     /// As `insert`, for a recoverable member.
     pub(crate) fn insert_recoverable(&mut self, member: ConnKey, encoding: Encoding) -> bool {
+        self.forget_user_summary();
         self.recoverable.get_or_insert_default().insert(member, encoding)
     }
 
@@ -150,6 +173,7 @@ impl Room {
 
     /// Removes a connection, and returns whether it was a member.
     pub(crate) fn remove(&mut self, member: &ConnKey) -> bool {
+        self.forget_user_summary();
         let mut streams = std::iter::once(&mut self.plain).chain(self.others.iter_mut().map(|(_, stream)| stream));
         let was = streams.any(|stream| stream.remove(member));
         let recoverable = self.recoverable.as_mut().is_some_and(|recoverable| recoverable.remove(member));

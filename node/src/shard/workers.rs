@@ -34,6 +34,7 @@
 //! | `restorer` | The steps of a recovery. `shard::recovery_task` runs them |
 //! | `closing` | Ends a connection |
 //! | `membership` | Joins and leaves, with and without history |
+//! | `identity` | Names the user of a socket |
 //! | `tracker` | Keeps the session of a connected socket up to date |
 //!
 //! `journals` has the requests between nodes about the workers' journals.
@@ -52,6 +53,7 @@ pub(crate) mod driver;
 mod executor;
 mod handover;
 pub(crate) mod host;
+mod identity;
 mod interest;
 pub(crate) mod journals;
 pub(crate) mod membership;

@@ -8,11 +8,12 @@ use std::{net::IpAddr, sync::Arc, time::Instant};
 use arc_swap::Guard;
 use bytestring::ByteString;
 use http::Request;
-use mesh::{Mesh, NodeId, View};
+use mesh::{Member, MemberState, Mesh, NodeId, View};
 use persistence::{Status, Store};
 use protocol::socket_id;
 
 use super::{
+    absences::Absences,
     admission::{AdmissionError, NewSession, Permits},
     health::Health,
     old_peers::OldPeers,
@@ -54,6 +55,7 @@ pub(crate) struct NodeState {
     pub(crate) repairs: Repairs,
     pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) mesh: Option<Mesh>,
+    pub(crate) absences: Absences,
     pub(crate) old_peers: OldPeers,
     pub(crate) workers: Registry,
     pub(crate) reloads: Reloads,
@@ -115,8 +117,13 @@ impl NodeState {
     }
 }
 
-/// The id and name of every other node that is not down.
+/// Every other node that is not down.
+pub(crate) fn running_peers(view: &View, me: NodeId) -> impl Iterator<Item = &Member> + Clone {
+    let members = view.members.iter().chain(&view.outside);
+    members.filter(move |member| member.node != me && member.state != MemberState::Down)
+}
+
+/// The id and name of each of the [`running_peers`].
 pub(crate) fn others(view: &View, me: NodeId) -> impl Iterator<Item = (NodeId, String)> {
-    let members = view.members.iter().chain(&view.outside).filter(move |member| member.node != me);
-    members.filter(|member| member.state != mesh::MemberState::Down).map(|member| (member.node, member.name.clone()))
+    running_peers(view, me).map(|member| (member.node, member.name.clone()))
 }

@@ -14,7 +14,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::{MemberState, Mesh, NodeId, RequestError, wire::request::Request};
+use mesh::{Mesh, NodeId, RequestError, wire::request::Request};
+
+use super::node::running_peers;
 
 /// The kind of the mesh request. It has no body, and a node that knows it replies without one.
 pub(crate) const KIND: &str = "hashed-session-ids";
@@ -39,8 +41,7 @@ impl OldPeers {
     pub(crate) async fn update(&self, mesh: Option<&Mesh>, own: NodeId) {
         let Some(mesh) = mesh else { return };
         let view = mesh.view();
-        let running =
-            view.members.iter().chain(&view.outside).filter(|it| it.node != own && it.state != MemberState::Down);
+        let running = running_peers(&view, own);
         let unknown = running.clone().filter(|it| self.replies().get(&it.node).is_none_or(|at| at.0 != it.generation));
         join_all(unknown.map(|peer| async move {
             let reply = mesh.request(peer.node, Request::Facts { kind: KIND, said: &[] }.encode(), TIMEOUT).await;

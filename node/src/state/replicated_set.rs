@@ -68,7 +68,7 @@ pub(crate) fn handle<T: ReplicatedSet>(set: &T, payload: &[u8]) -> Option<Vec<u8
 }
 
 /// The file of the set `kind` in a data directory.
-pub(super) fn file(directory: &Path, kind: &str) -> PathBuf {
+pub(crate) fn file(directory: &Path, kind: &str) -> PathBuf {
     directory.join(format!("{kind}.json"))
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn read<F: DeserializeOwned>(directory: &Path, kind: &str) -> Vec<F> 
 }
 
 /// Replaces the file atomically, even if the machine crashes during the write.
-pub(super) fn write(facts: &impl Serialize, file: &Path) -> io::Result<()> {
+pub(crate) fn write(facts: &impl Serialize, file: &Path) -> io::Result<()> {
     let new = file.with_extension("new");
     let mut out = fs::File::create(&new)?;
     out.write_all(&json(facts))?;

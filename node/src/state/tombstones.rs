@@ -162,7 +162,9 @@ impl Retention for RoomRetention {
     }
 
     fn syncs(&self, room: &RoomKey) -> bool {
-        self.live.load().sync_namespaces.iter().any(|pattern| pattern.matches_shape(room.namespace()))
+        // A single node that lost the last record of its users in a crash would not correct its last event.
+        room.holds_users()
+            || self.live.load().sync_namespaces.iter().any(|pattern| pattern.matches_shape(room.namespace()))
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     ConnId,
-    command::{Action, Broadcast, Bulk, HandoverReply, Publish, Range, Target, Verdict},
+    command::{Action, Broadcast, Bulk, Handled, HandoverReply, Publish, Range, Target, Verdict},
     event::Event,
     link::{Link, LinkId},
 };
@@ -59,6 +59,7 @@ pub(crate) enum Input {
     Connection(ConnId, Action, Option<Share>),
     Shared(Shared),
     Handover(HandoverReply),
+    Handled(Handled),
     /// The worker's operations up to this position have been passed on.
     Position(u64),
     /// The worker has parked the session of this socket.
@@ -110,7 +111,7 @@ pub(crate) struct JointReply {
 }
 
 impl JointReply {
-    /// A reply without fields.
+    /// The reply to a `SYNC`.
     pub(crate) fn empty(link: Arc<Link>, request: u32) -> Arc<JointReply> {
         Arc::new(JointReply { link, request, count: None })
     }
@@ -133,7 +134,13 @@ impl JointReply {
 
 impl Drop for JointReply {
     fn drop(&mut self) {
-        let reply = self.count.take().map_or_else(|| json!({}), |count| json!({"count": count.into_inner()}));
+        let pages = self.link.page_requests().get();
+        let reply = match self.count.take() {
+            Some(count) => json!({"count": count.into_inner()}),
+            // A worker that stops keeps its links until its HTTP handlers, which may emit, have responded.
+            None if pages > 0 && self.link.is_stopping() => json!({"pages": pages}),
+            None => json!({}),
+        };
         self.link.send(Event::Reply(self.request, &reply));
     }
 }

@@ -14,6 +14,7 @@ use super::{
     packet::Packet,
     profile::Profile,
     route::RouteKey,
+    user::User,
 };
 
 /// One frame of a worker.
@@ -61,6 +62,42 @@ pub(crate) enum Command {
         request: u32,
     },
     Handover(HandoverReply),
+    Query(Query),
+    Handled(Handled),
+}
+
+/// `COUNT` or `LIST`.
+#[derive(Debug)]
+pub(crate) struct Query {
+    pub(crate) request: u32,
+    pub(crate) kind: QueryKind,
+    pub(crate) scope: QueryScope,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum QueryKind {
+    Count,
+    List,
+}
+
+/// The users that a query is about.
+#[derive(Debug, Deserialize)]
+pub(crate) struct QueryScope {
+    pub(crate) namespace: String,
+    pub(crate) room: Option<String>,
+    pub(crate) timeout_ms: u64,
+    #[serde(default)]
+    pub(crate) limit: usize,
+    pub(crate) after: Option<String>,
+}
+
+/// The handlers for a `STATUS` have ended.
+#[derive(Debug)]
+pub(crate) struct Handled {
+    pub(crate) request: u32,
+    pub(crate) event: u64,
+    pub(crate) user: ByteString,
+    pub(crate) succeeded: bool,
 }
 
 /// A reply in a trial or in the handover of a key. It does not wait for the worker's earlier operations.
@@ -143,6 +180,11 @@ impl Hello {
         self.revision >= 3
     }
 
+    /// Whether the worker knows the frames of revision 4, which are about users.
+    pub(crate) fn knows_users(&self) -> bool {
+        self.revision >= 4
+    }
+
     /// The worker's key in journals and recovery tokens.
     pub(crate) fn source(&self) -> u64 {
         journal::source_of(&self.id)
@@ -177,6 +219,9 @@ pub(crate) enum Action {
     Resumed { namespace: ByteString },
     Parked { namespace: ByteString },
     Emit { socket: ByteString, position: u64, previous: u64, packet: Packet },
+    Identify { namespace: ByteString, user: Option<User> },
+    Verified { namespace: ByteString, socket: ByteString, user: Option<ByteString> },
+    Decline { namespace: ByteString },
 }
 
 /// A worker's consent to a socket.

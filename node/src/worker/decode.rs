@@ -8,6 +8,7 @@ mod tests;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use bytestring::ByteString;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use mesh::room::RoomKey;
 use serde::Deserialize;
@@ -15,13 +16,14 @@ use serde::Deserialize;
 use super::{
     ProtocolError, VacateId,
     command::{
-        Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, HandoverReply, Hello, Publish, Target,
-        Verdict,
+        Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Handled, HandoverReply, Hello, Publish,
+        Query, QueryKind, Target, Verdict,
     },
     fields::{FieldError, Fields},
     journal::Park,
     packet::{Kind, Packet},
     route::RouteKey,
+    user::{self, User},
 };
 
 /// The largest `length` of a frame.
@@ -88,7 +90,9 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 83 | 87..=89 | 92 | 110 | 112 => Command::Connection(fields.conn()?, action(kind, fields)?),
+        68..=72 | 83 | 87..=89 | 92 | 99..=101 | 110 | 112 => {
+            Command::Connection(fields.conn()?, action(kind, fields)?)
+        }
         73 => {
             let (target, flags) = target(fields)?;
             let volatile = flags & VOLATILE != 0;
@@ -134,6 +138,15 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         }
         94 => Command::Evicted { request: fields.u32()? },
         95..=98 => Command::Handover(handover(kind, fields)?),
+        102 | 103 => {
+            let kind = if kind == 102 { QueryKind::Count } else { QueryKind::List };
+            Command::Query(Query { request: fields.u32()?, kind, scope: fields.json()? })
+        }
+        104 => {
+            let (request, event) = (fields.u32()?, fields.u64()?);
+            let user = user_name(fields)?.ok_or(FieldError::Invalid("the user must be that of a STATUS"))?;
+            Command::Handled(Handled { request, event, user, succeeded: fields.u8()? == 1 })
+        }
         111 => Command::Profile(fields.json()?),
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
@@ -156,10 +169,23 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         88 => Action::Released { kept: fields.u8()? == 1 },
         89 => Action::Resumed { namespace: fields.namespace()? },
         92 => Action::Emit { socket: fields.str()?, position: 0, previous: fields.u64()?, packet: event(fields)? },
+        99 => {
+            let namespace = fields.namespace()?;
+            Action::Identify {
+                namespace,
+                user: User::new(&fields.str()?, &fields.str()?).map_err(FieldError::Invalid)?,
+            }
+        }
+        100 => Action::Verified { namespace: fields.namespace()?, socket: fields.str()?, user: user_name(fields)? },
+        101 => Action::Decline { namespace: fields.namespace()? },
         110 => Action::Adopt { namespace: fields.namespace()?, pid: fields.str()? },
         112 => Action::Drain,
         _ => Action::Close,
     })
+}
+
+fn user_name(fields: &mut Fields) -> Result<Option<ByteString>, FieldError> {
+    user::checked_name(&fields.str()?).map_err(FieldError::Invalid)
 }
 
 fn handover(kind: u8, fields: &mut Fields) -> Result<HandoverReply, FieldError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use bytestring::ByteString;
 use protocol::{engine::Message, socketio::Encoded};
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 
 use super::{ConnId, VacateId, route::RouteKey};
 
@@ -25,6 +25,7 @@ pub(crate) enum Event<'a> {
     Disconnected { conn: ConnId, namespace: &'a str },
     Relayed { sender: &'a str, message: &'a [u8] },
     Reply(u32, &'a Value),
+    RawReply(u32, &'a RawValue),
     Ack(u32, &'a Encoded),
     History { request: u32, page: &'a Value, items: &'a [Item] },
     Admitted { conn: ConnId, namespace: &'a str, token: &'a str },
@@ -41,6 +42,8 @@ pub(crate) enum Event<'a> {
     Vacate(VacateId, RouteKey),
     Grant(RouteKey, u64),
     Locate(VacateId, RouteKey),
+    Verify { conn: ConnId, namespace: &'a str, socket: &'a str, packet: &'a Encoded },
+    Status { event: u64, user: &'a str, online: bool },
 }
 
 /// A socket that a worker is to resume or recover.
@@ -90,6 +93,7 @@ impl Event<'_> {
             Event::Disconnected { conn, namespace } => frame.kind(11).u64(conn.0).str(namespace),
             Event::Relayed { sender, message } => frame.kind(12).str(sender).bytes(message),
             Event::Reply(request, json) => frame.kind(13).u32(request).json(json),
+            Event::RawReply(request, json) => frame.kind(13).u32(request).str(json.get()),
             Event::Ack(request, packet) => frame.kind(14).u32(request).packet(packet),
             Event::History { request, page, items } => frame.kind(15).u32(request).json(page).items(items),
             Event::Admitted { conn, namespace, token } => frame.kind(16).u64(conn.0).str(namespace).str(token),
@@ -120,6 +124,10 @@ impl Event<'_> {
             Event::Vacate(request, key) => frame.kind(24).u32(request.0).str(&key.to_string()),
             Event::Locate(request, key) => frame.kind(26).u32(request.0).str(&key.to_string()),
             Event::Grant(key, number) => frame.kind(25).str(&key.to_string()).u64(number),
+            Event::Verify { conn, namespace, socket, packet } => {
+                frame.kind(27).u64(conn.0).str(namespace).str(socket).packet(packet)
+            }
+            Event::Status { event, user, online } => frame.kind(28).u64(event).str(user).flag(online),
         };
         let length = out.len() - start - 4;
         out[start..start + 4].copy_from_slice(&narrow(length).to_be_bytes());

@@ -30,9 +30,15 @@ pub(crate) struct Profile {
     guarded: bool,
     /// The port of its pages, at the address from which it has linked.
     http_port: Option<u16>,
+    /// It has a handler for `online` or `offline`.
+    presence: bool,
 }
 
 impl Profile {
+    pub(crate) fn has_presence(&self) -> bool {
+        self.presence
+    }
+
     pub(crate) fn http_port(&self) -> Option<u16> {
         self.http_port.filter(|port| *port != 0)
     }

@@ -1,17 +1,20 @@
 //! The names under which the node knows the workers' rooms.
 //!
-//! Any string names a room of a worker, but the name of an internal room is empty or starts with a control character.
-//! Such names are escaped.
+//! Any string names a room of a worker, but the name of an internal room is empty, starts with a control character or is
+//! that of a user's room. Such names are escaped.
 
 use std::borrow::Cow;
 
 use mesh::room::RoomKey;
 
+use super::user;
+
 const ESCAPE: char = '\u{2}';
 
 /// The node's name for a room that a worker names.
 pub(crate) fn escape(name: &str) -> Cow<'_, str> {
-    if name.chars().next().is_none_or(char::is_control) { format!("{ESCAPE}{name}").into() } else { name.into() }
+    let is_internal = name.chars().next().is_none_or(char::is_control) || user::is_room(name);
+    if is_internal { format!("{ESCAPE}{name}").into() } else { name.into() }
 }
 
 /// The worker's name for a room of the node.

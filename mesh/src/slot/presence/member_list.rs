@@ -3,10 +3,11 @@
 //! Invariants:
 //! - `own` holds this node's members, and `listed` the list that clients see.
 //! - `listed` changes only on the owner, or through the owner's messages.
-//! - The list holds at most `MEMBERS_MAX` members and `BYTES_MAX` bytes.
+//! - The list holds at most `MEMBERS_MAX` members and `BYTES_MAX` bytes, unless it is a list of `users`.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
+    ops::Bound,
     time::{Duration, Instant},
 };
 
@@ -136,6 +137,11 @@ impl MemberList {
     /// All listed members, each with its node.
     pub(super) fn all(&self) -> impl Iterator<Item = (NodeId, Member)> {
         self.listed.iter().map(|(id, listed)| (listed.node, Member { id: id.clone(), body: listed.body.clone() }))
+    }
+
+    /// The listed ids from `first` on, in order.
+    pub(super) fn ids_from<'a>(&'a self, first: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        self.listed.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|(id, _)| &**id)
     }
 
     /// The public data of all listed members.

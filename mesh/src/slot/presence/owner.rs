@@ -135,7 +135,9 @@ impl Presence {
         if list.is_listed_by(node, &change.member.id) {
             return Ok(());
         }
-        list.fits(&change.member)?;
+        if !room.holds_users() {
+            list.fits(&change.member)?;
+        }
         self.publish_change(room, node, change);
         Ok(())
     }
@@ -154,7 +156,7 @@ impl Presence {
         let body = change.joined.then(|| body.as_bytes().as_ref());
         let bytes = PresenceMessage::Change { seq: list.seq, node: node.0, id: id.as_bytes(), body }.encode(room);
         // Nodes that are waiting for the full list receive the change as part of it.
-        for to in list.nodes.difference(&list.awaiting_list) {
+        for to in list.nodes.difference(&list.awaiting_list).filter(|_| !room.holds_users()) {
             self.effects.push_back(Effect::Send { to: *to, room: room.clone(), bytes: bytes.clone() });
         }
         if is_visible {
@@ -175,7 +177,8 @@ impl Presence {
             return;
         }
         let seq = list.seq;
-        let parts = parts::in_parts(list.all(), |part| PresenceMessage::List { seq, part }.encode(room));
+        let members = list.all().take_while(|_| !room.holds_users());
+        let parts = parts::in_parts(members, |part| PresenceMessage::List { seq, part }.encode(room));
         for to in recipients {
             let sends = parts.iter().map(|bytes| Effect::Send { to, room: room.clone(), bytes: bytes.clone() });
             self.effects.extend(sends);

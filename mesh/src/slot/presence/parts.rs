@@ -60,7 +60,7 @@ pub(super) fn in_parts(
 ) -> Vec<Bytes> {
     let mut parts: Vec<Vec<u8>> = vec![Vec::new()];
     for (node, Member { id, body }) in members {
-        // Both lengths always fit: an id has 20 bytes, and a body little more than the kilobyte allowed for a member's
+        // Both lengths always fit: an id has less than 300 bytes, and a body little more than the kilobyte allowed for a member's
         // `info`.
         let (Ok(id_len), Ok(body_len)) = (u16::try_from(id.len()), u16::try_from(body.len())) else { continue };
         if parts.last().is_some_and(|part| part.len() + id.len() + body.len() > PART_BYTES) {

@@ -145,7 +145,7 @@ impl Slots {
         let deadline = now + self.cx.config.limits.patience;
         let join = PendingJoin::new(request_id, want, deadline, true);
         let owner = self.owner_of(room.slot());
-        self.presence.enter(room, owner, member, join, now);
+        self.presence.enter(room, owner, (member, request_id.shard), Some(join), now);
         self.perform_presence(now, now_ms);
     }
 
@@ -209,6 +209,9 @@ impl Slots {
         while let Some(effect) = self.presence.effects.pop_front() {
             match effect {
                 Effect::Send { to, room, bytes } => self.cx.send(to, room.slot(), bytes),
+                Effect::Notify { room, change, .. } if room.holds_users() => {
+                    self.presence.changed_users.push(change.member.id);
+                }
                 Effect::Notify { room, shards, change } => {
                     let notify = |shard| Output::Presence { shard, room: room.clone(), change: change.clone() };
                     self.cx.outputs.extend(shards.iter().map(notify));

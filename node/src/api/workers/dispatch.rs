@@ -13,11 +13,11 @@ use tokio::sync::{
 
 use super::{exporting, journaling, vetting::Vetting};
 use crate::{
-    shard::{context::Context, message::Message},
+    shard::{context::Context, message::Message, online},
     worker::{
         ProtocolError,
         batch::{Batch, Input, JointReply, Share, Shared, WorkerMessage},
-        command::{Action, Command, Edit, Publish},
+        command::{Action, Command, Edit, Publish, Query},
         link::Link,
     },
 };
@@ -37,6 +37,8 @@ const EDITED_BYTES: usize = 8 << 20;
 const JOINS: usize = 256;
 /// Reads of history that have no reply.
 const READS: usize = 8;
+/// Counts and lists of users that have no reply.
+const QUERIES: usize = 64;
 
 /// A bounded resource of one link.
 struct Budget {
@@ -128,12 +130,19 @@ pub(super) struct Dispatcher<'a> {
     reads: Budget,
     edited: Budget,
     edits: UnboundedSender<(Edit, Share)>,
+    queried: Budget,
+    queries: UnboundedSender<(Query, Share)>,
     /// The position of the next frame, or 0.
     position: u64,
 }
 
 impl<'a> Dispatcher<'a> {
-    pub(super) fn new(context: &'a Context, link: Arc<Link>, edits: UnboundedSender<(Edit, Share)>) -> Dispatcher<'a> {
+    pub(super) fn new(
+        context: &'a Context,
+        link: Arc<Link>,
+        edits: UnboundedSender<(Edit, Share)>,
+        queries: UnboundedSender<(Query, Share)>,
+    ) -> Dispatcher<'a> {
         let inputs = context.shards.iter().map(|_| Vec::new()).collect();
         let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
         Dispatcher {
@@ -143,13 +152,15 @@ impl<'a> Dispatcher<'a> {
             reads: Budget::new(READS),
             edited: Budget::new(EDITED_BYTES),
             edits,
+            queried: Budget::new(QUERIES),
+            queries,
             position: 0,
         }
     }
 
-    /// For the link of emitters, which send no edits.
+    /// For the link of emitters, which send no edits or queries.
     pub(super) fn for_emitters(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
-        Dispatcher::new(context, link, unbounded_channel().0)
+        Dispatcher::new(context, link, unbounded_channel().0, unbounded_channel().0)
     }
 
     /// Handles a command whose frame has `bytes` bytes, or adds it to the batches of the shards that it concerns.
@@ -207,6 +218,10 @@ impl<'a> Dispatcher<'a> {
                 let share = batches.take_share(&self.edited, COMMAND_BYTES + bytes).await;
                 // The receiver lives as long as the link is read.
                 drop(self.edits.send((edit, share)));
+            }
+            Command::Query(query) => drop(self.queries.send((query, batches.take_share(&self.queried, 1).await))),
+            Command::Handled(handled) => {
+                batches.push_for_room(&RoomKey::of_users(online::bucket_of(&handled.user)), Input::Handled(handled));
             }
             Command::Sync { request } => {
                 batches.push_shared(&Shared::Sync(JointReply::empty(batches.link.clone(), request)));

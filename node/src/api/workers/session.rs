@@ -19,7 +19,7 @@ use tokio::{
 use super::{
     directory::Directory,
     dispatch::Dispatcher,
-    edits,
+    edits, queries,
     socket::{LinkSocket, ReadHalf, WriteHalf},
     vetting::Vetting,
 };
@@ -106,7 +106,7 @@ async fn run(
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
     Vetting(context).review();
     context.metrics.workers.inc();
-    let (edits, edit_queue) = mpsc::unbounded_channel();
+    let ((edits, edit_queue), (queries, query_queue)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let (reason, message) = tokio::select! {
         biased;
         (reason, message) = link.ended() => (reason, message.to_owned()),
@@ -120,7 +120,8 @@ async fn run(
             end
         } => end,
         end = edits::run(context, &link, edit_queue) => end,
-        end = reader.run(&link, Dispatcher::new(context, link.clone(), edits)) => end,
+        end = queries::run(context, &link, query_queue) => end,
+        end = reader.run(&link, Dispatcher::new(context, link.clone(), edits, queries)) => end,
     };
     link.end(reason, &message);
     context.workers.remove(link.id());

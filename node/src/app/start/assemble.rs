@@ -124,6 +124,7 @@ pub(super) fn assemble(
         repairs: Repairs::default(),
         tombstones: Arc::new(forgotten),
         mesh,
+        absences: Default::default(),
         old_peers: Default::default(),
         workers,
         metrics,

@@ -15,6 +15,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     checker.within("workers.timeout", &workers.timeout, &TIMEOUT_MIN, &HOUR);
     checker.within("workers.resume_timeout", &workers.resume_timeout, &Duration::from_secs(1), &HOUR);
     checker.within("workers.recovery_window", &workers.recovery_window, &Duration::from_secs(1), &(24 * HOUR));
+    checker.within("workers.offline_after", &workers.offline_after, &Duration::ZERO, &HOUR);
     checker.within("workers.client_buffer", &workers.client_buffer, &Size(16 << 10), &Size(4 << 30));
     let max = config.limits.name_bytes;
     let is_valid = |pattern: &String| {

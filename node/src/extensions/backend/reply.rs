@@ -132,8 +132,9 @@ impl HookReply {
     }
 
     fn identity(&self, so_far: Identity) -> Identity {
-        let Identity { user, info, data, grant, until } = so_far;
+        let Identity { user, info, data, grant, until, named_us } = so_far;
         Identity {
+            named_us,
             user: self.user.as_deref().map(Into::into).or(user),
             info: self.info.clone().or(info),
             data: self.data.clone().or(data),

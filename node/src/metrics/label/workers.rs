@@ -53,3 +53,14 @@ label! {
         Unsaved = "unsaved", "The old worker could not save the data of a socket.";
     }
 }
+
+label! {
+    /// How an `online` or `offline` event ended. Unless it was handled, the node sends the user's status again.
+    #[non_exhaustive]
+    StatusResult as "result" {
+        Handled = "handled", "The worker's handlers succeeded.";
+        Failed = "failed", "A handler failed.";
+        Lost = "lost", "The worker's link ended first.";
+        Late = "late", "The handlers ended when no node waited for them any more.";
+    }
+}

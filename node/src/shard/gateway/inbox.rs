@@ -94,6 +94,7 @@ impl Gateway {
                 }
             }
             HandlerMessage::Command { command, reply: to } => self.handle_command(&command, to, now),
+            HandlerMessage::Survey(survey) => self.users(now).survey(&survey),
             HandlerMessage::SocketTask { socket, task } => {
                 if let Some(socket_ref) = self.clients.find_socket(&socket) {
                     self.call_handler(socket_ref, now, |_, socket| task(socket));

@@ -87,6 +87,8 @@ pub(super) enum Request {
     },
     /// A write of the record of a connected socket's session.
     WriteRecord,
+    /// A read or write of the records of this bucket of users.
+    Bucket(u8),
     /// A request whose reply goes to a task as it is.
     Task(oneshot::Sender<Answer>),
     /// A request that needs no reply from a slot.
@@ -123,7 +125,9 @@ impl Request {
             Request::Publish(_) | Request::Join(_) => 1,
             Request::History(_) | Request::Presence | Request::List => HISTORY_WEIGHT,
             Request::Bulk => BULK_WEIGHT,
-            Request::Group { .. } | Request::WriteRecord | Request::Task(_) | Request::Decided => 0,
+            Request::Group { .. } | Request::WriteRecord | Request::Bucket(_) | Request::Task(_) | Request::Decided => {
+                0
+            }
         }
     }
 }

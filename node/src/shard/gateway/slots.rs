@@ -95,7 +95,15 @@ impl SlotDriver {
         }
     }
 
-    /// Removes a socket from a room's presence list.
+    /// Adds a user to the presence list of its bucket.
+    pub(super) fn enter_presence(&mut self, room: &RoomKey, id: ByteString, outgoing: &mut Outgoing) {
+        match self.other_shard(room) {
+            None => self.slots.handle_enter(room, id, self.shard, clock::now(), clock::wall_ms()),
+            Some(shard) => forward(outgoing, shard, SlotRequest::Enter { room: room.clone(), id, shard: self.shard }),
+        }
+    }
+
+    /// Removes a member from a room's presence list.
     pub(super) fn withdraw_presence(&mut self, room: &RoomKey, id: ByteString, outgoing: &mut Outgoing) {
         match self.other_shard(room) {
             None => self.slots.handle_depart(room, &id, self.shard, clock::now(), clock::wall_ms()),
@@ -134,6 +142,7 @@ impl SlotDriver {
             SlotRequest::JoinPresent { room, want, member, ask } => {
                 self.slots.handle_join_present(&room, want, member, ask, now, now_ms);
             }
+            SlotRequest::Enter { room, id, shard } => self.slots.handle_enter(&room, id, shard, now, now_ms),
             SlotRequest::Depart { room, id, shard } => self.slots.handle_depart(&room, &id, shard, now, now_ms),
             SlotRequest::Presence { room, ask } => self.slots.handle_presence(&room, ask),
             SlotRequest::Leave { room, shard } => self.slots.handle_leave(&room, shard, now),
@@ -322,6 +331,14 @@ impl SlotDriver {
     /// Takes the changes in the occupancy of rooms whose slots this shard owns.
     pub(super) fn take_occupancy_changes(&mut self) -> Vec<OccupancyChange> {
         self.slots.take_occupancy_changes()
+    }
+
+    pub(super) fn take_changed_users(&mut self) -> Vec<ByteString> {
+        self.slots.take_changed_users()
+    }
+
+    pub(super) fn state(&self) -> &Slots {
+        &self.slots
     }
 
     /// Passes this turn's appends to the store, and counts the volatile messages that did not reach a peer.

@@ -224,10 +224,11 @@ impl Gateway {
 
     /// Sets a socket's identity, and moves the socket from its previous user's room to the new user's.
     pub(super) fn set_identity(&mut self, socket_ref: &SocketRef, identity: Identity, now: Instant) {
-        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
-        let room = identity.room();
-        let new = (!identity.is_anonymous()).then(|| Box::new(identity));
-        let before = std::mem::replace(&mut socket.identity, new).as_deref().and_then(Identity::room);
+        if self.clients.socket(socket_ref).is_none() {
+            return;
+        }
+        let (room, new) = (identity.room(), Some(identity).filter(|identity| !identity.is_anonymous()));
+        let before = self.users(now).replace_identity(socket_ref, new).as_deref().and_then(Identity::room);
         expiry::schedule(&mut self.clients, &self.env, socket_ref.key, now);
         if before == room {
             return;
@@ -286,6 +287,7 @@ impl Gateway {
         let Some(socket) = self.clients.remove_socket(socket_ref) else { return };
         self.workers.connections_mut().forget_socket(socket_ref);
         self.queues.remove_socket(&socket.id);
+        self.users(now).release(socket.identity.as_deref());
         self.tally.sockets -= 1;
         self.env.settings.policy.leave_namespace(&socket_ref.namespace);
         for (_, token) in &socket.joining {

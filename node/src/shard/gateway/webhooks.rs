@@ -31,6 +31,7 @@ use crate::{
         recovery,
         socket_ref::SocketRef,
     },
+    worker::user,
 };
 
 /// How long a room must stay empty before it is reported as vacated, so that a reconnect does not count.
@@ -86,6 +87,7 @@ impl WebhookEvents {
         if self.wants(kind)
             && room.room() != EVERYONE
             && *room.room() != **socket
+            && !user::is_room(room.room())
             && let Some(event) = self.begin(kind, room.namespace())
         {
             self.events.push(event.text("room", room.room()).text("socket", socket).into());
@@ -160,5 +162,5 @@ impl WebhookEvents {
 
 fn is_internal(env: &Env, room: &RoomKey) -> bool {
     let name = room.room();
-    name == EVERYONE || recovery::is_record(name) || env.context.locate_socket(name).is_some()
+    name == EVERYONE || recovery::is_record(name) || user::is_room(name) || env.context.locate_socket(name).is_some()
 }

@@ -26,7 +26,8 @@ use crate::{
         delivery::epochs,
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
-        handler::Outcome,
+        handler::{Identity, Outcome},
+        online::Online,
         recovery::{Claimant, Record, SessionId, Timer},
         room::{JoinOptions, JoinParams, RoomId, Rooms},
         socket_ref::{Requester, SocketRef},
@@ -60,6 +61,10 @@ impl ShardState for Gateway {
     fn parts(&mut self) -> Parts<'_> {
         let Gateway { env, clients, rooms, tally, workers, .. } = self;
         Parts { env, clients, rooms, tally, workers }
+    }
+
+    fn online(&mut self) -> (&Env, &mut Online) {
+        (&self.env, &mut self.online)
     }
 }
 
@@ -143,6 +148,10 @@ impl Host for Gateway {
 
     fn refuse_connect(&mut self, key: ConnKey, namespace: ByteString, why: &Refused) {
         self.unicast().refuse_connect(key, namespace, why);
+    }
+
+    fn replace_identity(&mut self, socket: &SocketRef, identity: Option<Identity>, now: Instant) {
+        self.users(now).replace_identity(socket, identity);
     }
 
     fn report_connected(&mut self, socket: &SocketRef) {

@@ -32,16 +32,15 @@ impl Claimant {
     /// Fails with the credential that differs unless the session is this client's. `has_ended` returns whether the
     /// session's socket is certainly disconnected.
     ///
-    /// A user name decides alone. Without one, the credentials must be equal while the old socket may be connected: a
-    /// page keeps the private id when its user changes, and the next CONNECT can overtake the DISCONNECT.
+    /// A user name that the node has authenticated decides alone. Without one, the credentials must be equal while the
+    /// old socket may be connected: a page keeps the private id when its user changes, and the next CONNECT can overtake
+    /// the DISCONNECT. A worker compares the users that its middleware names itself.
     pub(crate) fn check(&self, record: &Record, has_ended: impl FnOnce() -> bool) -> Result<(), Credential> {
         let (user, is_strict) = match &self.mode {
+            Mode::BuiltIn { user } if *user != record.user => return Err(Credential::User),
             Mode::BuiltIn { user } => (user.as_deref(), false),
             Mode::Worker { recover } => (None, *recover),
         };
-        if record.user.as_deref() != user {
-            return Err(Credential::User);
-        }
         // The records of release 0.2.0 have no credentials.
         match record.credentials.and_then(|stored| stored.difference(&self.credentials)) {
             Some(credential) if user.is_none() && (is_strict || !has_ended()) => Err(credential),

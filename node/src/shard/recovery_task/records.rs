@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use bytestring::ByteString;
 use mesh::slot::{Answer, History, Position};
 use tokio::time::sleep;
 
@@ -27,6 +28,10 @@ pub(super) trait Target {
     fn check(&self) -> Result<()>;
     /// Whether the socket of a session is known to be disconnected, although its record does not state that.
     fn has_ended(&self, record: &Record) -> bool;
+    /// The client's user, if the application can find one before the client has a session.
+    async fn find_user(&self) -> Option<ByteString> {
+        None
+    }
     /// Ends the previous socket and collects the missed messages. Returns the record that names this node as holder.
     async fn take_over(&self, claim: &Claim<'_>) -> Result<Record>;
     /// Gives the client its session or, after a failure, a new one.

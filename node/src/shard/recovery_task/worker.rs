@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use bytestring::ByteString;
 use futures_util::{StreamExt as _, future::try_join_all};
 use mesh::{NodeId, room::RoomKey, slot::Want};
 use tokio::time::{sleep, timeout};
@@ -44,6 +45,10 @@ impl Target for Worker<'_> {
 
     fn has_ended(&self, record: &Record) -> bool {
         self.session(record.clone()).and_then(|claimed| self.is_parked(&claimed)) == Ok(true)
+    }
+
+    async fn find_user(&self) -> Option<ByteString> {
+        self.with(|restorer| restorer.verify(&self.claimant.socket)).await.ok()?
     }
 
     async fn take_over(&self, claim: &Claim<'_>) -> Result<Record> {

@@ -32,7 +32,7 @@ use crate::{
         command::{Admit, Change},
         event::Event,
         link::Link,
-        rooms,
+        rooms, user,
     },
 };
 
@@ -157,7 +157,10 @@ pub(super) fn rooms_of(gateway: &impl ShardState, socket: &SocketRef) -> Vec<Byt
 
 /// The worker's names for the rooms of the socket `id`, without those that it is in implicitly.
 pub(super) fn for_worker<'a>(names: impl Iterator<Item = &'a str>, id: &str) -> Vec<ByteString> {
-    names.filter(|name| *name != EVERYONE && *name != id).map(|name| rooms::unescape(name).into()).collect()
+    names
+        .filter(|name| *name != EVERYONE && *name != id && !user::is_room(name))
+        .map(|name| rooms::unescape(name).into())
+        .collect()
 }
 
 fn without(rooms: &[ByteString], others: &[ByteString]) -> Vec<ByteString> {

@@ -68,6 +68,8 @@ impl<'a, G: Host> Driver<'a, G> {
                 workers.connections.claims_mut().note_workers(&links, self.now);
                 let returned = workers.stickiness.note_workers(&links);
                 Mover::new(self.gateway, self.now).reroute(&returned);
+                let (env, online) = self.gateway.online();
+                online.note_workers(env, self.now);
             }
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::Batch(Batch { link, inputs, turn, memory, .. }) => {
@@ -144,6 +146,10 @@ impl<'a, G: Host> Driver<'a, G> {
             }
             Input::Handover(HandoverReply::Vacated { request, highest }) => {
                 workers.connections.claims_mut().handle_vacated(link.id(), request, highest);
+            }
+            Input::Handled(handled) => {
+                let (env, online) = self.gateway.online();
+                online.note_handled(env, link, &handled, self.now);
             }
             Input::Position(position) => workers.sessions.received.advance(link.hello().source(), position),
             Input::Parked(id) => {

@@ -15,6 +15,7 @@ use super::{
     closing::{self, close},
     delivery::{Message, unordered_source},
     host::{Host, Parts, ShardState},
+    identity,
     membership::Membership,
     mover::Mover,
     operation::{self, Step},
@@ -103,6 +104,15 @@ impl<G: Host> Executor<'_, G> {
                     Admission::new(self.gateway, self.now).adopt(&socket, self.link, &pid);
                 }
             }
+            Action::Identify { namespace, user } => {
+                if let Some(socket) = socket_in(&namespace) {
+                    identity::identify(self.gateway, &socket, user, self.now);
+                }
+            }
+            Action::Verified { namespace, socket, user } => {
+                Restorer::new(self.gateway, self.now).handle_verified(&SocketRef { key, namespace, socket }, user);
+            }
+            Action::Decline { namespace } => Restorer::new(self.gateway, self.now).decline(key, &namespace),
             Action::Drain => {
                 self.gateway.parts().delivery().take_from_rooms(key);
                 self.gateway.parts().workers.output.backlogs().await_drain(key);
@@ -144,13 +154,16 @@ impl<G: Host> Executor<'_, G> {
             tally.missed += 1;
             return;
         }
-        let connections = &mut workers.connections;
         // The client is connected, and would not reconnect with fresh credentials after an error packet.
-        if packet.kind() == Kind::ConnectError && !connections.is_at_worker(key, namespace) {
+        if packet.kind() == Kind::ConnectError && !workers.connections.is_at_worker(key, namespace) {
             return Mover::new(gateway, self.now).handle_refused_socket(key, namespace);
         }
+        if packet.kind() == Kind::ConnectError && Restorer::new(gateway, self.now).abandon_verified(key, namespace) {
+            return;
+        }
+        let Parts { clients, workers: Workers { connections, .. }, .. } = gateway.parts();
         let translated = packet.requested_ack().and_then(|id| {
-            let acks = connections.saved_mut(key)?.acks(&connection.socket(namespace)?.id)?;
+            let acks = connections.saved_mut(key)?.acks(&clients.get(key)?.socket(namespace)?.id)?;
             Some(acks.for_client(id)).filter(|for_client| *for_client != id).map(|id| packet.frames_with_ack_id(id))
         });
         gateway.parts().delivery().send_packet(

@@ -17,6 +17,7 @@ use protocol::{
 
 use super::{Workers, delivery::Delivery, storage::Request, subscription::Subscription};
 use crate::{
+    auth::identity::Identity,
     formats::conn_key::ConnKey,
     policy::refusal::Refused,
     shard::{
@@ -25,6 +26,7 @@ use crate::{
         delivery::{fanout::Fanout, members::Members},
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
+        online::Online,
         recovery::{Claimant, Record, SessionId},
         room::{JoinOptions, RoomId, Rooms},
         socket_ref::SocketRef,
@@ -59,6 +61,7 @@ pub(crate) trait ShardState {
     fn rooms(&self) -> &Rooms;
     fn workers(&self) -> &Workers;
     fn parts(&mut self) -> Parts<'_>;
+    fn online(&mut self) -> (&Env, &mut Online);
 
     fn members(&self) -> Members<'_> {
         Members::new(self.clients(), self.rooms())
@@ -101,6 +104,8 @@ pub(crate) trait Host: RoomHost {
     fn spawn_recovery(&mut self, claimant: Claimant);
     /// Refuses a CONNECT. The connection stays open.
     fn refuse_connect(&mut self, key: ConnKey, namespace: ByteString, why: &Refused);
+    /// Sets the user of a socket. It changes no room.
+    fn replace_identity(&mut self, socket: &SocketRef, identity: Option<Identity>, now: Instant);
     /// Reports a new socket to the webhooks.
     fn report_connected(&mut self, socket: &SocketRef);
     /// Disconnects a socket, and notifies its client and its worker.

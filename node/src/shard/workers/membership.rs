@@ -135,7 +135,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
         }
     }
 
-    fn join(&mut self, socket: &SocketRef, room: &RoomKey) {
+    pub(super) fn join(&mut self, socket: &SocketRef, room: &RoomKey) {
         let rooms = self.gateway.rooms();
         let known = rooms.find(room).and_then(|id| rooms.get(id));
         let is_subscribed = known.is_some_and(|room| !room.is_empty() || room.joining > 0);
@@ -157,7 +157,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
         id
     }
 
-    fn leave(&mut self, socket: &SocketRef, room: &RoomKey) {
+    pub(super) fn leave(&mut self, socket: &SocketRef, room: &RoomKey) {
         let Some(id) = self.gateway.rooms().find(room) else { return };
         let Some(rooms) = self.gateway.clients().socket(socket).map(|socket| &socket.rooms) else { return };
         let Some(at) = rooms.iter().position(|room| *room == id) else { return };

@@ -139,6 +139,9 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         | Action::Released { .. }
         | Action::Resumed { .. }
         | Action::Parked { .. }
+        | Action::Identify { .. }
+        | Action::Verified { .. }
+        | Action::Decline { .. }
         | Action::Emit { .. } => Vec::new(),
     }
 }

@@ -14,6 +14,7 @@ use protocol::{engine::session::CloseReason, socketio::Encoded};
 use tokio::sync::oneshot;
 
 use super::{
+    Workers,
     admission::{self, Admission},
     closing::close,
     delivery::Message,
@@ -25,9 +26,10 @@ use super::{
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
-    metrics::{Label as _, RecoveryResult},
+    metrics::{Credential, Label as _, RecoveryResult},
     runtime::clock,
     shard::{
+        message::reply,
         recovery::{
             CANCELLED, Claimant, JoinedRoom, Kind, Mode, Phase, Positions, Record, RecoveryIntent, Session,
             is_workers_pid,
@@ -96,6 +98,26 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Fails if the attempt has been cancelled.
     pub(crate) fn check(&self, socket: &SocketRef) -> Result<()> {
         self.attempt(socket).map(drop)
+    }
+
+    /// Has the worker's middleware find the client's user. The reply fails if the worker cannot do that.
+    pub(crate) fn verify(&mut self, socket: &SocketRef) -> oneshot::Receiver<Option<ByteString>> {
+        let (Workers { sessions, connections, .. }, (to, reply)) = (self.gateway.parts().workers, oneshot::channel());
+        let can_verify = connections.get(socket.key).is_some_and(|owned| owned.link.hello().knows_users());
+        if let Some(attempt) = sessions.attempts.get_mut(socket).filter(|_| can_verify) {
+            (attempt.verifying, attempt.was_verified) = (Some(to), true);
+            let (SocketRef { key, namespace, socket }, packet) = (socket, &attempt.connect);
+            connections.notify(*key, |conn| Event::Verify { conn, namespace, socket, packet });
+        }
+        reply
+    }
+
+    pub(super) fn handle_verified(&mut self, socket: &SocketRef, user: Option<ByteString>) {
+        if let Some(to) =
+            self.gateway.parts().workers.sessions.attempts.get_mut(socket).and_then(|it| it.verifying.take())
+        {
+            reply(to, user);
+        }
     }
 
     /// Starts to watch rooms. The workers' operations on them keep their order after the returned positions.
@@ -286,6 +308,31 @@ impl<G: Host> Restorer<'_, G> {
         let socket =
             clients.find_socket(id).filter(|socket| clients.recovery_mut(socket).is_some_and(|it| it.claim < claim));
         socket.map(|socket| socket.key).or_else(|| workers.sessions.attempts.holder_of(id, claim))
+    }
+
+    /// Gives a new session to a client whose middleware has named another user than the session's.
+    pub(super) fn decline(&mut self, key: ConnKey, namespace: &str) {
+        if let Some((socket, _)) = self.offered(key, namespace) {
+            self.gateway.env().context.metrics.recovery_mismatches.of(Credential::User).inc();
+            self.conclude(&socket, Err(RecoveryResult::OtherUser));
+        }
+    }
+
+    /// Handles a refusal by middleware that has just accepted the same CONNECT, whose ticket may be valid only once.
+    /// Without its session, the client's next CONNECT is checked only once. Returns false for any other refusal.
+    pub(super) fn abandon_verified(&mut self, key: ConnKey, namespace: &str) -> bool {
+        let Some((socket, true)) = self.offered(key, namespace) else { return false };
+        self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Ended).inc();
+        warn_limited!("ending a session: the middleware accepted its client's new credentials only once");
+        self.end(&socket, Some(Kind::Ended));
+        close(self.gateway, key, CloseReason::Rebalanced, self.now);
+        true
+    }
+
+    /// The attempt that holds its session, and whether its CONNECT was verified.
+    fn offered(&self, key: ConnKey, namespace: &str) -> Option<(SocketRef, bool)> {
+        let attempt = self.gateway.workers().sessions.attempts.in_namespace(key, namespace)?;
+        attempt.taken.is_some().then(|| (attempt.claimant.socket.clone(), attempt.was_verified))
     }
 
     /// Forgets a CONNECT that will not be admitted. Its session is left to the client's next attempt.

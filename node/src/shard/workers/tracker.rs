@@ -287,7 +287,8 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
         }
     }
 
-    fn mark_changed(&mut self, socket: &SocketRef) {
+    /// Has the session's record written again.
+    pub(super) fn mark_changed(&mut self, socket: &SocketRef) {
         if let Some(session) = self.session(socket) {
             session.mark_changed();
             self.gateway.parts().workers.sessions.mark_unwritten(socket.clone());

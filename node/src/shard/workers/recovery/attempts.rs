@@ -11,6 +11,7 @@ use std::{
 use bytestring::ByteString;
 use mesh::{room::RoomKey, wire::message::Frame};
 use protocol::socketio::Encoded;
+use tokio::sync::oneshot;
 
 use crate::{
     formats::conn_key::{ConnKey, OwnMap},
@@ -38,6 +39,10 @@ pub(crate) struct Attempt {
     pub(crate) taken: Option<Taken>,
     /// The rooms with which the socket was sent to the worker.
     pub(crate) offered: Vec<ByteString>,
+    /// Receives the user that the worker's middleware finds for the client.
+    pub(crate) verifying: Option<oneshot::Sender<Option<ByteString>>>,
+    /// The middleware has run once for this CONNECT already.
+    pub(crate) was_verified: bool,
     /// The stored messages of each watched room, by offset.
     frames: HashMap<RoomKey, BTreeMap<u64, Arc<Frame>>>,
     bytes: usize,
@@ -84,10 +89,10 @@ pub(crate) struct Attempts {
 
 impl Attempts {
     pub(crate) fn insert(&mut self, claimant: Claimant, connect: Encoded) {
-        let (taken, offered, frames, bytes, failure) = Default::default();
+        let (taken, offered, verifying, was_verified, frames, bytes, failure) = Default::default();
         let own = self.attempts.entry(claimant.socket.key).or_default();
         own.reserve_exact(1);
-        own.push(Attempt { claimant, connect, taken, offered, frames, bytes, failure });
+        own.push(Attempt { claimant, connect, taken, offered, verifying, was_verified, frames, bytes, failure });
     }
 
     pub(crate) fn get(&self, socket: &SocketRef) -> Option<&Attempt> {
@@ -96,6 +101,10 @@ impl Attempts {
 
     pub(crate) fn get_mut(&mut self, socket: &SocketRef) -> Option<&mut Attempt> {
         self.attempts.get_mut(&socket.key)?.iter_mut().find(|it| it.claimant.socket.socket == socket.socket)
+    }
+
+    pub(crate) fn in_namespace(&self, key: ConnKey, namespace: &str) -> Option<&Attempt> {
+        self.attempts.get(&key)?.iter().find(|it| it.claimant.socket.namespace == namespace)
     }
 
     pub(crate) fn of_connection(&self, key: ConnKey) -> impl Iterator<Item = &SocketRef> {
