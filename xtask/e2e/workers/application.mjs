@@ -4,20 +4,22 @@
 // `check/record.mjs` describes the entries. Commands arrive as lines on standard input, and each gets a line in reply.
 // It links only at the command `link`, so that a restart is short however long the process takes to load.
 
-import { openSync, writeSync } from "node:fs";
+import { closeSync, openSync, writeSync } from "node:fs";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { now } from "./clock.mjs";
 import { Documents } from "./documents.mjs";
 import { namespaceOf } from "./setup.mjs";
 
 const settings = JSON.parse(process.argv[2]);
-const { name, journal, groups, packages, closeWindow, resume, recover, ownRecovery, signIn, routeBy, broken, dir } = settings;
+const { name, journal, groups, tick, packages, closeWindow, resume, recover, ownRecovery, signIn, routeBy, broken, dir } = settings;
 const require = createRequire(`${packages}/js/package.json`);
 const { Server } = require("socket.io");
 const { useStarling } = require("starling-worker");
 
-const file = openSync(journal, "a");
+let file = openSync(journal, "a");
 const write = (type, fields) => writeSync(file, `${JSON.stringify({ type, source: name, at: now(), ...fields })}\n`);
 const documents = new Documents(dir, write);
 const authorized = new WeakSet();
@@ -124,7 +126,7 @@ function sendTraffic() {
 async function link(url) {
   starling = await useStarling(io, { url, name, resume, recover, onWarning: ({ code, message }) => console.error(code, message) });
   for (const namespace of new Set([null, ...Array(groups).keys()].map(namespaceFor))) namespace.use(authorize).on("connection", onConnection);
-  setInterval(sendTraffic, 100);
+  setInterval(sendTraffic, tick);
   process.once("SIGTERM", async () => {
     closing = true;
     await starling.close({ window: closeWindow });
@@ -132,10 +134,24 @@ async function link(url) {
   });
 }
 
+function reopenJournal() {
+  closeSync(file);
+  file = openSync(journal, "a");
+}
+
+function recordHeap() {
+  setFlagsFromString("--expose-gc");
+  runInNewContext("gc")();
+  const { heapUsed, external } = process.memoryUsage();
+  write("heap", { size: heapUsed + external });
+}
+
 for await (const line of createInterface({ input: process.stdin })) {
   const { command, url, client, group } = JSON.parse(line);
   if (command === "link") await link(url);
   if (command === "quiet") emitting = false;
+  if (command === "reopen") reopenJournal();
+  if (command === "heap") recordHeap();
   if (command === "save") documents.saveAll();
   if (command === "leave") namespaceFor(group).in(`user:${client}`).socketsLeave(`room:${group}`);
   if (command === "kick") namespaceFor(group).in(`user:${client}`).disconnectSockets();

@@ -1,6 +1,7 @@
 """The Python worker of the chaos trial. `application.mjs` describes the journal and the commands."""
 
 import asyncio
+import gc
 import itertools
 import json
 import os
@@ -19,6 +20,8 @@ from starling_worker import StarlingError, use_starling
 SETTINGS = json.loads(sys.argv[1])
 NAME = SETTINGS["name"]
 JOURNAL = os.open(SETTINGS["journal"], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+# Python counts the blocks of its heap, but not their bytes. This is a typical size.
+BLOCK_BYTES = 100
 
 
 def write(kind: str, **fields: object) -> None:
@@ -153,7 +156,7 @@ async def read_history(room: str, namespace: str) -> None:
 async def send_traffic(tasks: asyncio.TaskGroup) -> None:
     await linked.wait()
     for tick in itertools.count(1):
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(SETTINGS["tick"] / 1000)
         # A closing worker ends its links when its last socket has left.
         if quiet.is_set() or (closing.is_set() and not members):
             return
@@ -179,6 +182,13 @@ async def run_command(command: str, url: str = "", group: int | None = None, **t
         linked.set()
     elif command == "quiet":
         quiet.set()
+    elif command == "reopen":
+        reopened = os.open(SETTINGS["journal"], os.O_WRONLY | os.O_APPEND)
+        os.dup2(reopened, JOURNAL)
+        os.close(reopened)
+    elif command == "heap":
+        gc.collect()
+        write("heap", size=sys.getallocatedblocks() * BLOCK_BYTES)
     elif command == "save":
         documents.save_all()
     elif command == "leave":

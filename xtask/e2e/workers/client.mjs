@@ -107,7 +107,7 @@ export class Client {
     [this.#fresh, this.#firstNode] = [true, firstNode];
     this.#buffered.clear();
     // The old session's last requests must still reach its own node.
-    this.network = new Network(this.#setup.roundTrip);
+    this.network = new Network(this.#setup);
     this.#route();
     const { group, transports } = this.record;
     const timing = { reconnectionDelay: 100, reconnectionDelayMax: 500, timeout: 20_000 };
@@ -124,13 +124,13 @@ export class Client {
 
   /** Signs the next user in on the same socket, as Socket.IO's manual advises. The library keeps the previous user's session id. */
   switchUser() {
-    const [socket, { group }, { groups, routeBy, roundTrip }] = [this.#socket, this.record, this.#setup];
+    const [socket, { group }, { groups, routeBy }] = [this.#socket, this.record, this.#setup];
     socket.disconnect();
     socket.sendBuffer = [];
     this.#buffered.clear();
     this.#addUser(`c${this.#index}.${this.#records.length}`, routeBy || group === null ? group : (group + 1) % groups);
     [this.#fresh, this.#firstNode] = [true, undefined];
-    if (!this.network.isDown) this.network = new Network(roundTrip);
+    if (!this.network.isDown) this.network = new Network(this.#setup);
     this.#route();
     const { auth, ...options } = this.#handshake();
     socket.auth = auth;

@@ -3,9 +3,10 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { appendFileSync, openSync, readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, openSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { table } from "../lib/certificates.mjs";
 import { Node, formed, freePorts } from "../lib/cluster.mjs";
 import { freeze } from "../lib/freeze.mjs";
 import { until } from "../lib/wait.mjs";
@@ -16,12 +17,14 @@ export const WAIT_MS = 60_000;
 /** A node's report on its peers can be this old. */
 const REPORT_AGE_MS = 2500;
 const ROUTE_BY = { query: "query:document", namespace: "namespace" };
-const settingsFor = ({ routeBy }) => `
+const settingsFor = ({ routeBy, tls }) => `
 workers = { enabled = true, history = ["chat:*"], timeout = "12s"${routeBy ? `, route_by = "${ROUTE_BY[routeBy]}"` : ""} }
 socketio = { ping_interval = "3s", ping_timeout = "10s" }
 limits = { per_ip = 0, per_ip_rate = 0 }
 drain.window = "1s"
+${tls ? `server.tls = ${table(tls)}` : ""}
 `;
+const entriesOf = (journal) => readFileSync(journal, "utf8").split("\n").slice(0, -1).map((line) => JSON.parse(line));
 
 export class Fleet {
   #options;
@@ -56,20 +59,22 @@ export class Fleet {
     return join(this.#options.dir, name);
   }
 
-  /** Starts three workers and three nodes at once, so that the workers have to wait. A version is `{binary, packages, release}`. */
+  /** Starts three workers and the nodes at once, so that the workers have to wait. A version is `{binary, packages, release}`. */
   async start(version) {
     writeFileSync(this.#path("starling.toml"), settingsFor(this.#options));
     writeFileSync(this.#path("cluster.key"), randomBytes(32).toString("hex"), { mode: 0o600 });
-    const ports = await freePorts(4);
+    const { nodes: count } = this.#options;
+    const ports = await freePorts(count + 1);
     this.#nodes = ports.map((own, index) => {
       const name = `gw-${index}`;
       const flags = ["--node", name, "--data-dir", this.#path(name), "--config", this.#path("starling.toml")];
       flags.push("--cluster-key-file", this.#path("cluster.key"), "--mesh-listen", `127.0.0.1:${own.mesh}`);
       flags.push("--listen", `127.0.0.1:${own.client}`, "--admin-listen", `127.0.0.1:${own.admin}`);
-      for (const other of ports.slice(0, 3)) if (other !== own) flags.push("--seed", `127.0.0.1:${other.mesh}`);
+      for (const other of ports.slice(0, count)) if (other !== own) flags.push("--seed", `127.0.0.1:${other.mesh}`);
       return new Node(name, flags, own, {});
     });
-    await Promise.all(this.#nodes.slice(0, 3).flatMap((node) => [this.#startWorkerAt(node, version), this.startNode(node, version)]));
+    const workers = this.#nodes.slice(0, 3).map((node) => this.#startWorkerAt(node, version));
+    await Promise.all([...workers, ...this.#nodes.slice(0, count).map((node) => this.startNode(node, version))]);
   }
 
   async startNode(node, { binary } = this.#options.current) {
@@ -94,12 +99,12 @@ export class Fleet {
 
   /** Starts a worker's process, which then waits for `linkWorker`. */
   async loadWorker({ packages, release, broken = false } = this.#options.current) {
-    const { language, python, groups, closeWindow, signIn, routeBy, dir } = this.#options;
+    const { language, python, groups, tick, closeWindow, signIn, routeBy, dir } = this.#options;
     const [index, name] = [this.#workers.length, `w${this.#workers.length}`];
     const journal = this.#path(`${name}.jsonl`);
     writeFileSync(journal, "");
     const [program, script] = language === "python" ? [python, "application.py"] : [process.execPath, "application.mjs"];
-    const settings = { name, journal, groups, packages, closeWindow, signIn, routeBy, dir, broken, ...workerOptions(this.#options, release) };
+    const settings = { name, journal, groups, tick, packages, closeWindow, signIn, routeBy, dir, broken, ...workerOptions(this.#options, release) };
     const child = spawn(program, [fileURLToPath(new URL(script, import.meta.url)), JSON.stringify(settings)], {
       stdio: ["pipe", "pipe", openSync(this.#path(`${name}.log`), "w")],
       env: { ...process.env, PYTHONPATH: join(packages, "python/src"), PYTHONDONTWRITEBYTECODE: "1" },
@@ -228,6 +233,20 @@ export class Fleet {
 
   /** The complete entries of all workers' journals. */
   journals() {
-    return this.#workers.flatMap(({ journal }) => readFileSync(journal, "utf8").split("\n").slice(0, -1).map((line) => JSON.parse(line)));
+    return this.#workers.flatMap(({ journal }) => entriesOf(journal));
+  }
+
+  /** Removes the entries from all workers' journals, and returns them. No worker may be starting, stopping or frozen. */
+  async takeJournals() {
+    const taken = [];
+    for (const worker of this.#workers) {
+      const previous = `${worker.journal}.previous`;
+      renameSync(worker.journal, previous);
+      writeFileSync(worker.journal, "");
+      if (this.#healthy.has(worker)) await this.command(worker, { command: "reopen" });
+      taken.push(entriesOf(previous));
+      rmSync(previous);
+    }
+    return taken.flat();
   }
 }

@@ -3,6 +3,7 @@
 import { Agent } from "node:http";
 import { connect } from "node:net";
 import { Duplex } from "node:stream";
+import { connect as connectTls } from "node:tls";
 import { urlToHttpOptions } from "node:url";
 import { now } from "./clock.mjs";
 
@@ -27,15 +28,17 @@ function delayLine(delay) {
 export class Network extends Agent {
   #target;
   #oneWayMs;
+  #secureContext;
   #stalledUntil = 0;
   #offline = false;
   #silent = false;
   /** For each open connection, a function that breaks it. */
   #breakers = new Set();
 
-  /** @param {number} roundTrip in milliseconds */
-  constructor(roundTrip = 0) {
+  /** @param {Pick<import("./setup.mjs").Setup, "roundTrip" | "tls">} setup */
+  constructor({ roundTrip, tls }) {
     super();
+    this.#secureContext = tls?.secureContext;
     this.#oneWayMs = roundTrip / 2;
   }
 
@@ -72,7 +75,8 @@ export class Network extends Agent {
   createConnection(_options, done) {
     if (this.#offline) return void setImmediate(done, new Error("the network is down"));
     // Without `allowHalfOpen`, the node's FIN would end this side before the delayed bytes have left.
-    const tcp = connect({ ...this.#target, noDelay: true, allowHalfOpen: true });
+    const options = { ...this.#target, allowHalfOpen: true, secureContext: this.#secureContext };
+    const tcp = (this.#secureContext ? connectTls : connect)(options).setNoDelay();
     let broken = false;
     const passes = () => !this.#silent && !broken;
     const uplink = delayLine(() => Math.max(this.#oneWayMs, this.#stalledUntil - now()));

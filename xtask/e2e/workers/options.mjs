@@ -88,7 +88,7 @@ export class Options {
     return undefined;
   }
 
-  /** @returns {Omit<import("./setup.mjs").Setup, "groups">} */
+  /** @returns {Omit<import("./setup.mjs").Setup, "groups" | "nodes" | "tick">} */
   setup() {
     const [language, level] = [this.choice("language", ["js", "python"]), LEVELS[this.choice("level", Object.keys(LEVELS))]];
     const [ownRecovery, signIn] = [Boolean(this.#values["own-recovery"]), this.choice("sign-in", ["handshake", "event"])];

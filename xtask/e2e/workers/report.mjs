@@ -9,6 +9,20 @@ export function report(raw, examples) {
   const counts = Object.entries(coverage(raw));
   const unchecked = counts.filter(([, count]) => count === 0).map(([name]) => ({ kind: "no-traffic", at: raw.end, text: name }));
   const violations = [...check(raw), ...unchecked];
+  const failed = printByStep(record, violations, examples);
+  const reconnects = record.clients.flatMap(({ connections }) => connections).filter(({ fresh }) => !fresh);
+  const recovered = reconnects.filter((connection) => connection.recovered).length;
+  const restored = record.entries("connection").filter((admission) => admission.recovered).length;
+  console.log(`\nchecked: ${counts.map(([name, count]) => `${count} ${name}`).join(", ")}`);
+  const arisen = Object.entries(situations(raw)).filter(([, count]) => count > 0);
+  if (arisen.length > 0) console.log(`including: ${arisen.map(([name, count]) => `${count} ${name}`).join(", ")}`);
+  console.log(`${reconnects.length} reconnects, ${recovered} recovered; workers resumed or recovered ${restored} sockets; ${violations.length} violations`);
+  console.log(`${record.steps.length} rounds, ${record.steps.length - failed.length} clean`);
+  return failed.length === 0;
+}
+
+/** Prints violations under the steps in which they happened, and returns those steps. */
+export function printByStep(record, violations, examples) {
   const during = indexBy(violations, ({ at }) => record.stepAt(at));
   const failed = record.steps.filter((step) => during(step).length > 0);
   for (const step of failed) {
@@ -20,15 +34,7 @@ export function report(raw, examples) {
     }
     printViolations(record, during(step), examples);
   }
-  const reconnects = record.clients.flatMap(({ connections }) => connections).filter(({ fresh }) => !fresh);
-  const recovered = reconnects.filter((connection) => connection.recovered).length;
-  const restored = record.entries("connection").filter((admission) => admission.recovered).length;
-  console.log(`\nchecked: ${counts.map(([name, count]) => `${count} ${name}`).join(", ")}`);
-  const arisen = Object.entries(situations(raw)).filter(([, count]) => count > 0);
-  if (arisen.length > 0) console.log(`including: ${arisen.map(([name, count]) => `${count} ${name}`).join(", ")}`);
-  console.log(`${reconnects.length} reconnects, ${recovered} recovered; workers resumed or recovered ${restored} sockets; ${violations.length} violations`);
-  console.log(`${record.steps.length} rounds, ${record.steps.length - failed.length} clean`);
-  return failed.length === 0;
+  return failed;
 }
 
 function printViolations(record, violations, examples) {

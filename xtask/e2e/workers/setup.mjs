@@ -10,6 +10,9 @@
  * @property {"query" | "namespace" | undefined} routeBy with it, each group of clients edits one document
  * @property {number} roundTrip of the clients' networks, in milliseconds
  * @property {number} groups
+ * @property {number} nodes
+ * @property {number} tick the milliseconds between two rounds of traffic, each for one group
+ * @property {{certFile: string, keyFile: string, secureContext: import("node:tls").SecureContext}} [tls] of the nodes' client ports
  */
 
 export const LEVELS = {

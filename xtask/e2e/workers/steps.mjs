@@ -15,7 +15,7 @@ export function shuffler(seed) {
   return (list) => list.map((item) => [next(), item]).sort(([a], [b]) => a - b).map(([, item]) => item);
 }
 
-async function replaceWorker({ fleet }, worker) {
+export async function replaceWorker({ fleet }, worker) {
   await fleet.startWorker();
   await fleet.stop(worker);
 }
@@ -30,19 +30,19 @@ async function killWorker(trial) {
 }
 
 /** Starts a node while new clients try to connect to it, so that they arrive as early as it admits them. */
-async function startNode(trial, node) {
+export async function startNode(trial, node) {
   for (const client of trial.someClients()) client.open(node);
   await trial.fleet.startNode(node);
 }
 
 /** Ends a node with `end`, and starts it again when the other nodes serve its clients. */
-async function replaceNode(trial, end, node = trial.oneOf(trial.fleet.nodes)) {
+export async function replaceNode(trial, end, node = trial.oneOf(trial.fleet.nodes)) {
   await end(node);
   await trial.served();
   await startNode(trial, node);
 }
 
-const restartNode = (trial, node) => replaceNode(trial, (own) => trial.fleet.stop(own), node);
+export const restartNode = (trial, node) => replaceNode(trial, (own) => trial.fleet.stop(own), node);
 
 /** Stops a node and a worker at nearly the same time, and replaces both. */
 async function restartNodeAndWorker(trial, node = trial.oneOf(trial.fleet.nodes), worker = trial.oneOf(trial.fleet.workers)) {

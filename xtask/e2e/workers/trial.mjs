@@ -10,7 +10,6 @@ import { sendNewcomers } from "./newcomers.mjs";
 import { namespaceOf } from "./setup.mjs";
 import { shuffler } from "./steps.mjs";
 
-const TICK_MS = 100;
 const LAG_PROBE_MS = 20;
 /** How long the last events may take to arrive before they count as lost. */
 const DRAIN_MS = 15_000;
@@ -24,6 +23,8 @@ export class Trial {
   #shuffle;
   #clients = [];
   #published = [];
+  #publishes = 0;
+  #turn = 0;
   #sending = true;
 
   constructor(options) {
@@ -53,6 +54,11 @@ export class Trial {
 
   oneOf(list) {
     return this.#shuffle(list)[0];
+  }
+
+  /** The running nodes in turn, as a load balancer chooses them. */
+  nextNode() {
+    return this.#fleet.nodes[this.#turn++ % this.#fleet.nodes.length] ?? this.#fleet.spare;
   }
 
   /** A quarter of the clients, of those whose network works. */
@@ -90,12 +96,12 @@ export class Trial {
       for (const worker of this.#fleet.workers) await this.#fleet.command(worker, { command: "quiet" });
       const deadline = now() + DRAIN_MS;
       do await pause(1000);
-      while (isInFlight(this.#snapshot()) && now() < deadline);
+      while (isInFlight(this.snapshot()) && now() < deadline);
       if (this.#record.routed) await this.#collectDocuments();
     } catch (error) {
       this.fail("stuck", error);
     }
-    return this.#snapshot();
+    return this.snapshot();
   }
 
   async #collectDocuments() {
@@ -105,7 +111,13 @@ export class Trial {
     this.#record.documents = { savedAt, edits: Array.from({ length: groups }, (_, key) => savedEdits(dir, key)) };
   }
 
-  #snapshot() {
+  /** Removes the journal from the record, and returns it. */
+  async takeJournal() {
+    return [...(await this.#fleet.takeJournals()), ...this.#published.splice(0)];
+  }
+
+  /** The record so far. Except for `journal` and `clients`, its lists are the trial's own, and not copies. */
+  snapshot() {
     const journal = [...this.#fleet.journals(), ...this.#published];
     return { ...this.#record, end: now(), journal, clients: this.#clients.flatMap(({ records }) => records) };
   }
@@ -124,13 +136,12 @@ export class Trial {
     const { clients, groups, roundTrip } = this.#options;
     await this.#fleet.start(version);
     await this.#fleet.settled();
-    let turn = 0;
-    const nextNode = () => this.#fleet.nodes[turn++ % this.#fleet.nodes.length] ?? this.#fleet.spare;
+    const nextNode = () => this.nextNode();
     for (let index = 0; index < clients; index += 1) {
       const client = new Client(index, this.#options, nextNode);
       client.open();
       this.#clients.push(client);
-      if (index % 20 === 19) await pause(TICK_MS);
+      if (index % 20 === 19) await pause(this.#options.tick);
     }
     this.#everyTick((tick) => {
       for (const [index, client] of this.#clients.entries()) {
@@ -145,7 +156,7 @@ export class Trial {
   }
 
   async #everyTick(send) {
-    for (let tick = 0; this.#sending; tick += 1) await Promise.all([send(tick), pause(TICK_MS)]);
+    for (let tick = 0; this.#sending; tick += 1) await Promise.all([send(tick), pause(this.#options.tick)]);
   }
 
   /** Records when this process runs late. Its clients are then slower than their networks. */
@@ -159,7 +170,7 @@ export class Trial {
 
   async #publish(node, kind, tick) {
     const group = tick % this.#options.groups;
-    const [source, to, n] = [node.name, `${kind}:${group}`, this.#published.length];
+    const [source, to, n] = [node.name, `${kind}:${group}`, this.#publishes++];
     const entry = { type: "emit", source, to, n, at: now(), api: true, unconfirmed: true };
     this.#published.push(entry);
     const body = JSON.stringify({ namespace: namespaceOf(this.#options, group), room: to, event: "event", args: [source, n] });

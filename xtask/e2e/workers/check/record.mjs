@@ -15,7 +15,7 @@
 //            sent: [{n, at, buffered, writtenAt, ack, user}]}]}
 // journal    {type, source, at}, and by type: emit {to, n, api, unconfirmed}, connection {client, id, recovered, last, user, rooms,
 //            middleware}, handled {client, id, n}, ack {expected, value}, call {method, n}, returned {n, error}, refused,
-//            open {key, handover}, close {key}
+//            open {key, handover}, close {key}, heap {size}
 
 /** How long after a worker's start its keys may still move to it. */
 const KEYS_MOVE_MS = 15_000;
