@@ -40,6 +40,8 @@ pub(super) static SUITE: Suite = Suite {
             that never arrived. `pause` is a client's longest time between two acks; it is sampled on a hundredth of \
             the clients, which send a request 50 ms after each ack, and includes those 50 ms. `handover` covers all \
             clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.\n\n\
+            `Presence` uses that application too, with all servers on core 0. The stock servers get each result from \
+            `fetchSockets()`. Every socket has another user, and each time is the median of the calls in 3 s.\n\n\
             [The notation](benchmarks.md#method) is that of the other benchmarks.",
     file: "docs/benchmarks-workers.md",
     options: " --workers",
@@ -177,6 +179,31 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "longest pause ms", pointer: "/pause/max" },
             Metric { heading: "handover p99 ms", pointer: "/handover/p99" },
             Metric { heading: "longest handover ms", pointer: "/handover/max" },
+        ],
+    },
+    Scenario {
+        name: "Presence",
+        shows: "one query for a room of 10,000 users, on three nodes with three workers or on three stock servers",
+        peers: &[REDIS, WORKER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[SCRIPT, "presence", "10000"],
+        metrics: &[
+            Metric { heading: "count ms", pointer: "/count" },
+            Metric { heading: "count after a join ms", pointer: "/changed" },
+            Metric { heading: "first 100 users ms", pointer: "/page" },
+        ],
+    },
+    Scenario {
+        name: "Presence memory",
+        shows: "the heap that `identify` adds for each of those sockets, with a handler for `online`",
+        peers: &[WORKER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[SCRIPT, "identities", "10000"],
+        metrics: &[
+            Metric { heading: "nodes, B", pointer: "/nodes" },
+            Metric { heading: "workers, B", pointer: "/workers" },
         ],
     },
 ];

@@ -1,17 +1,19 @@
-// The application of the deploy and memory benchmarks: a stock server with the Redis adapter, or a worker.
+// The application of the benchmarks with stock clients: a stock server with the Redis adapter, or a worker.
 // It replies to each command of its parent process. Every command but `broadcast` stops its broadcasts.
 
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import { now } from "../clock.mjs";
+import { ROOM, timeQueries } from "./presence.mjs";
 
 const require = createRequire(new URL("../../../../worker/js/", import.meta.url));
 const { server, backend, port, rooms } = JSON.parse(process.argv[2]);
 const http = createServer();
 const io = new (require("socket.io").Server)(http);
 const report = { handled: [], broadcasts: [], connections: [], disconnects: [], sizes: undefined };
-let close, timer;
+let close, timer, starling;
+const online = new Set();
 
 function sizesOf({ handshake: { url, headers, auth }, data }) {
   const handshake = [url, ...Object.entries(headers).flat()].join("").length;
@@ -42,7 +44,7 @@ if (server === "redis") {
   await once(http.listen({ host: "127.0.0.1", port, backlog: 4096 }), "listening");
   close = () => Promise.all([io.close(), publisher.ping()]);
 } else {
-  const starling = await require("starling-worker").useStarling(io, { url: backend, resume: server === "resume" });
+  starling = await require("starling-worker").useStarling(io, { url: backend, resume: server === "resume" });
   close = () => starling.close();
 }
 
@@ -53,11 +55,26 @@ function broadcast() {
   io.to(`room:${room}`).emit("event", id, "x".repeat(128));
 }
 
-process.on("message", async (command) => {
+const commands = {
+  broadcast: () => void (timer = setInterval(broadcast, 200)),
+  quiet() {},
+  close: async () => void (await close()),
+  report: () => report,
+  gather: () => io.sockets.sockets.forEach((socket) => socket.join(ROOM)),
+  listen: () => void starling?.on("online", ({ user }) => online.add(user)),
+  identify: () => io.sockets.sockets.forEach((socket) => starling?.identify(socket, socket.data.user, { name: "Ada Lovelace" })),
+  online: () => online.size,
+  heap() {
+    online.clear();
+    globalThis.gc();
+    return process.memoryUsage().heapUsed;
+  },
+  time: (size) => timeQueries(io, starling, size),
+};
+
+process.on("message", async ([command, argument]) => {
   clearInterval(timer);
-  if (command === "broadcast") timer = setInterval(broadcast, 200);
-  if (command === "close") await close();
-  process.send(command === "report" ? report : "done");
+  process.send((await commands[command](argument)) ?? "done");
 });
 process.once("disconnect", () => process.exit(1));
 process.send("ready");

@@ -1,13 +1,13 @@
 // One measurement of `cargo xtask bench --workers`, printed as JSON. docs/benchmarks-workers.md defines the results.
 //
-//   STARLING_BIN=FILE taskset -c 1 node main.mjs deploy|memory redis|worker|resume CLIENTS
+//   STARLING_BIN=FILE taskset -c 1 node main.mjs deploy|memory|presence|identities redis|worker|resume CLIENTS
 
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { io } from "socket.io-client";
 import { pause, until } from "../../lib/wait.mjs";
 import { indexBy } from "../check/record.mjs";
 import { now } from "../clock.mjs";
-import { ROOMS, Servers, WAIT_MS } from "./servers.mjs";
+import { ROOMS, Servers, WAIT_MS, sum } from "./servers.mjs";
 
 const PROCESSES = 3;
 const PROBE_MS = 50;
@@ -46,6 +46,38 @@ async function memory(count) {
   await connectUpTo(ROOMS + count);
   const heap = ((await servers.heap()) - before) / count;
   return { heap, ...(await servers.stop())[0].sizes };
+}
+
+/** Connects clients to three nodes or servers, and gathers them in one room. */
+async function gather(count) {
+  await servers.start(server, PROCESSES, PROCESSES);
+  await servers.commandAll("listen");
+  await connectUpTo(count);
+  await servers.commandAll("gather");
+}
+
+async function identify(count) {
+  await servers.commandAll("identify");
+  const isDone = async () => server === "redis" || sum(await servers.commandAll("online")) === count;
+  await until(isDone, WAIT_MS, () => "every user to come online");
+  await pause(SETTLE_MS);
+}
+
+async function presence(count) {
+  await gather(count);
+  await identify(count);
+  return servers.commandOne("time", count);
+}
+
+async function identities(count) {
+  process.env._RJEM_MALLOC_CONF = "tcache:false";
+  await gather(count);
+  const heaps = async () => ({ nodes: await servers.heap(), workers: sum(await servers.commandAll("heap")) });
+  await pause(SETTLE_MS);
+  const before = await heaps();
+  await identify(count);
+  const after = await heaps();
+  return { nodes: (after.nodes - before.nodes) / count, workers: (after.workers - before.workers) / count };
 }
 
 function spread(values) {
@@ -106,5 +138,5 @@ async function deploy(count) {
   return { disconnects, lost, events: sent + deliveries.length, pause: spread(pauses), handover: spread(handovers), late };
 }
 
-const results = await { memory, deploy }[kind](Number(size));
+const results = await { memory, deploy, presence, identities }[kind](Number(size));
 process.stdout.write(`${JSON.stringify(results)}\n`, () => process.exit(0));

@@ -1,23 +1,26 @@
-// The servers of a measurement: application processes, with Redis or one node. All run on core 0.
+// The servers of a measurement: application processes, with Redis or nodes. All run on core 0.
 
 import { spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { Node, freePorts, starling } from "../../lib/cluster.mjs";
+import { Node, formed, freePorts, starling } from "../../lib/cluster.mjs";
 import { freePort } from "../../lib/ports.mjs";
 import { until } from "../../lib/wait.mjs";
 
 export const ROOMS = 100;
 export const WAIT_MS = 60_000;
 
+export const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
+const at = (port) => `127.0.0.1:${port}`;
 const replyOf = async (child) => (await once(child, "message", { signal: AbortSignal.timeout(WAIT_MS) }))[0];
 
-function command({ child }, name) {
-  child.send(name);
+function command({ child }, name, argument) {
+  child.send([name, argument]);
   return replyOf(child);
 }
 
@@ -29,32 +32,46 @@ function isListening(port) {
 export class Servers {
   #server;
   #backend;
-  #node;
+  #nodes = [];
   #children = new Set();
   #applications = [];
   #reports = [];
   #turn = 0;
 
   /** `server` is `redis`, `worker` or `resume`. */
-  async start(server, count) {
+  async start(server, count, nodes = 1) {
     this.#server = server;
-    const [[ports], folder] = [await freePorts(1), mkdtempSync(join(tmpdir(), "starling-bench-"))];
+    const folder = mkdtempSync(join(tmpdir(), "starling-bench-"));
     process.once("exit", () => {
       this.#children.forEach((child) => child.kill("SIGKILL"));
       rmSync(folder, { recursive: true, force: true });
     });
-    const at = (port) => `127.0.0.1:${port}`;
-    if (server === "redis") {
-      this.#spawn(["redis-server", "--port", ports.client, "--bind", "127.0.0.1", "--save", "", "--dir", folder]);
-    } else {
-      const flags = ["--listen", at(ports.client), "--admin-listen", at(ports.admin), "--mesh-listen", at(ports.mesh)];
-      const env = { ...process.env, STARLING_WORKERS__ENABLED: "true", STARLING_LOG__FILTER: "warn" };
-      this.#spawn([starling(), "--node", "bench-0", "--data-dir", folder, ...flags], { env });
-      this.#node = new Node("bench-0", flags, ports);
-    }
-    this.#backend = this.#node?.admin ?? `redis://${at(ports.client)}`;
-    await until(() => isListening(ports.client), WAIT_MS, () => `${this.#backend} to listen`);
+    this.#backend = await (server === "redis" ? this.#startRedis(folder) : this.#startNodes(folder, nodes));
     await Promise.all(Array.from({ length: count }, () => this.#add()));
+    await Promise.all(this.#nodes.map((node) => node.waitUntilReady()));
+  }
+
+  async #startRedis(folder) {
+    const port = await freePort();
+    this.#spawn(["redis-server", "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", folder]);
+    await until(() => isListening(port), WAIT_MS, () => "Redis to listen");
+    return `redis://${at(port)}`;
+  }
+
+  async #startNodes(folder, count) {
+    const [all, key] = [await freePorts(count), join(folder, "cluster.key")];
+    writeFileSync(key, randomBytes(32).toString("hex"), { mode: 0o600 });
+    const env = { ...process.env, STARLING_WORKERS__ENABLED: "true", STARLING_LOG__FILTER: "warn" };
+    this.#nodes = all.map((ports, index) => {
+      const [name, others] = [`bench-${index}`, all.filter((other) => other !== ports)];
+      const flags = ["--listen", at(ports.client), "--admin-listen", at(ports.admin), "--mesh-listen", at(ports.mesh)];
+      if (count > 1) flags.push("--cluster-key-file", key, ...others.flatMap(({ mesh }) => ["--seed", at(mesh)]));
+      this.#spawn([starling(), "--node", name, "--data-dir", join(folder, name), ...flags], { env });
+      return new Node(name, flags, ports);
+    });
+    await Promise.all(all.map(({ client }) => until(() => isListening(client), WAIT_MS, () => "a node to listen")));
+    await formed(this.#nodes);
+    return this.#nodes[0].admin;
   }
 
   #spawn(words, options) {
@@ -75,19 +92,25 @@ export class Servers {
     const port = await freePort();
     const settings = JSON.stringify({ server: this.#server, backend: this.#backend, port, rooms: ROOMS });
     const script = fileURLToPath(new URL("application.mjs", import.meta.url));
-    const child = this.#spawn([process.execPath, script, settings], { stdio: ["ignore", "ignore", "inherit", "ipc"] });
+    const child = this.#spawn([process.execPath, "--expose-gc", script, settings], { stdio: ["ignore", "ignore", "inherit", "ipc"] });
     await replyOf(child);
-    this.#applications.push({ child, port });
+    this.#applications.push({ child, url: `http://${at(port)}` });
     return this.#applications.at(-1);
   }
 
   /** The address for a new connection, as a round-robin balancer would choose it. */
   nextUrl() {
-    return this.#node?.url ?? `http://127.0.0.1:${this.#applications[this.#turn++ % this.#applications.length].port}`;
+    const targets = this.#nodes.length > 0 ? this.#nodes : this.#applications;
+    return targets[this.#turn++ % targets.length].url;
   }
 
-  heap() {
-    return this.#node.metric("starling_heap_allocated_bytes");
+  /** The allocated bytes of all nodes. */
+  async heap() {
+    return sum(await Promise.all(this.#nodes.map((node) => node.metric("starling_heap_allocated_bytes"))));
+  }
+
+  commandOne(name, argument) {
+    return command(this.#applications[0], name, argument);
   }
 
   commandAll(name) {
