@@ -8,7 +8,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytestring::ByteString;
@@ -87,7 +87,8 @@ pub(crate) enum Shared {
     Bulk(Arc<Bulk>),
     Marker(Arc<Publish>),
     Sync(#[expect(dead_code, reason = "dropping it sends the reply")] Arc<JointReply>),
-    Stop(Duration),
+    /// When the closing window ends. It counts from the frame's arrival, as the worker's own deadline does.
+    Stop(Instant),
 }
 
 impl Shared {

@@ -13,6 +13,7 @@ use tokio::sync::{
 
 use super::{exporting, journaling, vetting::Vetting};
 use crate::{
+    runtime::clock,
     shard::{context::Context, message::Message, online},
     worker::{
         ProtocolError,
@@ -229,7 +230,7 @@ impl<'a> Dispatcher<'a> {
             Command::Stop(window) => {
                 batches.link.set_stopping();
                 Vetting(batches.context).review();
-                batches.push_shared(&Shared::Stop(window));
+                batches.push_shared(&Shared::Stop(clock::now() + window));
             }
         }
         self.batches.bytes += COMMAND_BYTES + bytes;

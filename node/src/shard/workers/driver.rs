@@ -90,7 +90,7 @@ impl<'a, G: Host> Driver<'a, G> {
                 }
                 Balancer::new(self.gateway, self.now).note_workers_changed();
                 let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
-                self.schedule(&link, Step::Shared(Shared::Stop(window.min(CLOSE_WINDOW_MAX))), None);
+                self.schedule(&link, Step::Shared(Shared::Stop(self.now + window.min(CLOSE_WINDOW_MAX))), None);
             }
         }
     }

@@ -59,7 +59,7 @@ impl<G: Host> Executor<'_, G> {
             }
             Step::Shared(Shared::Bulk(bulk)) => self.bulk(&bulk),
             Step::Shared(Shared::Marker(publish)) => self.deliver_marker(&publish),
-            Step::Shared(Shared::Stop(window)) => self.begin_closing(window),
+            Step::Shared(Shared::Stop(end)) => self.begin_closing(end.saturating_duration_since(self.now)),
             // These only had to wait.
             Step::AwaitJoin { .. } | Step::Shared(Shared::Sync(_)) => {}
         }
