@@ -17,11 +17,14 @@ pub(super) fn measure(scenario: &Scenario, peer: &Peer, binaries: &Path, smoke: 
     let [script, kind, clients] = *scenario.load else { bail!("{} needs a kind and a size", scenario.name) };
     let clients = clients.parse::<u32>()? / if smoke { SMOKE_DIVISOR } else { 1 };
     install::npm()?;
-    let server = if let Program::Worker { resume } = peer.program {
-        if resume { "resume" } else { "worker" }
-    } else {
+    if !peer.program.is_node() {
         install::redis()?;
-        "redis"
+    }
+    let server = match peer.options {
+        [server] => server,
+        _ if peer.program == (Program::Worker { resume: true }) => "resume",
+        _ if peer.program.is_node() => "worker",
+        _ => "redis",
     };
     let background = BackgroundLoad::now()?;
     let mut node = on_core(Some("1"), "node");
@@ -29,7 +32,8 @@ pub(super) fn measure(scenario: &Scenario, peer: &Peer, binaries: &Path, smoke: 
     let results: Value = serde_json::from_str(&run::output(&mut node)?).context("cannot read the script's results")?;
     println!("{results}");
     let value = |pointer: &str| results.pointer(pointer).and_then(Value::as_f64);
-    let has_failed = ["/disconnects", "/lost"].into_iter().filter_map(value).any(|count| count > 0.0);
+    let is_positive = |pointer| value(pointer).is_some_and(|count| count > 0.0);
+    let has_failed = is_positive("/lost") || (server == "resume" && is_positive("/disconnects"));
     Ok(Measurement {
         generator_late: results["late"] == true,
         violates_guarantee: peer.program.is_node() && has_failed,

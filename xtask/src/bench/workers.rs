@@ -10,6 +10,8 @@ use super::wire::Wire;
 const STOCK: &str = "stock";
 const WORKER: &str = "node and worker";
 const REDIS: &str = "stock with Redis";
+const STREAMS: &str = "stock with Redis Streams and recovery";
+const RECOVER: &str = "with recover";
 const RESUME: &str = "with resume";
 
 const LINK: Metric = Metric { heading: "link B per broadcast", pointer: "/message/link_bytes" };
@@ -40,7 +42,8 @@ pub(super) static SUITE: Suite = Suite {
             that never arrived. `pause` is a client's longest time between two acks; it is sampled on a hundredth of \
             the clients, which send a request 50 ms after each ack, and includes those 50 ms. `handover` covers all \
             clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.\n\n\
-            `Presence` uses that application too, with all servers on core 0. The stock servers get each result from \
+            `Recovery cost` and `Presence` use that application too, with all servers on core 0. The memory is \
+            resident memory, 12 s after a garbage collection. The stock servers get their users from \
             `fetchSockets()`. Every socket has another user, and each time is the median of the calls in 3 s.\n\n\
             [The notation](benchmarks.md#method) is that of the other benchmarks.",
     file: "docs/benchmarks-workers.md",
@@ -50,6 +53,8 @@ pub(super) static SUITE: Suite = Suite {
         Peer::new(STOCK, Program::Application, &[]),
         Peer::new(WORKER, Program::Worker { resume: false }, &[]),
         Peer::new(REDIS, Program::Application, &[]),
+        Peer { options: &["streams"], ..Peer::new(STREAMS, Program::Application, &[]) },
+        Peer { options: &["recover"], ..Peer::new(RECOVER, Program::Worker { resume: false }, &[]) },
         Peer::new(RESUME, Program::Worker { resume: true }, &[]),
     ],
     ratios: &[],
@@ -179,6 +184,20 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "longest pause ms", pointer: "/pause/max" },
             Metric { heading: "handover p99 ms", pointer: "/handover/p99" },
             Metric { heading: "longest handover ms", pointer: "/handover/max" },
+        ],
+    },
+    Scenario {
+        name: "Recovery cost",
+        shows: "10,000 clients connect and join a room, on three nodes with three workers or on three stock servers",
+        peers: &[STREAMS, WORKER, RECOVER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[SCRIPT, "connects", "10000"],
+        metrics: &[
+            Metric { heading: "memory per connection, B", pointer: "/bytes" },
+            Metric { heading: "in the application, B", pointer: "/applications" },
+            Metric { heading: "in the nodes or Redis, B", pointer: "/others" },
+            Metric { heading: "CPU ms per connect", pointer: "/cpuMs" },
         ],
     },
     Scenario {

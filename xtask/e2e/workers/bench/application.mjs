@@ -1,4 +1,4 @@
-// The application of the benchmarks with stock clients: a stock server with the Redis adapter, or a worker.
+// The application of the benchmarks with stock clients: a stock server with a Redis adapter, or a worker.
 // It replies to each command of its parent process. Every command but `broadcast` stops its broadcasts.
 
 import { once } from "node:events";
@@ -10,7 +10,7 @@ import { ROOM, timeQueries } from "./presence.mjs";
 const require = createRequire(new URL("../../../../worker/js/", import.meta.url));
 const { server, backend, port, rooms } = JSON.parse(process.argv[2]);
 const http = createServer();
-const io = new (require("socket.io").Server)(http);
+const io = new (require("socket.io").Server)(http, server === "streams" ? { connectionStateRecovery: { skipMiddlewares: false } } : {});
 const report = { handled: [], broadcasts: [], connections: [], disconnects: [], sizes: undefined };
 let close, timer, starling;
 const online = new Set();
@@ -36,15 +36,16 @@ io.on("connection", (socket) => {
   socket.on("disconnect", () => report.disconnects.push({ client, at: now() }));
 });
 
-if (server === "redis") {
-  const [{ createClient }, { createAdapter }] = [await import("redis"), await import("@socket.io/redis-adapter")];
+if (backend.startsWith("redis:")) {
+  const { createClient } = await import("redis");
+  const { createAdapter } = await import(server === "streams" ? "@socket.io/redis-streams-adapter" : "@socket.io/redis-adapter");
   const [publisher, subscriber] = await Promise.all([0, 1].map(() => createClient({ url: backend }).connect()));
-  io.adapter(createAdapter(publisher, subscriber));
+  io.adapter(server === "streams" ? createAdapter(publisher) : createAdapter(publisher, subscriber));
   await subscriber.ping();
   await once(http.listen({ host: "127.0.0.1", port, backlog: 4096 }), "listening");
   close = () => Promise.all([io.close(), publisher.ping()]);
 } else {
-  starling = await require("starling-worker").useStarling(io, { url: backend, resume: server === "resume" });
+  starling = await require("starling-worker").useStarling(io, { url: backend, resume: server === "resume", recover: server === "recover" });
   close = () => starling.close();
 }
 

@@ -1,6 +1,6 @@
 // One measurement of `cargo xtask bench --workers`, printed as JSON. docs/benchmarks-workers.md defines the results.
 //
-//   STARLING_BIN=FILE taskset -c 1 node main.mjs deploy|memory|presence|identities redis|worker|resume CLIENTS
+//   STARLING_BIN=FILE taskset -c 1 node main.mjs KIND redis|streams|worker|resume|recover CLIENTS
 
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { io } from "socket.io-client";
@@ -15,6 +15,8 @@ const REQUEST_MS = 10_000;
 const CONNECTING_AT_ONCE = 100;
 /** Longer than a worker takes to save `data`, and than an event takes to arrive. */
 const SETTLE_MS = 2000;
+/** Longer than a node keeps freed memory. */
+const RELEASE_MS = 12_000;
 
 const [kind, server, size] = process.argv.slice(2);
 const servers = new Servers();
@@ -46,6 +48,21 @@ async function memory(count) {
   await connectUpTo(ROOMS + count);
   const heap = ((await servers.heap()) - before) / count;
   return { heap, ...(await servers.stop())[0].sizes };
+}
+
+/** The memory and the CPU time of all servers for each client that connects and joins a room. */
+async function connects(count) {
+  await servers.start(server, PROCESSES, PROCESSES);
+  await connectUpTo(ROOMS);
+  await servers.commandAll("heap");
+  const before = servers.usage();
+  await connectUpTo(ROOMS + count);
+  const connected = servers.usage();
+  await servers.commandAll("heap");
+  await pause(RELEASE_MS);
+  const [applications, others] = ["applications", "others"].map((side) => (servers.usage()[side].bytes - before[side].bytes) / count);
+  const cpuMs = sum(["applications", "others"].map((side) => connected[side].ms - before[side].ms)) / count;
+  return { bytes: applications + others, applications, others, cpuMs };
 }
 
 /** Connects clients to three nodes or servers, and gathers them in one room. */
@@ -138,5 +155,5 @@ async function deploy(count) {
   return { disconnects, lost, events: sent + deliveries.length, pause: spread(pauses), handover: spread(handovers), late };
 }
 
-const results = await { memory, deploy, presence, identities }[kind](Number(size));
+const results = await { memory, deploy, presence, identities, connects }[kind](Number(size));
 process.stdout.write(`${JSON.stringify(results)}\n`, () => process.exit(0));

@@ -3,7 +3,7 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -24,6 +24,10 @@ function command({ child }, name, argument) {
   return replyOf(child);
 }
 
+const residentBytes = ({ pid }) => 1024 * readFileSync(`/proc/${pid}/status`, "utf8").match(/VmRSS:\s*(\d+)/)[1];
+const threadNs = (pid, thread) => Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "utf8").split(" ")[0]);
+const cpuMs = ({ pid }) => sum(readdirSync(`/proc/${pid}/task`).map((thread) => threadNs(pid, thread))) / 1e6;
+
 function isListening(port) {
   const socket = connect(port, "127.0.0.1");
   return once(socket, "connect").then(() => socket.destroy(), () => false);
@@ -38,7 +42,7 @@ export class Servers {
   #reports = [];
   #turn = 0;
 
-  /** `server` is `redis`, `worker` or `resume`. */
+  /** `server` is `redis` or `streams` for stock servers, or `worker`, `resume` or `recover`. */
   async start(server, count, nodes = 1) {
     this.#server = server;
     const folder = mkdtempSync(join(tmpdir(), "starling-bench-"));
@@ -46,7 +50,7 @@ export class Servers {
       this.#children.forEach((child) => child.kill("SIGKILL"));
       rmSync(folder, { recursive: true, force: true });
     });
-    this.#backend = await (server === "redis" ? this.#startRedis(folder) : this.#startNodes(folder, nodes));
+    this.#backend = await (["redis", "streams"].includes(server) ? this.#startRedis(folder) : this.#startNodes(folder, nodes));
     await Promise.all(Array.from({ length: count }, () => this.#add()));
     await Promise.all(this.#nodes.map((node) => node.waitUntilReady()));
   }
@@ -107,6 +111,13 @@ export class Servers {
   /** The allocated bytes of all nodes. */
   async heap() {
     return sum(await Promise.all(this.#nodes.map((node) => node.metric("starling_heap_allocated_bytes"))));
+  }
+
+  /** The resident bytes and the CPU milliseconds of the application processes, and of the nodes or Redis. */
+  usage() {
+    const applications = this.#applications.map(({ child }) => child);
+    const total = (children) => ({ bytes: sum(children.map(residentBytes)), ms: sum(children.map(cpuMs)) });
+    return { applications: total(applications), others: total([...this.#children].filter((child) => !applications.includes(child))) };
   }
 
   commandOne(name, argument) {
