@@ -62,6 +62,7 @@ allow_publish = "anonymous"
   }
   const logs = (pattern) =>
     until(() => cluster.nodes.some(({ log }) => log.some((line) => pattern.test(line))), WAIT_MS, () => `${pattern} in a log`);
+  const total = async (...metric) => (await Promise.all(cluster.nodes.map((node) => node.metric(...metric)))).reduce((a, b) => a + b);
 
   /** A member of these rooms on each node and, last, on the Socket.IO server. `heard` has the first arguments of "news". */
   async function members(...rooms) {
@@ -116,6 +117,33 @@ allow_publish = "anonymous"
     emitter.in(rooms).socketsJoin(joined);
     emitter.to(joined).emit("news", 1);
     for (const { heard } of sockets) await gets(heard, 1);
+  });
+
+  test("a message to thousands of rooms reaches each, and its size in the store does not grow with their square", async () => {
+    const rooms = range(0, 16_000).map((n) => `many-${n}`);
+    const sockets = (await Promise.all([0, 7_777, 15_999].map((n) => members(rooms[n])))).flat();
+    const [dropped, stored] = [await total("starling_bridge_dropped_total"), await total("starling_history_bytes")];
+    emitter.to(rooms).emit("news", 1);
+    await until(() => sockets.every(({ heard }) => heard.length > 0), 60_000, () => "the message in the last room");
+    for (const { heard } of sockets) await gets(heard, 1);
+    assert.equal(await total("starling_bridge_dropped_total"), dropped);
+    // Parts of 2,048 rooms would take 250 MiB on the two nodes.
+    assert.ok((await total("starling_history_bytes")) - stored < 48 * 2 ** 20);
+  });
+
+  test("a message to 100,000 rooms is refused, counted and logged, and the next one arrives", async () => {
+    const rooms = range(0, 100_000).map(String);
+    const sockets = (await members(rooms[0])).slice(0, 2);
+    const tooLarge = () => total("starling_bridge_dropped_total", { reason: "too_large" });
+    const before = await tooLarge();
+    emitter.to(rooms).emit("news", "refused");
+    emitter.to(rooms[0]).emit("news", "next");
+    for (const { heard } of sockets) {
+      await gets(heard, 1);
+      assert.deepEqual(heard, ["next"]);
+    }
+    assert.equal(await tooLarge(), before + 1);
+    await logs(/WARN.*more than 30000 rooms.*rooms=100000/);
   });
 
   test("hundreds of open requests are all answered, while others wait for a silent client", async () => {

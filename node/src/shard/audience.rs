@@ -31,7 +31,7 @@ pub(crate) struct Audience {
 
 impl Audience {
     /// Maximum rooms that one audience may name.
-    const ROOMS_MAX: usize = 2_048;
+    pub(crate) const ROOMS_MAX: usize = 2_048;
 
     /// Maximum rooms for one publish with `bytes` of arguments; at least one.
     pub(crate) fn rooms_max(bytes: usize) -> usize {

@@ -14,7 +14,10 @@ use super::{Bridge, plain, recipients::Recipients};
 use crate::{
     logging::log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
-    shard::handler::{Event, Published, Reply},
+    shard::{
+        audience::Audience,
+        handler::{Event, Published, Reply},
+    },
 };
 
 /// The most unacknowledged publishes, counting one per room of a message. A single message may exceed this limit and
@@ -26,6 +29,8 @@ const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 const BUFFERED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes that a message may have besides its event, mostly for the names of rooms.
 const ENVELOPE_BYTES_MAX: usize = 1024 * 1024;
+/// The most rooms of a message that is stored. A room takes about 1 KiB of memory for as long as it has history.
+const STORED_ROOMS_MAX: usize = 30_000;
 
 /// The messages that were received from Redis and are not yet acknowledged by their rooms.
 pub(super) struct Inbound<'b> {
@@ -130,9 +135,20 @@ impl<'b> Inbound<'b> {
         let Some(recipients) = Recipients::new(self.bridge, &broadcast.nsp, &broadcast.rooms, &broadcast.except) else {
             return self.bridge.count(Ok(()));
         };
+        let count = recipients.room_count();
+        if count > STORED_ROOMS_MAX && !broadcast.volatile {
+            warn_limited!(
+                rooms = count,
+                "dropping a message from Redis to more than {STORED_ROOMS_MAX} rooms; split its list of rooms"
+            );
+            return self.bridge.count_dropped(BridgeDrop::TooLarge, 1);
+        }
         let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
         let args = event.args();
-        for (emitter, rooms) in recipients.parts(args.weight()) {
+        let size = Audience::rooms_max(args.weight());
+        for (emitter, rooms) in
+            recipients.parts(if broadcast.volatile { size } else { size.min(stored_part_size(count)) })
+        {
             let copies = rooms.len().max(1);
             let bytes = copies * args.weight();
             while !self.open.is_empty()
@@ -148,6 +164,14 @@ impl<'b> Inbound<'b> {
             self.open_bytes += bytes;
         }
     }
+}
+
+/// The most rooms in one part of a stored message to `rooms` rooms.
+///
+/// Each room's copy lists the earlier rooms of its part, so the store receives about `rooms` times half a part of
+/// names. With this size, no message writes more of them than the largest one that is not split.
+fn stored_part_size(rooms: usize) -> usize {
+    Audience::ROOMS_MAX.pow(2) / rooms.max(1)
 }
 
 /// The decoder limits for messages from Redis: those of clients, plus `ENVELOPE_BYTES_MAX`. The event's own size is

@@ -10,7 +10,7 @@ use indexmap::IndexSet;
 use super::Bridge;
 use crate::{
     logging::log_limit::{excerpt, warn_limited},
-    shard::{audience::Audience, handler::Emitter},
+    shard::handler::Emitter,
 };
 
 /// The distinct, valid target rooms of a message. An empty list means the whole namespace.
@@ -39,14 +39,14 @@ impl Recipients {
         self.to(&self.rooms)
     }
 
-    /// Splits the recipients into as few broadcasts as the limits allow for arguments of `bytes` bytes. Yields each
-    /// broadcast with its rooms.
-    pub(super) fn parts(&self, bytes: usize) -> impl Iterator<Item = (Emitter, &[ByteString])> {
+    pub(super) fn room_count(&self) -> usize {
+        self.rooms.len()
+    }
+
+    /// Splits the recipients into broadcasts to at most `size` rooms. Yields each broadcast with its rooms.
+    pub(super) fn parts(&self, size: usize) -> impl Iterator<Item = (Emitter, &[ByteString])> {
         let whole_namespace = self.rooms.is_empty().then_some(&self.rooms[..]);
-        whole_namespace
-            .into_iter()
-            .chain(self.rooms.chunks(Audience::rooms_max(bytes)))
-            .map(|rooms| (self.to(rooms), rooms))
+        whole_namespace.into_iter().chain(self.rooms.chunks(size)).map(|rooms| (self.to(rooms), rooms))
     }
 
     fn to(&self, rooms: &[ByteString]) -> Emitter {

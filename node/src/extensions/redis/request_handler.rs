@@ -21,7 +21,10 @@ use crate::{
     config::Commands,
     logging::log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
-    shard::handler::{BulkResult, Code, Event, Progress, Refused},
+    shard::{
+        audience::Audience,
+        handler::{BulkResult, Code, Event, Progress, Refused},
+    },
 };
 
 /// How long nodes may take to run a socket command.
@@ -97,7 +100,7 @@ impl Inbound<'_> {
         }
         let rooms: Vec<&str> = rooms.iter().map(|room| &**room).collect();
         self.settle_open().await;
-        for (sockets, _) in recipients.parts(0) {
+        for (sockets, _) in recipients.parts(Audience::ROOMS_MAX) {
             bridge.context.ready_for(&sockets).await;
             let done = if let Command::Disconnect { close } = command {
                 sockets.disconnect_sockets(*close, COMMAND_TIMEOUT)
