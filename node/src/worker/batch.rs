@@ -83,7 +83,11 @@ pub(crate) enum Input {
 #[derive(Clone)]
 pub(crate) enum Shared {
     Broadcast(Arc<Broadcast>),
-    BroadcastAck { broadcast: Arc<Broadcast>, timeout: Duration, reply: Arc<JointReply> },
+    BroadcastAck {
+        broadcast: Arc<Broadcast>,
+        timeout: Duration,
+        reply: Arc<JointReply>,
+    },
     Bulk(Arc<Bulk>),
     Marker(Arc<Publish>),
     Sync(#[expect(dead_code, reason = "dropping it sends the reply")] Arc<JointReply>),
