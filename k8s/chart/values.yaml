@@ -53,8 +53,8 @@ api:
 tls:
   secretName: ""
 
-# Exposes the Socket.IO path, or every path with config.server.upstream. k8s/samples has the annotations for common
-# controllers. Add the controller's networks to config.server.trusted_proxies.
+# Exposes the Socket.IO path, or every path with config.server.upstream or config.workers.serve_http. k8s/samples has
+# the annotations for common controllers. Add the controller's networks to config.server.trusted_proxies.
 ingress:
   enabled: false
   className: ""
@@ -166,11 +166,13 @@ workers:
   args: []
   env: []
   envFrom: []
-  # The application's own HTTP port, if it has one. It gets a probe and the Service NAME-worker.
+  # The application's own HTTP port, if it has one. It gets a probe and the Service NAME-worker, which
+  # config.workers.serve_http does not need.
   port: null
   # A free port, such as 3003. The worker package serves its state there, and the pod is ready only while it is linked
   # to a node. Leave it unset only for a package that does not read STARLING_READY_PORT: its pods would never be ready.
   readyPort: null
+  # Set a CPU request: on a busy machine, a pod without one gets almost no CPU.
   resources: {}
   podAnnotations: {}
   # The default user is `node` in the official Node.js images.

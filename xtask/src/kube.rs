@@ -104,10 +104,13 @@ fn render_all(renderer: &Renderer) -> Result<Installations> {
         let (name, fields) = (format!("{prefix}workers"), json!({"components": shared, "namePrefix": prefix}));
         all.insert(name.clone(), renderer.overlay(&name, "overlays/workers", fields)?);
     }
-    let [kustomized, chart] = renderer.guide()?;
+    let [kustomized, chart, workers] = renderer.guide()?;
+    let pages = ["networkpolicy", "worker-pages"].map(|name| format!("../starling/k8s/components/{name}"));
     let others = [
+        ("components/worker-pages", renderer.overlay("pages", "overlays/workers", json!({"components": pages}))?),
         ("the guide's kustomization", kustomized),
         ("the guide's values", chart),
+        ("the guide's workers", workers),
         ("release blue", renderer.release("blue", "-f k8s/chart/values-production.yaml --set existingSecret=keys")?),
         ("release with workers", renderer.release("green", chart::WORKERS)?),
         ("release of one node", renderer.release("starling", "--set replicas=1")?),

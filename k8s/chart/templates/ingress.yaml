@@ -21,7 +21,8 @@ spec:
       http:
         paths:
           {{- $path := ($.Values.config.socketio).path | default "/socket.io/" }}
-          - path: {{ empty ($.Values.config.server).upstream | ternary $path "/" | quote }}
+          {{- $pages := or ($.Values.config.server).upstream ($.Values.config.workers).serve_http }}
+          - path: {{ empty $pages | ternary $path "/" | quote }}
             pathType: Prefix
             backend:
               service:

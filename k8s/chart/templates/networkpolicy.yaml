@@ -41,13 +41,16 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
-    {{- if and (.Values.config.server).upstream .Values.workers.port }}
+    {{- if or (.Values.config.workers).serve_http (and (.Values.config.server).upstream .Values.workers.port) }}
     - to:
         - podSelector:
             matchLabels: {{- include "starling.workerSelector" . | nindent 14 }}
       ports:
-        - port: {{ .Values.workers.port }}
-          protocol: TCP
+        {{- /* Without workers.port, only the workers know their port. */}}
+        - protocol: TCP
+          {{- with .Values.workers.port }}
+          port: {{ . }}
+          {{- end }}
     {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}

@@ -1,4 +1,4 @@
-//! Checks what the options for workers, the upstream and the replica count render.
+//! Checks what the options for workers, their pages and the replica count render.
 
 use super::render::Renderer;
 use super::{Installations, Report, compare, name, pod};
@@ -18,11 +18,21 @@ pub(super) fn check(renderer: &Renderer, all: &Installations, report: &mut Repor
     let autoscaled =
         |value| renderer.release("starling", &format!("--set autoscaling.enabled=true,{value}")).map(replicas);
     let omitted = json!({"components": ["../starling/k8s/components/omit-replicas"]});
-    let upstream = &all["release with workers"];
+    let (upstream, pages) = (&all["release with workers"], &all["the guide's workers"]);
+    let egress = |objects: &[Value]| field(objects, "NetworkPolicy", "/spec/egress/2/ports");
+    let portless = "--set workers.enabled=true,config.workers.serve_http=true,networkPolicy.enabled=true";
     for (subject, found, expected) in [
         ("the URL of renamed workers", json!(url), json!("http://c-starling-headless:3001")),
         ("the upstream's route", field(upstream, "Ingress", "/spec/rules/0/http/paths/0/path"), json!("/")),
-        ("the upstream's egress", field(upstream, "NetworkPolicy", "/spec/egress/2/ports/0/port"), json!(8080)),
+        ("the upstream's egress", egress(upstream), json!([{"port": 8080, "protocol": "TCP"}])),
+        ("the route of serve_http", field(pages, "Ingress", "/spec/rules/0/http/paths/0/path"), json!("/")),
+        ("the egress of serve_http", egress(pages), json!([{"port": 8080, "protocol": "TCP"}])),
+        ("that egress without a port", egress(&renderer.release("starling", portless)?), json!([{"protocol": "TCP"}])),
+        (
+            "that egress with kustomize",
+            egress(&all["components/worker-pages"]),
+            json!([{"port": "http", "protocol": "TCP"}]),
+        ),
         ("autoscaling from five nodes", autoscaled("replicas=5")?, json!(5)),
         ("autoscaling.omitReplicas", autoscaled("autoscaling.omitReplicas=true")?, Value::Null),
         ("components/omit-replicas", replicas(renderer.overlay("omitted", "overlays/complete", omitted)?), Value::Null),

@@ -49,14 +49,15 @@ impl Renderer {
         self.parse_output(&mut template(release, arguments)?)
     }
 
-    /// The objects of the guide's kustomization, and those of its values files.
-    pub(super) fn guide(&self) -> Result<[Vec<Value>; 2]> {
+    /// The objects of the guide's kustomization, and those of its values without and with workers.
+    pub(super) fn guide(&self) -> Result<[Vec<Value>; 3]> {
         let own = self.folder.join("guide");
         std::fs::create_dir_all(&own)?;
         docs::write_files(&std::fs::read_to_string(run::root().join(GUIDE))?, &own)?;
         std::fs::copy(run::root().join("k8s/overlays/production/starling.toml"), own.join("starling.toml"))?;
         let mut helm = template("starling", "-f k8s/chart/values-production.yaml")?;
-        Ok([self.kustomize(&own)?, self.parse_output(helm.arg("-f").arg(own.join("values.yaml")))?])
+        let mut add = |values: &str| self.parse_output(helm.arg("-f").arg(own.join(values)));
+        Ok([self.kustomize(&own)?, add("values.yaml")?, add("workers.yaml")?])
     }
 
     fn kustomize(&self, folder: &Path) -> Result<Vec<Value>> {

@@ -1,0 +1,21 @@
+# The nodes serve the workers' pages (`workers.serve_http`). Add it after components/workers and
+# components/networkpolicy. If your application's port is not 8080, patch `containerPort`. An ingress from k8s/samples
+# needs the path `/`.
+apiVersion: kustomize.config.k8s.io/v1alpha1
+kind: Component
+
+patches:
+  - path: statefulset.yaml
+  - path: deployment.yaml
+  - target: {kind: NetworkPolicy, name: starling}
+    patch: |-
+      - op: add
+        path: /spec/egress/-
+        value:
+          to:
+            - podSelector:
+                matchLabels:
+                  app.kubernetes.io/name: starling-worker
+          ports:
+            - port: http
+              protocol: TCP
