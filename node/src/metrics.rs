@@ -246,6 +246,7 @@ metrics! {
     bridge_leads: Gauge = "1 while this node is the bridge leader, which imports messages from Redis";
     bridge_messages: By<Direction, Counter> = "Messages received from and published to Redis";
     bridge_dropped: By<BridgeDrop, Counter> = "Messages dropped between Redis and this cluster";
+    bridge_unstored: Counter = "Messages from Redis that were sent as volatile because they had too many rooms";
     bridge_queue_bytes: Gauge = "Bytes queued for Redis";
     draining: Gauge = "1 while this node is draining";
     drain_remaining_connections: Gauge = "Connections that remain on this draining node";

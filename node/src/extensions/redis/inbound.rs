@@ -136,19 +136,15 @@ impl<'b> Inbound<'b> {
             return self.bridge.count(Ok(()));
         };
         let count = recipients.room_count();
-        if count > STORED_ROOMS_MAX && !broadcast.volatile {
-            warn_limited!(
-                rooms = count,
-                "dropping a message from Redis to more than {STORED_ROOMS_MAX} rooms; split its list of rooms"
-            );
-            return self.bridge.count_dropped(BridgeDrop::TooLarge, 1);
+        let is_volatile = broadcast.volatile || count > STORED_ROOMS_MAX;
+        if is_volatile && !broadcast.volatile {
+            self.bridge.context.metrics.bridge_unstored.inc();
+            warn_limited!(rooms = count, "not storing a message from Redis to more than {STORED_ROOMS_MAX} rooms");
         }
         let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
         let args = event.args();
         let size = Audience::rooms_max(args.weight());
-        for (emitter, rooms) in
-            recipients.parts(if broadcast.volatile { size } else { size.min(stored_part_size(count)) })
-        {
+        for (emitter, rooms) in recipients.parts(if is_volatile { size } else { size.min(stored_part_size(count)) }) {
             let copies = rooms.len().max(1);
             let bytes = copies * args.weight();
             while !self.open.is_empty()
@@ -157,7 +153,7 @@ impl<'b> Inbound<'b> {
                 self.settle().await;
             }
             self.bridge.context.ready_for(&emitter).await;
-            let emitter = if broadcast.volatile { emitter.volatile() } else { emitter };
+            let emitter = if is_volatile { emitter.volatile() } else { emitter };
             let outcome = emitter.numeric_event(event.has_numeric_name()).publish(&name, &args);
             self.open.push_back(Open { outcome, copies, bytes });
             self.open_copies += copies;
