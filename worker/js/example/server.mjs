@@ -1,7 +1,9 @@
-// A chat with history for late joiners. It is an ordinary Socket.IO application, except for the calls on `starling`.
+// A chat with history and a member list. It is an ordinary Socket.IO application, except for the calls on `starling`.
 
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
 import { Server } from "socket.io";
 import { useStarling } from "starling-worker";
 
@@ -19,34 +21,40 @@ const http = createServer((_request, response) =>
 );
 const io = new Server(http);
 
+// With `resume`, the open tabs stay connected while this program restarts.
+const starling = await useStarling(io, { url: STARLING_URL, key: STARLING_KEY, resume: true });
+
 io.use((socket, next) => {
   const { name } = socket.handshake.auth;
-  if (typeof name !== "string" || name.length === 0 || name.length > 40) return next(new Error("a name is required"));
+  if (typeof name !== "string" || !/^[^\p{Cc}\p{Cs}]{1,40}$/u.test(name)) return next(new Error("a name is required"));
   socket.data.name = name;
+  starling.identify(socket, name);
   next();
 });
 
-// With `resume`, the open tabs stay connected while this program restarts.
-const starling = await useStarling(io, { url: STARLING_URL, key: STARLING_KEY, resume: true });
+/** The names that this worker's clients have received last. */
+let members = [];
 
 io.on("connection", async (socket) => {
   socket.on("message", (text) => {
     if (typeof text === "string") io.to(ROOM).emit("message", { name: socket.data.name, text: text.slice(0, 500) });
   });
-  // With that reason the socket only moves to another worker.
-  socket.on("disconnect", (reason) => reason === "server shutting down" || announceUsers());
+  if (members.length > 0) socket.emit("members", members);
   await starling.join(socket, ROOM, { last: 50 });
-  await announceUsers();
 });
 
-/** Sends the names of all workers' users. The event goes to the namespace, so it does not enter the room's history. */
-async function announceUsers() {
-  try {
-    io.emit("users", (await io.fetchSockets()).map((socket) => socket.data.name).sort());
-  } catch (error) {
-    console.error(`cannot list the users: ${error.message}`);
+/** Reads the list every second, because no handler runs for the sockets of a worker that has crashed. */
+async function followMembers() {
+  for (;;) {
+    await sleep(1000, undefined, { ref: false });
+    const page = await starling.presence(ROOM).catch((error) => console.error(error.message));
+    const names = page?.users.map(({ user }) => user);
+    if (!page?.complete || isDeepStrictEqual(names, members)) continue;
+    // Each worker serves its own clients. A local event does not enter the room's history.
+    io.local.to(ROOM).emit("members", (members = names));
   }
 }
+followMembers();
 
 process.once("SIGINT", stop).once("SIGTERM", stop);
 async function stop() {

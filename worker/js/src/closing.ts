@@ -4,11 +4,13 @@
 
 import type { Engine } from "./engine/engine.js";
 import { HANDLER_MS } from "./engine/work.js";
+import { type Report, StarlingError } from "./errors.js";
 import type { Cluster } from "./link/cluster.js";
 import type { Link } from "./link/link.js";
+import type { Statuses } from "./presence/statuses.js";
 import type { Keys } from "./session/keys.js";
 import { DISCONNECT_HANDLERS_MS, type Releaser } from "./session/release.js";
-import { nextTurn, performance } from "./timers.js";
+import { nextTurn, performance, sleep } from "./timers.js";
 import { atMost, until } from "./wait.js";
 import { frames, milliseconds } from "./wire/outbound.js";
 
@@ -16,12 +18,15 @@ import { frames, milliseconds } from "./wire/outbound.js";
 export const CLOSE_GRACE_MS = 5000;
 /** How long handlers delay an `io.close()` that closes all clients at once. On a stock server they do not. */
 const ABRUPT_HANDLERS_MS = 2000;
+const PAGES_POLL_MS = 25;
 
 export interface ClosingParts {
   cluster: Cluster;
   engine: Engine;
   keys: Keys;
+  statuses: Statuses;
   releaser: Releaser | undefined;
+  report: Report;
   /** Resolves when the worker's operations so far have taken effect on all nodes. */
   flush(): Promise<void>;
   /** Stops the worker's timers. */
@@ -55,7 +60,7 @@ export class Closer {
   }
 
   async close(window: number): Promise<void> {
-    await this.drain(window);
+    await Promise.all([this.drain(window), atMost(HANDLER_MS, this.#awaitPages())]);
     await this.unlink();
   }
 
@@ -80,7 +85,7 @@ export class Closer {
   }
 
   async #drain(window: number): Promise<void> {
-    const { cluster, engine, releaser } = this.#parts;
+    const { cluster, engine, releaser, statuses } = this.#parts;
     const end = this.#stop(window);
     // After the sync no handshake for this worker is still on its way.
     await atMost(window + CLOSE_GRACE_MS, cluster.sync());
@@ -91,22 +96,39 @@ export class Closer {
     await until(() => !hasAny((link) => engine.has(link)), end + CLOSE_GRACE_MS - performance.now());
     const isMoving = (link: Link) => releaser?.departures.awaits(link);
     await until(() => !hasAny(isMoving), DISCONNECT_HANDLERS_MS + CLOSE_GRACE_MS);
+    this.#reportRemaining();
     for (const link of cluster.links.filter((each) => each.revised)) {
       // The clients of a silent node may reconnect elsewhere, and then need their sessions.
       if (!link.responsive) engine.removeAll(link, "transport close");
       for (const connection of engine.of(link)) releaser?.abandon(connection);
     }
     engine.closeAll();
-    await until(() => !engine.hasWork, HANDLER_MS);
+    await until(() => !engine.hasWork && !statuses.hasWork, HANDLER_MS);
     await this.#parts.flush();
   }
 
+  #reportRemaining(): void {
+    const { cluster, engine, report } = this.#parts;
+    const { length } = cluster.links.flatMap((link) => (link.responsive ? engine.of(link) : []));
+    if (length === 0 || this.#isUnlinking) return;
+    const message = `${length} clients had not left when the closing window ended, so their last events may be lost`;
+    report(new StarlingError("close_incomplete", message));
+  }
+
+  /** HTTP handlers may emit, and closing the HTTP server would reset the requests that it has not read yet. */
+  async #awaitPages(): Promise<void> {
+    const { cluster } = this.#parts;
+    while (!this.#isUnlinking && (await Promise.all(cluster.links.map((link) => link.hasPages()))).includes(true))
+      await sleep(PAGES_POLL_MS);
+  }
+
   async #unlink(): Promise<void> {
-    const { cluster, engine, keys } = this.#parts;
+    const { cluster, engine, keys, statuses } = this.#parts;
     if (!this.isClosing) this.#stop(0);
     if (!cluster.isLinked) cluster.stopDialling();
     await nextTurn();
-    await until(() => !engine.hasWork, keys.holdsAny ? HANDLER_MS : ABRUPT_HANDLERS_MS);
+    await until(() => !engine.hasWork && !statuses.hasWork, keys.holdsAny ? HANDLER_MS : ABRUPT_HANDLERS_MS);
+    statuses.stop();
     cluster.stopDialling();
     await this.#parts.flush();
     this.#parts.stop();

@@ -3,10 +3,13 @@
 import { frames } from "./wire/outbound.js";
 import { BroadcastOperator, type DefaultEvents, type EventMap, refuseCallback } from "./emitter/operator.js";
 import { type EmitterOptions, Queue } from "./emitter/queue.js";
+import { selectPage, selectSockets } from "./presence/selection.js";
+import type { Count, CountOptions, PresenceOptions, PresencePage } from "./presence/types.js";
 import { encodeValue } from "./wire/packet.js";
 
 export { type ErrorCode, StarlingError } from "./errors.js";
-export type { BroadcastOperator, EmitterOptions };
+export type { PresentUser } from "./presence/types.js";
+export type { BroadcastOperator, Count, CountOptions, EmitterOptions, PresenceOptions, PresencePage };
 
 const RESERVED_SERVER_EVENTS: unknown[] = ["connect", "connection", "new_namespace"];
 
@@ -34,6 +37,16 @@ export class Emitter<Events extends EventMap<Events> = DefaultEvents> extends Br
     refuseCallback(args);
     this.#queue.push(frames.relay("", encodeValue({ type: "serverSideEmit", body: { namespace: this.nsp, args } })));
     this.#queue.push(frames.relayToRedis(this.nsp, args));
+  }
+
+  /** As a worker's `count`, after the earlier operations. */
+  async count(room?: string | number, options?: CountOptions): Promise<Count> {
+    return (await this.#queue.query(selectSockets(room, options, this.nsp))) as Count;
+  }
+
+  /** As a worker's `presence`, after the earlier operations. */
+  async presence<Info = unknown>(room?: string | number, options?: PresenceOptions): Promise<PresencePage<Info>> {
+    return (await this.#queue.query(selectPage(room, options, this.nsp))) as PresencePage<Info>;
   }
 
   /** Resolves when the earlier operations have reached all nodes. Rejects if one has failed since the last call. */

@@ -17,8 +17,10 @@ export type ErrorCode =
   | "volatile_dropped"
   | "publish_failed"
   | "request_failed"
+  | "handler_failed"
   | "recovery_failed"
   | "data_not_saved"
+  | "close_incomplete"
   | "readiness_failed";
 
 export class StarlingError extends Error {

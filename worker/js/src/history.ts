@@ -52,6 +52,7 @@ export class History {
     const { link, conn } = connection;
     if (fields.positions && !link.revised) this.#report(outdated("the history option positions"));
     this.#sessions.held.countChange(socket);
+    link.noteChange();
     const request = nextRequest();
     const reply = link.request(frames.joinHistory(request, conn, socket.nsp.name, String(room), fields), request);
     adapterOf(socket.nsp).joined(socket.id, new Set([room]));

@@ -6,6 +6,15 @@ import type { Starling, StarlingOptions } from "./types.js";
 
 export { type ErrorCode, StarlingError } from "./errors.js";
 export type {
+  Count,
+  CountOptions,
+  PresenceOptions,
+  PresencePage,
+  PresentUser,
+  Status,
+  StatusHandler,
+} from "./presence/types.js";
+export type {
   HistoryEvent,
   HistoryPage,
   HistoryPosition,

@@ -28,6 +28,7 @@ export class Profiler {
   readonly #report: Report;
   readonly #sent = new WeakMap<Link, string>();
   #handlers = false;
+  #presence: true | undefined;
   #inspectionsAsJob = 0;
   #timer: NodeJS.Timeout | undefined;
 
@@ -49,6 +50,7 @@ export class Profiler {
       clients: this.#clients,
       guarded: this.#cluster.guarded,
       http_port: this.#httpPort ?? portOf(this.#io),
+      presence: this.#presence,
     };
   }
 
@@ -60,6 +62,12 @@ export class Profiler {
 
   stop(): void {
     clearInterval(this.#timer);
+  }
+
+  /** Requests the events `online` and `offline`. */
+  addPresence(): void {
+    this.#presence = true;
+    this.update();
   }
 
   /** Sends the profile if it has changed since the start. */

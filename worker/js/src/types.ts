@@ -3,6 +3,7 @@
 import type { SecureContextOptions } from "node:tls";
 import type { Socket } from "socket.io";
 import type { StarlingError } from "./errors.js";
+import type { Count, CountOptions, PresenceOptions, PresencePage, Status, StatusHandler } from "./presence/types.js";
 
 /** The authorities to trust, and a client certificate for a proxy that requires one. */
 export type TlsOptions = Pick<SecureContextOptions, "ca" | "cert" | "key" | "passphrase" | "pfx">;
@@ -137,6 +138,23 @@ export interface Starling {
    * without a key.
    */
   handover(socket: Socket): number | undefined;
+  /**
+   * Names the socket's user, or clears the name with null. A user has 1 to 256 bytes without control characters, and
+   * `info` at most 1,024 bytes as JSON; anything else throws. In middleware it decides who may recover the session.
+   */
+  identify(socket: Socket, user: string | null, info?: unknown): void;
+  /**
+   * Counts the sockets and users of a room, or of the namespace, in the whole cluster. It includes this worker's
+   * earlier changes, and settles within 2 s. Rejects if no node responds.
+   */
+  count(room?: string | number, options?: CountOptions): Promise<Count>;
+  /** As `count`, but lists a page of the users. */
+  presence<Info = unknown>(room?: string | number, options?: PresenceOptions): Promise<PresencePage<Info>>;
+  /**
+   * Adds a handler for a user's first socket, or for when the last one has been gone for `workers.offline_after`. An
+   * event goes to one worker, in order for each user, and is repeated until its handlers have succeeded.
+   */
+  on(status: Status, handler: StatusHandler): this;
   /**
    * Stops the worker gracefully: it gets no new clients, and its clients move to other workers over `window` ms
    * (default: 5,000, or 0 without `resume` if there is at most one other worker). Resolves when their handlers have

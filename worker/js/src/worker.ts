@@ -10,7 +10,7 @@ import { Migration } from "./adapter/migration.js";
 import { Peers } from "./adapter/peers.js";
 import { CLOSE_GRACE_MS, Closer } from "./closing.js";
 import { bindEngine } from "./engine/bind.js";
-import { type Connection, connectionOf } from "./engine/connection.js";
+import { Connection, connectionOf } from "./engine/connection.js";
 import { Engine } from "./engine/engine.js";
 import { type Report, StarlingError, warningPrinter } from "./errors.js";
 import { History } from "./history.js";
@@ -20,6 +20,11 @@ import { credentialsOf, type Seeds } from "./link/address.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
 import { codecOf } from "./parser.js";
+import { checkedIdentity } from "./presence/identities.js";
+import { Queries } from "./presence/queries.js";
+import { selectPage, selectSockets } from "./presence/selection.js";
+import { Statuses } from "./presence/statuses.js";
+import type { Count, CountOptions, PresenceOptions, PresencePage, Status, StatusHandler } from "./presence/types.js";
 import { Profiler } from "./profile.js";
 import { serveReadiness } from "./readiness.js";
 import { Scopes } from "./scopes.js";
@@ -58,6 +63,8 @@ export class Worker implements Starling {
   readonly #migration: Migration;
   readonly #recovery: LegacyRecovery | undefined;
   readonly #history: History;
+  readonly #queries: Queries;
+  readonly #statuses: Statuses;
   readonly #sessions: Sessions;
   readonly #releaser: Releaser | undefined;
   readonly #profiler: Profiler;
@@ -96,13 +103,15 @@ export class Worker implements Starling {
     const releaser = (this.#releaser = resume ? new Releaser(engine, sessions.saver, flush) : undefined);
     this.#endings = new Endings(engine, sessions, recover);
     this.#history = new History(cluster, broadcaster, sessions, codec, report);
+    this.#queries = new Queries(cluster);
+    const statuses = (this.#statuses = new Statuses(cluster, this.#scopes, report));
     this.#profiler = new Profiler(io, engine, cluster, options, report);
     const stop = () => {
       stopProbe();
       this.#profiler.stop();
       recovery?.close();
     };
-    this.#closer = new Closer({ cluster, engine, keys, releaser, flush, stop });
+    this.#closer = new Closer({ cluster, engine, keys, statuses, releaser, report, flush, stop });
     const followHttpServer = this.#followHttpServers();
     followHttpServer();
     bindEngine(io, engine, report, () => {
@@ -157,6 +166,26 @@ export class Worker implements Starling {
 
   handover(socket: Socket): number | undefined {
     return this.#keys.handover(connectionOf(socket), socket.nsp.name);
+  }
+
+  identify(socket: Socket, user: string | null, info?: unknown): void {
+    if (!((socket?.conn as unknown) instanceof Connection))
+      throw new TypeError("identify needs a socket of this worker, and not one of another from fetchSockets");
+    this.#sessions.identify(socket, checkedIdentity(user, info));
+  }
+
+  async count(room?: string | number, options?: CountOptions): Promise<Count> {
+    return (await this.#queries.run(selectSockets(room, options))) as Count;
+  }
+
+  async presence<Info = unknown>(room?: string | number, options?: PresenceOptions): Promise<PresencePage<Info>> {
+    return (await this.#queries.run(selectPage(room, options))) as PresencePage<Info>;
+  }
+
+  on(status: Status, handler: StatusHandler): this {
+    this.#statuses.add(status, handler);
+    this.#profiler.addPresence();
+    return this;
   }
 
   close({ window = this.#defaultWindow }: { window?: number } = {}): Promise<void> {
@@ -228,6 +257,7 @@ export class Worker implements Starling {
       connectionFrame: (link, frame) => this.#route(link, frame),
       evict: (link, eviction) => this.#endings.evict(link, eviction),
       keyFrame: (link, frame) => this.#keys.receive(link, frame),
+      status: (link, frame) => this.#statuses.receive(link, frame),
       relayed: (sender, bytes) => this.#scopes.create().runInAsyncScope(() => this.#peers.receive(sender, bytes)),
       workersChanged: () => {
         this.#broadcaster.linksChanged();
@@ -300,6 +330,8 @@ export class Worker implements Starling {
         return connection.enter(frame.namespace, frame.id, frame.packet);
       case "restore":
         return connection.enter(frame.namespace, frame.id, frame.packet, frame.from);
+      case "verify":
+        return connection.verify(frame.namespace, frame.id, frame.packet);
       case "release":
         return void this.#releaser?.release(connection, frame.timeout, frame.optional).catch(rethrow);
       case "pong":

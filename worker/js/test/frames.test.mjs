@@ -272,6 +272,14 @@ test("an event in the socket's middleware reaches its handler while the worker c
   assert.equal(node.frames.at(-1), 'broadcast 2["said",1]');
 });
 
+test("a close warns about the clients that the node has not closed in time", async (t) => {
+  const { starling, node, links, warnings } = await start(t);
+  await node.connect(1, "ann");
+  const pings = setInterval(() => links[0].write(w.begin(17).finish()), 100);
+  await starling.close({ window: 0 }).finally(() => clearInterval(pings));
+  assert.match(warnings.find(({ code }) => code === "close_incomplete").message, /^1 clients had not left/);
+});
+
 test("a node that links while the worker closes gets STOP, and its broadcasts", async (t) => {
   const { io, starling, links, node } = await start(t);
   const stored = gate();

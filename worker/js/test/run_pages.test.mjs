@@ -3,9 +3,10 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Server } from "socket.io";
 import { freePort, listen } from "../../../xtask/e2e/lib/ports.mjs";
-import { defer, eventually, sharedNodes, startWorker } from "./lib/harness.mjs";
+import { connect, defer, eventually, next, sharedNodes, startWorker } from "./lib/harness.mjs";
 
 describe("workers.serve_http", () => {
   const nodes = sharedNodes(2, 'workers.serve_http = true\nserver.upstream_wait = "1m"');
@@ -28,6 +29,23 @@ describe("workers.serve_http", () => {
     await eventually(async () => new Set(await pages()).size === 2);
     await old.starling.close({ window: 0 });
     assert.deepEqual(new Set(await pages()), new Set(["new"]));
+  });
+
+  test("a worker that closes waits for an open request, whose handler can still emit", async () => {
+    const server = createServer();
+    await listen(server);
+    defer(() => server.close().closeAllConnections());
+    const old = await startWorker(nodes, undefined, { io: new Server(server) });
+    const [responded, [, response]] = [page(nodes[0]), await next(server, "request")];
+    await site("new");
+    const closed = old.starling.close({ window: 0 });
+    await old.io.to("nobody").timeout(20_000).emitWithAck("barrier");
+    const client = await connect(nodes[1]);
+    // Without a request the close takes a few milliseconds.
+    await Promise.race([closed.then(() => assert.fail("the worker has closed")), sleep(300)]);
+    await Promise.all([next(client, "ordered"), old.io.emit("ordered")]);
+    response.end("done");
+    assert.deepEqual(await Promise.all([responded, closed]), ["done", undefined]);
   });
 
   test("a worker that is not ready, a standby and a closed port get no request", async () => {

@@ -47,7 +47,11 @@ for (const [name, [program, ...script]] of Object.entries(SITES)) {
     let errors = "";
     site.stderr.on("data", (text) => (errors += text));
     const [, url] = dev.output.match(/open +(\S+)/);
-    await until(async () => (await fetchRaw(url)).status === 200, 60_000, () => `the page\n${errors}`);
+    await until(
+      async () => (await fetchRaw(url)).status === 200,
+      60_000,
+      () => `the page\n${errors}`,
+    );
 
     const ann = await signIn(url, "Ann");
     const bob = await signIn(url, "Bob");
@@ -60,7 +64,7 @@ for (const [name, [program, ...script]] of Object.entries(SITES)) {
   });
 }
 
-test("the example chat keeps its tabs connected through a restart", async (t) => {
+test("the example chat keeps its tabs connected through a restart, and its member list current after a crash", async (t) => {
   const [port, dev] = [await freePort(), await startDev(3, ["--workers"])];
   t.after(() => dev.stop());
   const urls = { STARLING_URL: `http://127.0.0.1:${dev.port + 1}`, STARLING_CLIENT_URL: dev.urls[0] };
@@ -75,19 +79,20 @@ test("the example chat keeps its tabs connected through a restart", async (t) =>
   const allShow = (selector) => Promise.all(tabs.map((tab) => tab.waitForSelector(selector)));
 
   const [example, tabs] = [await startExample(), [await browser.newPage(), await browser.newPage()]];
+  for (const [at, name] of ["ann", "bob"].entries()) await tabs[at].addInitScript(`sessionStorage.name = "${name}"`);
   let transports = 0;
   for (const tab of tabs) await tab.on("websocket", () => transports++).goto(`http://127.0.0.1:${port}`);
-  await allShow('#status:has-text(", guest-")');
+  await allShow('#members:text-is("Online: ann, bob")');
   await send(tabs[0], "before");
   await allShow('li:has-text("before")');
   example.kill("SIGINT");
   assert.deepEqual(await once(example, "exit"), [0, null]);
   await send(tabs[1], "between");
-  await startExample();
+  const successor = await startExample();
   await allShow('li:has-text("between")');
   await send(tabs[0], "after");
   await allShow('li:has-text("after")');
-  await allShow('#status:has-text(", guest-")');
+  await allShow('#members:text-is("Online: ann, bob")');
   for (const tab of tabs) {
     const texts = await tab.locator("li").allTextContents();
     assert.deepEqual(
@@ -95,6 +100,10 @@ test("the example chat keeps its tabs connected through a restart", async (t) =>
       ["before", "between", "after"],
     );
   }
+  successor.kill("SIGKILL");
+  await tabs[1].close();
+  await startExample();
+  await tabs[0].waitForSelector('#members:text-is("Online: ann")');
   assert.equal(transports, 2);
-  await Promise.all(tabs.map((tab) => tab.close()));
+  await tabs[0].close();
 });

@@ -228,7 +228,7 @@ export class StarlingAdapter extends Adapter {
     if (!socket) return;
     const connection = admittedConnection(socket);
     if (connection && !sessions.mayEndAnyTime(socket)) {
-      connection.link.send(frames[change](connection.conn, this.nsp.name, namesOf(rooms)));
+      connection.link.sendChange(frames[change](connection.conn, this.nsp.name, namesOf(rooms)));
       sessions.held.countChange(socket);
     } else if (sessions.held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
       // Unlike JOIN and LEAVE, these change the rooms of the session if its node no longer has the socket.
@@ -247,6 +247,7 @@ export class StarlingAdapter extends Adapter {
   #sendBulk(frame: Buffer): void {
     this.#services.broadcaster.checkLinked();
     this.#services.cluster.sendNumbered(frame);
+    for (const link of this.#services.cluster.links) link.noteChange();
     this.#services.peers.requireBarrier();
   }
 }

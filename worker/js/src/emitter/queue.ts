@@ -5,13 +5,19 @@
 
 import { type Report, StarlingError, warningPrinter } from "../errors.js";
 import { rethrow } from "../link/link.js";
+import type { Selection } from "../presence/selection.js";
 import { soon } from "../timers.js";
-import { Sender, type SenderOptions } from "./sender.js";
+import { type NodeOptions, Nodes } from "./nodes.js";
+import { Queries } from "./queries.js";
+import { Sender } from "./sender.js";
 
 const BUFFER_BYTES = 64 * 1024 * 1024;
+const TIMEOUT_MS = 30_000;
 const BATCH = { bytes: 128 * 1024, frames: 512 };
 
-export interface EmitterOptions extends SenderOptions {
+export interface EmitterOptions extends NodeOptions {
+  /** How long an operation is retried while no node is reachable, in ms. Default: 30,000. */
+  timeout?: number;
   /** Bytes that may wait to be sent. Beyond it an operation throws. Default: 64 MiB. */
   maxBufferSize?: number;
   /** Receives each failure when it happens. Default: `process.emitWarning`. */
@@ -37,6 +43,7 @@ function failAtExit(code: number): void {
 
 export class Queue {
   readonly #sender: Sender;
+  readonly #queries: Queries;
   readonly #report: Report;
   readonly #bytesMax: number;
   /** Oldest first. A batch stays until it has an outcome. */
@@ -49,13 +56,15 @@ export class Queue {
   #closed = false;
 
   constructor(options: EmitterOptions) {
-    this.#sender = new Sender(options);
+    const nodes = new Nodes(options);
+    this.#sender = new Sender(nodes, options.timeout ?? TIMEOUT_MS);
+    this.#queries = new Queries(nodes);
     this.#report = options.onWarning ?? warningPrinter();
     this.#bytesMax = options.maxBufferSize ?? BUFFER_BYTES;
   }
 
   push(frame: Buffer): void {
-    if (this.#closed) throw new StarlingError("invalid_argument", "the emitter is closed");
+    this.#checkOpen();
     if (this.#bytes > this.#bytesMax) {
       const message = `more than ${this.#bytesMax} bytes (maxBufferSize) are waiting: await emitter.flush() in between`;
       throw new StarlingError("overflow", message);
@@ -73,9 +82,15 @@ export class Queue {
     soon(() => this.#drain().catch(rethrow));
   }
 
+  /** Runs a query after the earlier operations. Their failures are left to `flush`. */
+  async query(selection: Selection): Promise<object> {
+    this.#checkOpen();
+    await this.#sent();
+    return this.#queries.run(selection);
+  }
+
   async flush(): Promise<void> {
-    const last = this.#batches.at(-1);
-    if (last) await new Promise<void>((resolve) => last.waiters.push(resolve));
+    if (this.#batches.length > 0) await this.#sent();
     const failure = this.#failure;
     if (!failure) return;
     // All calls that waited for the same batch get the failure.
@@ -87,7 +102,20 @@ export class Queue {
 
   close(): Promise<void> {
     this.#closed = true;
-    return this.flush().finally(() => this.#sender.close());
+    return this.flush().finally(() => {
+      this.#sender.close();
+      this.#queries.close();
+    });
+  }
+
+  #checkOpen(): void {
+    if (this.#closed) throw new StarlingError("invalid_argument", "the emitter is closed");
+  }
+
+  /** Resolves when the operations so far have their outcomes. */
+  #sent(): Promise<void> | undefined {
+    const last = this.#batches.at(-1);
+    return last && new Promise((resolve) => last.waiters.push(resolve));
   }
 
   #noteLosses(): void {

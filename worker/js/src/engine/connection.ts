@@ -25,6 +25,8 @@ export interface Entry {
   flags: number;
   /** Present until the socket is created, if it is resumed or recovered. */
   from: Restoration | undefined;
+  /** Whether the node only requests the user that the middleware finds. The entry then never has a socket. */
+  readonly isVerification: boolean;
 }
 
 /** The node decides whether a volatile event can be written, so a transport is always writable here. */
@@ -184,7 +186,7 @@ export class Connection extends EventEmitter {
       return;
     }
     this.readyState = "closing";
-    this.link.send(frames.close(this.conn));
+    this.link.sendChange(frames.close(this.conn));
   }
 
   /** The first verdict for a namespace counts. */
@@ -192,6 +194,13 @@ export class Connection extends EventEmitter {
     if (this.readyState !== "open" || !this.entry(namespace)) return;
     this.exit(namespace);
     this.link.send(frames.tried(this.conn, namespace, accepted));
+  }
+
+  /** Replies to VERIFY. `user` is empty if the middleware has refused the client, or named no user. */
+  concludeVerification(entry: Entry, user: string): void {
+    if (this.readyState !== "open" || this.entry(entry.namespace) !== entry) return;
+    this.exit(entry.namespace);
+    this.link.send(frames.verified(this.conn, entry.namespace, entry.id, user));
   }
 
   /**
@@ -204,9 +213,12 @@ export class Connection extends EventEmitter {
   }
 
   enter(namespace: string, id: string, packet: packets.Packet, from?: Restoration): void {
-    this.exit(namespace);
-    this.#entries = this.#entries.concat({ namespace, id, socket: undefined, admitted: false, flags: 0, from });
-    this.receive(packet);
+    this.#enter({ namespace, id, socket: undefined, admitted: false, flags: 0, from, isVerification: false }, packet);
+  }
+
+  verify(namespace: string, id: string, packet: packets.Packet): void {
+    const entry = { namespace, id, socket: undefined, admitted: false, flags: 0, from: undefined };
+    this.#enter({ ...entry, isVerification: true }, packet);
   }
 
   exit(namespace: string): void {
@@ -239,6 +251,12 @@ export class Connection extends EventEmitter {
     this.inScope(() => this.emit("close", reason, this.#cause));
   }
 
+  #enter(entry: Entry, packet: packets.Packet): void {
+    this.exit(entry.namespace);
+    this.#entries = this.#entries.concat(entry);
+    this.receive(packet);
+  }
+
   #requestDrain(): void {
     if (this.#draining || this.readyState !== "open" || this.isTrial) return;
     this.#draining = true;
@@ -263,8 +281,12 @@ export class Connection extends EventEmitter {
       return;
     }
     if (type === PacketType.CONNECT) return this.#admit(packet);
-    if (type === PacketType.DISCONNECT || type === PacketType.CONNECT_ERROR)
-      this.exit(packets.namespaceOf(packet.text));
+    if (type === PacketType.DISCONNECT || type === PacketType.CONNECT_ERROR) {
+      const entry = this.entry(packets.namespaceOf(packet.text));
+      if (entry?.isVerification) return this.concludeVerification(entry, "");
+      if (entry) this.exit(entry.namespace);
+      this.link.noteChange();
+    }
     this.link.send(frames.write(this.conn, flags, packet), flags === VOLATILE);
   }
 
@@ -274,7 +296,7 @@ export class Connection extends EventEmitter {
     if (!entry?.socket) return this.close();
     entry.admitted = true;
     const rooms = Array.from(entry.socket.rooms, String).filter((room) => room !== entry.id);
-    this.link.send(frames.admit(this.conn, entry.namespace, entry.flags, rooms, packet));
+    this.link.sendChange(frames.admit(this.conn, entry.namespace, entry.flags, rooms, packet));
   }
 }
 

@@ -7,7 +7,15 @@ import { setMaxListeners } from "node:events";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { performance, sleep } from "../timers.js";
 import type { TlsOptions } from "../types.js";
-import type { ConnectionFrame, Eviction, KeyFrame, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
+import type {
+  ConnectionFrame,
+  Eviction,
+  KeyFrame,
+  Member,
+  NodeFrame,
+  NodeSettings,
+  StatusFrame,
+} from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
 import { everyAddress, originOf, type Seeds } from "./address.js";
 import { dial } from "./dial.js";
@@ -37,6 +45,7 @@ export interface ClusterHandler {
   welcome(link: Link, settings: NodeSettings): void;
   evict(link: Link, eviction: Eviction): void;
   keyFrame(link: Link, frame: KeyFrame): void;
+  status(link: Link, frame: StatusFrame): void;
   /** Returns false to get the same frame again in the next turn of the event loop. */
   connectionFrame(link: Link, frame: ConnectionFrame): boolean;
   relayed(sender: string, bytes: Buffer): void;
@@ -71,6 +80,7 @@ export class Cluster {
   #guarded = false;
   #started = false;
   #silenced = false;
+  #ended = false;
   #bootstrapping = false;
   #onEmpty: (() => void)[] = [];
 
@@ -121,7 +131,7 @@ export class Cluster {
   }
 
   get isLinked(): boolean {
-    return this.#views.size > 0;
+    return this.#views.size > 0 && !this.#ended;
   }
 
   reaches(link: Link, worker: string): boolean {
@@ -169,6 +179,7 @@ export class Cluster {
   /** Ends all links after the frames that were sent. */
   async close(): Promise<void> {
     this.stopDialling();
+    this.#ended = true;
     if (this.#views.size === 0) return;
     for (const link of this.links) link.end();
     await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
@@ -290,6 +301,8 @@ export class Cluster {
       this.#handler.evict(link, frame);
     } else if (frame.kind === "vacate" || frame.kind === "locate" || frame.kind === "grant") {
       this.#handler.keyFrame(link, frame);
+    } else if (frame.kind === "status") {
+      this.#handler.status(link, frame);
     } else if (frame.kind === "welcome") {
       view.node = frame.body.node;
       link.name = frame.body.name;

@@ -46,6 +46,12 @@ export function nextRequest(): number {
   return (lastRequest = (lastRequest % 0xffffffff) + 1);
 }
 
+/** The error with which a node has refused a request, if it has. */
+export function failureOf(response: ResponseFrame): StarlingError | undefined {
+  const error = response.kind === "reply" ? response.body.error : undefined;
+  return error && new StarlingError("request_failed", `${error.message} (${error.code})`, { cause: error });
+}
+
 export class Link {
   /** The links that are flushed when the process exits, so that `process.exit()` can directly follow an emit. */
   static readonly #open = new Set<Link>();
@@ -84,6 +90,7 @@ export class Link {
   readonly #inbox: NodeFrame[] = [];
   #handled = 0;
   #consumed = 0;
+  #changes = 0;
   #ticks = 0;
   #responsive = true;
   #silentTicks = 0;
@@ -118,6 +125,16 @@ export class Link {
     return this.revision >= 2;
   }
 
+  /** Whether the node knows users, which came with revision 4. */
+  get hasUsers(): boolean {
+    return this.revision >= 4;
+  }
+
+  /** Rises with each frame that changes which sockets or users a room has. */
+  get changes(): number {
+    return this.#changes;
+  }
+
   /** Changes after all callbacks that the frames handled so far have queued with `process.nextTick`. */
   get turn(): number {
     return this.#turn;
@@ -143,6 +160,16 @@ export class Link {
   /** Sends an operation with its position among this worker's operations. */
   sendAt(position: number, frame: Buffer): void {
     this.send(this.revised ? frames.at(position, frame) : frame);
+  }
+
+  noteChange(): void {
+    this.#changes++;
+  }
+
+  /** Sends a frame that counts in `changes`. */
+  sendChange(frame: Buffer): void {
+    this.noteChange();
+    this.send(frame);
   }
 
   /** A `lazy` frame waits a little for others to share its write. */
@@ -181,10 +208,7 @@ export class Link {
       const settle: Responder = (response) => {
         cancel();
         this.forget(request);
-        const error = "kind" in response && response.kind === "reply" ? response.body.error : undefined;
-        resolve(
-          error ? new StarlingError("request_failed", `${error.message} (${error.code})`, { cause: error }) : response,
-        );
+        resolve(response instanceof StarlingError ? response : (failureOf(response) ?? response));
       };
       const cancel = this.whenSilent(() =>
         settle(new StarlingError("node_unreachable", `${this.name} does not respond`)),
@@ -199,6 +223,13 @@ export class Link {
     if (!this.#responsive) return;
     const request = nextRequest();
     await this.request(frames.sync(request), request);
+  }
+
+  /** Whether the node has HTTP requests open at this worker, which it reports only after STOP. */
+  async hasPages(): Promise<boolean> {
+    const request = nextRequest();
+    const response = await this.request(frames.sync(request), request);
+    return "kind" in response && response.kind === "reply" && Boolean(response.body.pages);
   }
 
   /** Ends the link after the frames that were sent. */

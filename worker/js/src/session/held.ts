@@ -94,6 +94,8 @@ export class HeldSessions {
     const backup = state ? others[Math.floor(Math.random() * others.length)] : undefined;
     for (const { position, previous, packet } of held.emits)
       backup?.sendAt(position, frames.emit(0, held.id, previous, packet));
+    // A node that has closed the connection keeps the socket until now.
+    connectionOf(socket).link.noteChange();
     this.#sendPark(frames.park(socket.nsp.name, held.id, held, Buffer.from(state)));
   }
 

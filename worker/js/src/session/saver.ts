@@ -5,6 +5,7 @@ import type { Socket } from "socket.io";
 import { admittedConnection, connectionOf } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { socketInternals } from "../internals.js";
+import type { Identities } from "../presence/identities.js";
 import { clearInterval, setInterval } from "../timers.js";
 import { frames } from "../wire/outbound.js";
 import type { HeldSessions } from "./held.js";
@@ -25,6 +26,7 @@ const STALE = Symbol("stale");
 
 export class Saver {
   readonly #held: HeldSessions;
+  readonly #identities: Identities;
   readonly #properties: Properties | undefined;
   readonly #report: Report;
   readonly #saved = new Map<Socket, Saved>();
@@ -33,8 +35,9 @@ export class Saver {
   #timer: NodeJS.Timeout | undefined;
   #omittedPids = true;
 
-  constructor(held: HeldSessions, properties: Properties | undefined, report: Report) {
+  constructor(held: HeldSessions, identities: Identities, properties: Properties | undefined, report: Report) {
     this.#held = held;
+    this.#identities = identities;
     this.#properties = properties;
     this.#report = report;
   }
@@ -57,6 +60,11 @@ export class Saver {
     this.save(socket);
   }
 
+  /** Saves a socket at once, if it is one of those that are saved. */
+  saveChange(socket: Socket): void {
+    if (this.#saved.has(socket)) this.save(socket);
+  }
+
   /** Notes a change of the state outside `socket.data`. */
   touch(socket: Socket): void {
     const saved = this.#saved.get(socket);
@@ -71,7 +79,7 @@ export class Saver {
   }
 
   /** Returns an empty state if the socket's data cannot be saved. */
-  encode(socket: Socket, rooms: Iterable<unknown> = socket.rooms): string {
+  encode(socket: Socket, rooms: Iterable<unknown> = socket.rooms, identity = this.#identities.of(socket)): string {
     const numbers = [...rooms].filter((room) => typeof room === "number");
     const claim = this.#held.claimOf(socket);
     const state = {
@@ -82,6 +90,7 @@ export class Saver {
       id: connectionOf(socket).entry(socket.nsp.name)?.id === socket.id ? undefined : socket.id,
       numbers: numbers.length > 0 ? numbers : undefined,
       properties: this.#properties?.ofMiddleware(socket),
+      identity,
     };
     try {
       return encodeState(state, this.#flattened);

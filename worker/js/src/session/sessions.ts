@@ -11,6 +11,7 @@ import { BEFORE_MOVE, type Group } from "../engine/work.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
+import { Identities, type Identity } from "../presence/identities.js";
 import { Adoption } from "../upgrade/adoption.js";
 import { digestCredentials } from "../upgrade/credentials.js";
 import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
@@ -49,6 +50,8 @@ interface Entering {
   resumed: boolean;
   /** What the previous worker's middleware has put on a resumed socket. */
   properties?: string[] | undefined;
+  /** The identity in the saved state. */
+  identity?: Identity | undefined;
 }
 
 export class Sessions {
@@ -57,6 +60,7 @@ export class Sessions {
   readonly #options: SessionOptions;
   readonly #adoption: Adoption | undefined;
   readonly #properties: Properties | undefined;
+  readonly #identities = new Identities();
   readonly #hookPlain = hookSockets();
   readonly #hookSession: (socket: Socket) => void;
   readonly #entering = new WeakMap<Socket, Entering>();
@@ -69,7 +73,7 @@ export class Sessions {
     this.#options = options;
     this.held = new HeldSessions(options.cluster);
     this.#properties = options.resume ? new Properties(options.report) : undefined;
-    this.saver = new Saver(this.held, this.#properties, options.report);
+    this.saver = new Saver(this.held, this.#identities, this.#properties, options.report);
     this.#adoption =
       options.recovery &&
       new Adoption(options.cluster, options.recovery, (socket) => {
@@ -85,11 +89,12 @@ export class Sessions {
     const { _add: add, _createSocket: createSocket, run, emitReserved } = internals;
     internals._add = async (client, auth, added) => {
       const connection: unknown = client.conn;
-      if (!(connection instanceof Connection && connection.isTrial)) return add.call(namespace, client, auth, added);
-      const socket = await createSocket.call(namespace, client, {});
+      if (!(connection instanceof Connection)) return add.call(namespace, client, auth, added);
       const entry = connection.entry(namespace.name);
+      if (!connection.isTrial && !entry?.isVerification) return add.call(namespace, client, auth, added);
+      const socket = await createSocket.call(namespace, client, {});
       socket.handshake.auth = auth;
-      if (entry?.from) runTrial(socket, () => this.#restoreForTrial(socket, entry.id, entry.from!));
+      if (entry) this.#try(socket, entry);
     };
     internals._createSocket = async (client, auth) => {
       const connection: unknown = client.conn;
@@ -111,15 +116,27 @@ export class Sessions {
       run.call(namespace, socket, (error) => {
         work.end(group);
         group = undefined;
-        done(error);
+        if (this.#isOtherUser(socket)) this.#decline(socket);
+        else done(error);
       });
     };
     internals.emitReserved = (event, socket) => {
       if (!(socket?.conn instanceof Connection)) return emitReserved.call(namespace, event, socket);
-      if (this.#entering.has(socket)) this.#announce(socket, event);
-      else connectionOf(socket).work.emit(namespace, event, [socket]);
+      if (this.#entering.has(socket)) {
+        this.#announce(socket, event);
+      } else {
+        if (event === "connect") this.#identities.send(socket);
+        connectionOf(socket).work.emit(namespace, event, [socket]);
+      }
       return true;
     };
+  }
+
+  identify(socket: Socket, identity: Identity): void {
+    if (!this.#identities.set(socket, identity) || !socket.connected) return;
+    // The state comes first, so that a crash between the two frames cannot undo a sign-out.
+    this.saver.saveChange(socket);
+    this.#identities.send(socket);
   }
 
   /**
@@ -187,7 +204,39 @@ export class Sessions {
     if (claim === undefined && !((resume || recovery) && connection.link.revised)) return this.#hookPlain(socket);
     this.#hookSession(socket);
     const resumed = from?.claim === 0;
-    this.#entering.set(socket, { claim, resumed, properties: resumed ? restored?.properties : undefined });
+    const properties = resumed ? restored?.properties : undefined;
+    this.#entering.set(socket, { claim, resumed, properties, identity: restored?.identity });
+  }
+
+  /** Whether the middleware has named another user than that of the session which the socket is about to recover. */
+  #isOtherUser(socket: Socket): boolean {
+    const entering = this.#entering.get(socket);
+    if (!entering?.identity || entering.resumed) return false;
+    return (this.#identities.of(socket) ?? entering.identity).user !== entering.identity.user;
+  }
+
+  /** Leaves the session to its user, and the node sends ENTER. With an older node, the session must end instead. */
+  #decline(socket: Socket): void {
+    const [connection, { name }] = [connectionOf(socket), socket.nsp];
+    const entry = connection.entry(name);
+    drop(socket);
+    if (connection.readyState !== "open" || entry?.socket !== socket) return;
+    connection.exit(name);
+    if (connection.link.hasUsers) return connection.link.send(frames.decline(connection.conn, name));
+    this.held.discard(name, entry.id, this.#entering.get(socket)!.claim!);
+    connection.close();
+  }
+
+  /** Runs the middleware for a trial or a verification. */
+  #try(socket: Socket, entry: Entry): void {
+    const [connection, { id, namespace, from }] = [connectionOf(socket), entry];
+    if (entry.isVerification) {
+      const userOf = (accepted: boolean) => (accepted && this.#identities.of(socket)?.user) || "";
+      runTrial(socket, (accepted) => connection.concludeVerification(entry, userOf(accepted)));
+    } else if (from) {
+      const restore = () => this.#restoreForTrial(socket, id, from);
+      runTrial(socket, (accepted) => connection.concludeTrial(namespace, accepted), restore);
+    }
   }
 
   /** Throws if this worker cannot serve the session. */
@@ -224,11 +273,15 @@ export class Sessions {
 
   /** Emits `connect` or, after that, `connection`. */
   #announce(socket: Socket, event: string): void {
-    const [{ claim, resumed, properties }, { link, conn, work }] = [this.#entering.get(socket)!, connectionOf(socket)];
+    const { claim, resumed, properties, identity } = this.#entering.get(socket)!;
+    const { link, conn, work } = connectionOf(socket);
     if (event === "connect") {
       this.#properties?.admitted(socket, properties);
       if (claim !== undefined) this.held.open(socket, claim);
       else if (socketInternals(socket).pid) this.#adoption?.add(socket);
+      // The middleware of a resumed socket has seen the first handshake, which knows of no later sign-out.
+      if (identity && (resumed || !this.#identities.of(socket))) this.#identities.set(socket, identity);
+      this.#identities.send(socket);
       if (claim && !resumed) {
         this.#unconfirmed.add(socket);
         void link.sync().then(() => this.#unconfirmed.delete(socket));
@@ -258,7 +311,7 @@ export class Sessions {
   };
 
   readonly #close = (socket: Socket, reason: string, proceed: () => void): void => {
-    const [connection, rooms] = [connectionOf(socket), [...socket.rooms]];
+    const [connection, rooms, identity] = [connectionOf(socket), [...socket.rooms], this.#identities.of(socket)];
     // socket.io now leaves all rooms, which the session must keep.
     const entry = connection.entry(socket.nsp.name);
     if (entry?.socket === socket) entry.admitted = false;
@@ -269,7 +322,7 @@ export class Sessions {
       if (!connection.released && this.held.claimOf(socket) !== undefined) {
         // A late call would act on a recovered socket with the same id.
         socket.leave = doNothing;
-        this.held.park(socket, FINAL_REASONS.includes(reason) ? "" : this.saver.encode(socket, rooms));
+        this.held.park(socket, FINAL_REASONS.includes(reason) ? "" : this.saver.encode(socket, rooms, identity));
       }
       this.held.forget(socket);
       this.#adoption?.remove(socket);
@@ -293,9 +346,13 @@ function applyState(socket: Socket, nodeId: string, from: Restoration, state: St
 
 /** socket.io cleans up only when a socket's middleware ends, and by then its successor may have the same id. */
 function dropUnadmitted(this: Connection): void {
-  for (const socket of this.sockets) {
-    if (socket.rooms.size === 0 || socket.nsp.sockets.has(socket.id)) continue;
-    socketInternals(socket)._cleanup();
-    socketInternals(socket).id = newPid();
-  }
+  for (const socket of this.sockets) if (socket.rooms.size > 0 && !socket.nsp.sockets.has(socket.id)) drop(socket);
+}
+
+/** Removes a socket that is not admitted. It gets another id, so that late calls do not act on its session. */
+function drop(socket: Socket): void {
+  const internals = socketInternals(socket);
+  if (socket.nsp.sockets.has(socket.id)) internals.id = newPid();
+  internals._cleanup();
+  internals.id = newPid();
 }

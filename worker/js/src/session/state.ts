@@ -4,6 +4,7 @@
 
 import { isDate, isMap, isRegExp, isSet } from "node:util/types";
 import { deserialize, serialize } from "node:v8";
+import type { Identity } from "../presence/identities.js";
 
 const STATE_BYTES_MAX = 1024 * 1024;
 const DEPTH_MAX = 64;
@@ -22,6 +23,8 @@ export interface State {
   numbers?: number[] | undefined;
   /** The names of the properties that middleware has put on the socket. */
   properties?: string[] | undefined;
+  /** Present if `identify` was called. */
+  identity?: Identity | undefined;
 }
 
 /**

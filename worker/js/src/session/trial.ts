@@ -1,12 +1,13 @@
-// Runs a namespace's middleware for a connection that a node would like to move here, while another worker has it.
+// Runs a namespace's middleware without admitting the client: for a connection that a node would like to move here, or
+// to find the user of a client that would like to recover a session.
 //
 // Invariant: the socket of a trial is in no table, and nothing that it sends leaves the process.
 
 import { randomUUID } from "node:crypto";
 import type { Socket } from "socket.io";
 import { Adapter } from "socket.io-adapter";
-import { connectionOf } from "../engine/connection.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
+import { rethrow } from "../link/link.js";
 
 /** Keeps the socket's rooms. The base class's other operations look for sockets in the namespace. */
 class TrialAdapter extends Adapter {
@@ -25,11 +26,12 @@ class TrialAdapter extends Adapter {
   }
 }
 
-/** `restore` gives the socket its saved state, and throws if it cannot. */
-export function runTrial(socket: Socket, restore: () => void): void {
-  const [connection, internals, namespace] = [connectionOf(socket), socketInternals(socket), socket.nsp];
+/** `restore` gives the socket its saved state, and throws if it cannot. `reply` receives the verdict. */
+export function runTrial(socket: Socket, reply: (accepted: boolean) => void, restore?: () => void): void {
+  const [internals, namespace] = [socketInternals(socket), socket.nsp];
   internals.adapter = new TrialAdapter(namespace);
   const conclude = (accepted: boolean) => {
+    reply(accepted);
     if (accepted) {
       // Middleware may have registered the socket somewhere, with a listener that undoes it.
       internals.emitReserved("disconnecting", "server shutting down");
@@ -38,12 +40,16 @@ export function runTrial(socket: Socket, restore: () => void): void {
       // This removes a dynamic namespace that is empty, as after any refusal.
       namespaceInternals(namespace)._remove({ id: randomUUID() });
     }
-    connection.concludeTrial(namespace.name, accepted);
   };
   try {
-    restore();
+    restore?.();
   } catch {
     return conclude(false);
   }
-  namespaceInternals(namespace).run(socket, (error) => process.nextTick(conclude, !error));
+  try {
+    namespaceInternals(namespace).run(socket, (error) => process.nextTick(conclude, !error));
+  } catch (error) {
+    conclude(false);
+    rethrow(error);
+  }
 }

@@ -76,11 +76,20 @@ export interface KeyFrame {
   number: number;
 }
 
+/** A user has come online or gone offline. `number` is that of the event. */
+export interface StatusFrame {
+  kind: "status";
+  number: number;
+  user: string;
+  online: boolean;
+}
+
 /** `size` is the credit that the frame used. */
 export type ConnectionFrame =
   | { kind: "open"; conn: number; handshake: Handshake }
   | { kind: "enter"; conn: number; namespace: string; id: string; packet: Packet; size: number }
   | { kind: "restore"; conn: number; namespace: string; id: string; from: Restoration; packet: Packet }
+  | { kind: "verify"; conn: number; namespace: string; id: string; packet: Packet }
   | { kind: "release"; conn: number; timeout: number; optional: boolean }
   | { kind: "data"; conn: number; packet: Packet; size: number }
   | { kind: "upgraded" | "pong" | "drained"; conn: number }
@@ -93,7 +102,7 @@ export type ConnectionFrame =
   | Moved;
 
 export type ResponseFrame =
-  | { kind: "reply"; request: number; body: { error?: { code: string; message: string } } }
+  | { kind: "reply"; request: number; body: { error?: { code: string; message: string }; pages?: number } }
   | { kind: "ack"; request: number; packet: Packet }
   | { kind: "history"; request: number; body: { epoch: string; more: boolean; gap: boolean }; events: StoredEvent[] };
 
@@ -102,6 +111,7 @@ export type NodeFrame =
   | ResponseFrame
   | Eviction
   | KeyFrame
+  | StatusFrame
   | { kind: "welcome"; body: { node: Member["node"]; name: string; settings: NodeSettings } }
   | { kind: "cluster"; body: { nodes: Member[]; workers: string[]; revised?: string[]; guarded?: boolean } }
   | { kind: "relayed"; sender: string; bytes: Buffer }
@@ -177,6 +187,10 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "grant", key: r.str(), number: r.u64() };
     case 26:
       return { kind: "locate", number: r.u32(), key: r.str() };
+    case 27:
+      return { kind: "verify", conn: r.u64(), namespace: r.str(), id: r.str(), packet: r.packet() };
+    case 28:
+      return { kind: "status", number: r.u64(), user: r.str(), online: r.u8() === 1 };
     case 30:
       return { kind: "drained", conn: r.u64() };
     case 31:

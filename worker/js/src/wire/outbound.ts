@@ -10,7 +10,7 @@ export const RESUBMIT = 8;
 /** The flags of `admit`, for a session that the workers have restored and for one that the cluster holds. */
 export const REPLAY = 1;
 export const SESSION = 2;
-const REVISION = 3;
+const REVISION = 4;
 
 export interface Target {
   namespace: string;
@@ -40,6 +40,7 @@ export interface Profile {
   clients: boolean | undefined;
   guarded: boolean;
   http_port: number | undefined;
+  presence: true | undefined;
 }
 
 /** The part of HELLO that describes the worker's other links. */
@@ -154,6 +155,15 @@ export const frames = {
   claimed: (conn: number, key: string, granted: boolean) => w.begin(96).u64(conn).str(key).u8(Number(granted)).finish(),
   kept: (number: number) => w.begin(98).u32(number).finish(),
   vacated: (number: number, highest: number) => w.begin(97).u32(number).u64(highest).finish(),
+  identify: (conn: number, namespace: string, user: string, info: string) =>
+    w.begin(99).u64(conn).str(namespace).str(user).str(info).finish(),
+  verified: (conn: number, namespace: string, id: string, user: string) =>
+    w.begin(100).u64(conn).str(namespace).str(id).str(user).finish(),
+  decline: (conn: number, namespace: string) => w.begin(101).u64(conn).str(namespace).finish(),
+  count: (request: number, fields: object) => w.begin(102).u32(request).json(fields).finish(),
+  list: (request: number, fields: object) => w.begin(103).u32(request).json(fields).finish(),
+  handled: (request: number, event: number, user: string, succeeded: boolean) =>
+    w.begin(104).u32(request).u64(event).str(user).u8(Number(succeeded)).finish(),
 };
 
 /** Clamps a duration to what a `u32` field and `setTimeout` accept. */

@@ -27,8 +27,15 @@ io.on("connection", (socket) => {
 const begun = performance.now();
 const starling = await useStarling(io, { url, name, ...JSON.parse(options) });
 // The start waits only two seconds for a node that does not respond.
-if (performance.now() - begun > 1900) await until(() => starling.nodes.length === Number(size), 20_000, () => "links");
+if (performance.now() - begun > 1900)
+  await until(
+    () => starling.nodes.length === Number(size),
+    20_000,
+    () => "links",
+  );
 const linked = starling.nodes.length;
+if (JSON.parse(options).stallsOnline)
+  starling.on("online", ({ user }) => new Promise(() => console.log(`online: ${user}`)));
 process.once("SIGTERM", () => starling.close({ window: 300 }));
 await readyOnAllNodes({ io });
 console.log(`linked to ${linked}`);
