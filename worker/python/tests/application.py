@@ -72,7 +72,7 @@ def perform(operations):
         if sid := arguments.pop("report_to", None):
             arguments["callback"] = lambda *args, sid=sid: sio.emit("callback", args, to=sid)
         try:
-            target = starling if method in ("join", "history", "remove", "replace") else sio
+            target = starling if method in ("join", "history", "remove", "replace", "identify", "count") else sio
             result = yield getattr(target, method)(**arguments)
         except StarlingError as error:
             result = error.code

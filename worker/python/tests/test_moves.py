@@ -129,6 +129,18 @@ def test_close_waits_for_the_end_of_a_move_unless_no_worker_can_take_it():
     assert kinds(rig.first) == [SYNC]
 
 
+def test_close_waits_for_open_page_requests_and_then_for_their_output():
+    rig = serving()
+    rig.worker.stop(0)
+    for result in ({"pages": 2}, {"pages": 1}, {}, {}):
+        rig.worker.tick()
+        assert rig.first.failure is None
+        ((_, sync),) = sent(rig.first, SYNC)
+        rig.receive(frame(13, u32(sync.u32()), document(result)))
+    rig.worker.tick()
+    assert rig.first.failure.code == "closed"
+
+
 def test_closing_worker_links_to_a_restarted_node():
     rig = Rig(3)
     rig.connect()

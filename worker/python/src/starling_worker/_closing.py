@@ -30,6 +30,7 @@ class Closing:
         self._statuses = statuses
         self._deadline: float | None = None
         self._flushes: list[Future[Reply]] | None = None
+        self._had_pages = False
         self._ends_links = False
         self._is_unlinking = False
 
@@ -69,6 +70,12 @@ class Closing:
             self._flushes = None
         elif self._flushes is None:
             self._flushes = self._links.sync()
+        elif seconds_left > _FLUSH_SECONDS and all(flush.done() for flush in self._flushes):
+            # The handler of an open page request can still emit, so one more `SYNC` follows the end of the last.
+            has_pages = any(not each.exception() and each.result().result.get("pages") for each in self._flushes)
+            if has_pages or self._had_pages:
+                self._flushes = self._links.sync()
+            self._had_pages = has_pages
         if seconds_left <= 0 or (self._flushes is not None and all(flush.done() for flush in self._flushes)):
             if not self.drained.done():
                 self.drained.set_result(None)

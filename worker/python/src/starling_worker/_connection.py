@@ -43,7 +43,7 @@ class Recoverable:
     """The position of the last `EMIT`."""
     last_at_pong: int = 0
     changes: int = 0
-    """The number of joins, leaves and `IDENTIFY` frames that were sent to the socket's node."""
+    """The number of joins and leaves that were sent to the socket's node."""
     early: list[tuple[Packet, bool]] = field(default_factory=list)
     """The events for a new socket that wait for its admission, each with whether it requests an ack."""
     unconfirmed: list[Emitted] = field(default_factory=list)

@@ -51,10 +51,10 @@ class Query(NamedTuple):
     def fields(self) -> Json:
         return {name: value for name, value in self._asdict().items() if value is not None}
 
-    def path(self) -> str:
+    def path(self, timeout_ms: int) -> str:
         """The request to the HTTP API."""
         parameters = {"cursor" if name == "after" else name: value for name, value in self.fields().items()}
-        return f"/api/{'users' if self.limit else 'count'}?{urlencode(parameters)}"
+        return f"/api/{'users' if self.limit else 'count'}?{urlencode(parameters)}&timeout_ms={timeout_ms}"
 
 
 def count_query(namespace: str, room: Hashable) -> Query:

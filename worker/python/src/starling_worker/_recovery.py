@@ -61,7 +61,7 @@ class Recovery:
         self.count_change(socket)
 
     def count_change(self, socket: Socket) -> None:
-        """Records that a join, a leave or an `IDENTIFY` was sent to the socket's node."""
+        """Records that a join or a leave was sent to the socket's node."""
         socket.connection.link.changes += 1
         if socket.recoverable:
             socket.recoverable.changes += 1

@@ -28,8 +28,9 @@ TIMEOUT_SECONDS = 30
 _CONNECT_SECONDS = 2
 # Longer than a node waits for a silent peer and for a room's owner together.
 _RESPONSE_SECONDS = 8
-# A query goes to the next address after this long. A node waits up to 1 s for a silent peer.
-_QUERY_SECONDS = 1.25
+# A query goes to the next address after `_QUERY_SECONDS`. That node waits `_PEER_MS` for the silent one.
+_QUERY_SECONDS = 0.9
+_PEER_MS = 600
 _LAST_QUERY_SECONDS = 2
 # A page of users has up to 1.6 MB.
 _MAX_RESPONSE = 4 << 20
@@ -128,7 +129,7 @@ class Sender:
 
     def query(self, query: Query) -> Json:
         """Returns the reply of the first address that has one. Each address gets one attempt."""
-        process, path = self._process(), query.path()
+        process, path = self._process(), query.path(_PEER_MS)
         channel, failures = process.take_idle(), dict[Address, Exception]()
         addresses = sorted(self._addresses, key=lambda each: each != channel.address)
         try:

@@ -155,8 +155,7 @@ class Sockets:
     def send_identity(self, socket: Socket) -> None:
         connection = socket.connection
         if socket.identity and connection.link.has_users:
-            connection.link.send(_outgoing.identify(connection.conn, socket.namespace, *socket.identity))
-            self.recovery.count_change(socket)
+            connection.link.send_change(_outgoing.identify(connection.conn, socket.namespace, *socket.identity))
 
     def enter_room(self, sid: str, namespace: str, room: Hashable) -> None:
         with self.lock:
