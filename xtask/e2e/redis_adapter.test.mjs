@@ -131,18 +131,18 @@ allow_publish = "anonymous"
     assert.ok((await total("starling_history_bytes")) - stored < 48 * 2 ** 20);
   });
 
-  test("a message to 100,000 rooms is refused, counted and logged, and the next one arrives", async () => {
+  test("a message to 100,000 rooms reaches their members, and is counted and logged instead of stored", async () => {
     const rooms = range(0, 100_000).map(String);
-    const sockets = (await members(rooms[0])).slice(0, 2);
-    const tooLarge = () => total("starling_bridge_dropped_total", { reason: "too_large" });
-    const before = await tooLarge();
-    emitter.to(rooms).emit("news", "refused");
-    emitter.to(rooms[0]).emit("news", "next");
-    for (const { heard } of sockets) {
-      await gets(heard, 1);
-      assert.deepEqual(heard, ["next"]);
-    }
-    assert.equal(await tooLarge(), before + 1);
+    const sockets = (await Promise.all(range(0, 10).map((n) => members(rooms[n * 11_111])))).flat();
+    const figures = () => Promise.all(["heap_allocated_bytes", "dropped_total", "bridge_unstored_total"].map((name) => total(`starling_${name}`)));
+    const [heap, dropped, unstored] = await figures();
+    emitter.to(rooms).emit("news", 1);
+    await until(() => sockets.every(({ heard }) => heard.length > 0), 120_000, () => "the message in every room");
+    for (const { heard } of sockets) await gets(heard, 1);
+    const [heapAfter, ...counts] = await figures();
+    assert.deepEqual(counts, [dropped, unstored + 1]);
+    // Stored, it would take about 85 MiB on each of the two nodes.
+    assert.ok(heapAfter - heap < 50 * 2 ** 20, `the heaps grew by ${heapAfter - heap} bytes`);
     await logs(/WARN.*more than 30000 rooms.*rooms=100000/);
   });
 

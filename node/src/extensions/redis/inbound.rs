@@ -4,11 +4,13 @@
 //! breaks them is counted, logged and dropped. Messages to one room are published in order of arrival. Unacknowledged
 //! publishes are bounded; at the bound the bridge stops reading, and messages wait in Redis.
 
-use std::{borrow::Cow, collections::VecDeque};
+use std::{borrow::Cow, collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use mesh::{LANE_SPARE_BYTES, LANES};
 use protocol::socketio::{Broadcast, DecodeError, DecoderLimits};
+use tokio::time::{sleep, timeout};
 
 use super::{Bridge, plain, recipients::Recipients};
 use crate::{
@@ -31,6 +33,13 @@ const BUFFERED_BYTES_MAX: usize = 16 * 1024 * 1024;
 const ENVELOPE_BYTES_MAX: usize = 1024 * 1024;
 /// The most rooms of a message that is stored. A room takes about 1 KiB of memory for as long as it has history.
 const STORED_ROOMS_MAX: usize = 30_000;
+/// The most bytes in one part of a message that is not stored, and the backlog of a lane at which the next part waits.
+/// A lane drops volatile messages at four times as much.
+const PACED_BYTES: usize = LANE_SPARE_BYTES / 4;
+/// About what the header and the list of earlier rooms add to a copy in such a part.
+const COPY_OVERHEAD_BYTES: usize = 768;
+/// How long a part waits for the lanes, so that one slow node cannot stop the bridge.
+const PACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The messages that were received from Redis and are not yet acknowledged by their rooms.
 pub(super) struct Inbound<'b> {
@@ -136,15 +145,24 @@ impl<'b> Inbound<'b> {
             return self.bridge.count(Ok(()));
         };
         let count = recipients.room_count();
-        let is_volatile = broadcast.volatile || count > STORED_ROOMS_MAX;
-        if is_volatile && !broadcast.volatile {
+        let is_unstored = count > STORED_ROOMS_MAX && !broadcast.volatile;
+        if is_unstored {
             self.bridge.context.metrics.bridge_unstored.inc();
             warn_limited!(rooms = count, "not storing a message from Redis to more than {STORED_ROOMS_MAX} rooms");
         }
         let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
         let args = event.args();
-        let size = Audience::rooms_max(args.weight());
-        for (emitter, rooms) in recipients.parts(if is_volatile { size } else { size.min(stored_part_size(count)) }) {
+        let size = if is_unstored {
+            PACED_BYTES.div_ceil(args.weight() + COPY_OVERHEAD_BYTES)
+        } else if broadcast.volatile {
+            Audience::ROOMS_MAX
+        } else {
+            stored_part_size(count)
+        };
+        for (emitter, rooms) in recipients.parts(size.min(Audience::rooms_max(args.weight()))) {
+            if is_unstored {
+                self.wait_for_lanes().await;
+            }
             let copies = rooms.len().max(1);
             let bytes = copies * args.weight();
             while !self.open.is_empty()
@@ -153,12 +171,26 @@ impl<'b> Inbound<'b> {
                 self.settle().await;
             }
             self.bridge.context.ready_for(&emitter).await;
-            let emitter = if is_volatile { emitter.volatile() } else { emitter };
+            let emitter = if is_unstored || broadcast.volatile { emitter.volatile() } else { emitter };
             let outcome = emitter.numeric_event(event.has_numeric_name()).publish(&name, &args);
             self.open.push_back(Open { outcome, copies, bytes });
             self.open_copies += copies;
             self.open_bytes += bytes;
         }
+    }
+
+    /// Waits until the earlier messages have mostly left this node. Volatile messages have no other backpressure.
+    async fn wait_for_lanes(&mut self) {
+        self.settle_open().await;
+        let context = &self.bridge.context;
+        let Some(mesh) = &context.mesh else { return };
+        let is_busy = |node| (0..LANES).any(|lane| mesh.queued_bytes(node, lane) > PACED_BYTES);
+        let drained = async {
+            while context.live_peers().into_iter().any(is_busy) {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let _ = timeout(PACE_TIMEOUT, drained).await;
     }
 }
 
