@@ -2,6 +2,7 @@
 //!
 //! Invariant: the only clusters ever contacted are the one that `--kubeconfig` names and the one that `own` starts.
 
+mod application;
 mod own;
 
 use crate::{chaos, image, install, run};
@@ -69,7 +70,7 @@ struct Trials {
     /// Megabytes of history that are stored before the trials and read back after each.
     #[arg(long, value_name = "MB", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
     history: u32,
-    /// Number of subscribers.
+    /// Number of subscribers. The trials with workers have a fixed load.
     #[arg(long, default_value_t = 1_500, value_parser = clap::value_parser!(u32).range(100..))]
     clients: u32,
     /// Messages a second, over all rooms.
@@ -145,6 +146,7 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
     }
     // Reject a misspelt name before minutes of building.
     let selected = run::output(run::command("node").arg(&main).arg("select").args(&trials.names))?;
+    let (with_workers, without): (Vec<&str>, Vec<&str>) = selected.lines().partition(|it| it.starts_with("workers-"));
     let mut settings = json!({
         "trials": trials,
         "folder": folder().join("results"),
@@ -169,20 +171,30 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
             let given = trials.released_binary.as_deref().map(existing_file);
             own.add_image(&given.unwrap_or_else(|| chaos::build_released(trials.debug))?, &[RELEASED_IMAGE])?;
         }
+        if !with_workers.is_empty() {
+            own.add_application()?;
+        }
         settings["cluster"] = json!({
             "own": true,
             "kubectl": "kubectl",
             "kubeconfig": own::KUBECONFIG,
-            "images": { "current": image::NAME, "next": NEXT_IMAGE, "released": RELEASED_IMAGE },
+            "images": {
+                "current": image::NAME,
+                "next": NEXT_IMAGE,
+                "released": RELEASED_IMAGE,
+                "application": application::NAME,
+            },
         });
         let mut script = own.script("run", cluster.ipv6)?;
         script.arg("node").arg(&main);
         script
     };
-    install::openssl()?;
-    settings["chaos"] = json!(chaos::build(trials.debug)?);
+    if !without.is_empty() {
+        install::openssl()?;
+        settings["chaos"] = json!(chaos::build(trials.debug)?);
+        program.env("STARLING_E2E", install::e2e()).env("STARLING_PYTHON", install::python()?);
+    }
     program.arg("run").arg(settings.to_string());
-    program.env("STARLING_E2E", install::e2e()).env("STARLING_PYTHON", install::python()?);
     Ok(program)
 }
 

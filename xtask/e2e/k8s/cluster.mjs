@@ -12,7 +12,7 @@ import { isIPv6 } from "node:net";
  * @property {string} kubectl
  * @property {string} kubeconfig
  * @property {string | null} [address] Where the node ports are reached.
- * @property {{ current: string, next: string, released: string | null }} images
+ * @property {{ current: string, next: string, released: string | null, application?: string }} images
  */
 
 /**

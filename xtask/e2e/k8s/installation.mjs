@@ -1,4 +1,4 @@
-// One installation of Starling in a namespace of its own, with its stored history and its clients.
+// One installation of Starling in a namespace of its own, with its stored history and its clients, or its workers.
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
@@ -30,6 +30,8 @@ export class Installation {
   source;
   /** @type {Pods} */
   pods;
+  /** @type {Pods | undefined} */
+  workers;
   /** @type {Record<string, import("./ports.mjs").Addresses>} */
   addresses = {};
   /** @type {Clients} */
@@ -57,14 +59,15 @@ export class Installation {
   }
 
   /**
-   * Installs three nodes. Unless the variant is `empty`, waits for them and stores the history.
+   * Installs three nodes. Unless the variant is `empty`, waits for them. Without workers, it also stores the history.
    * @param {Variant} variant
    */
   async install(variant) {
     const { from, history } = this.settings.trials;
     mkdirSync(this.folder);
     this.namespace = await this.cluster.createNamespace(this.#purpose);
-    this.pods = new Pods(this);
+    this.pods = new Pods(this, "statefulset.kubernetes.io/pod-name");
+    if (variant.workers) this.workers = new Pods(this, "app.kubernetes.io/name=starling-worker");
     if (variant.prefix) this.name = `${variant.prefix}-starling`;
     if (variant.tls) await this.issueCertificate("first");
     // The released version has no chart.
@@ -76,6 +79,7 @@ export class Installation {
     const keyFile = join(this.folder, "admin.key");
     this.#key = atob((await this.get("secret", this.source.keySecret)).data["admin.key"]).trim();
     writeFileSync(keyFile, this.#key, { mode: 0o600 });
+    if (variant.workers) return void (await this.healthy());
     const megabytes = Math.min(history, variant.historyMax ?? Infinity);
     this.clients = new Clients(this, { api: this.addresses.service.admin, keyFile, megabytes });
     if (variant.empty) return;
@@ -93,6 +97,7 @@ export class Installation {
    */
   update(changes) {
     this.#variant = { ...this.#variant, ...changes };
+    this.replicas = changes.nodes ?? this.replicas;
     return this.source.apply(this.#variant);
   }
 
@@ -103,7 +108,8 @@ export class Installation {
       const verdict = findings || "all intact";
       check(!findings, `read back ${this.#megabytes} MB of history, ${messages} messages: ${verdict}`);
     }
-    checkNone(this.pods.takeFailures(), "no container failed unexpectedly");
+    const failures = [this.pods, this.workers].flatMap((pods) => pods?.takeFailures() ?? []);
+    checkNone(failures, "no container failed unexpectedly");
   }
 
   /** Saves what Kubernetes knows about the installation, to explain a failure. */
@@ -116,6 +122,7 @@ export class Installation {
   async remove() {
     this.clients?.stop();
     this.pods?.stop();
+    this.workers?.stop();
     if (this.namespace) await this.kubectl("delete", "namespace", this.namespace, "--wait=false");
   }
 
@@ -205,7 +212,7 @@ export class Installation {
 
   /**
    * Waits until exactly the wanted pods exist, all are ready, and each reports a cluster of all of them that can lose
-   * a node. Returns the milliseconds until that state began.
+   * a node and is linked to all workers. Returns the milliseconds until that state began.
    */
   async healthy() {
     const began = performance.now();
@@ -233,6 +240,15 @@ export class Installation {
       if (liveNodes(report).length !== pods.length) throw new Error(`${name} knows only ${liveNodes(report)}`);
       if (!report.safe_to_lose_one) throw new Error(`${name} reports: ${report.unsafe_because}`);
     }
+    if (this.workers) await this.#assertLinked();
+  }
+
+  async #assertLinked() {
+    const [pods, wanted] = [this.workers.all(), this.#variant.workers];
+    const ready = pods.filter((pod) => pod.ready).length;
+    if (pods.length !== wanted || ready !== wanted) throw new Error(`${ready} of ${pods.length} workers are ready`);
+    const linked = await this.metric("starling_workers");
+    if (linked.some((count) => count !== wanted)) throw new Error(`the nodes have ${linked} workers`);
   }
 
   /**

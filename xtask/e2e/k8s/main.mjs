@@ -11,6 +11,7 @@ import * as scaling from "./trials/scaling.mjs";
 import * as settings from "./trials/settings.mjs";
 import * as startup from "./trials/startup.mjs";
 import * as updates from "./trials/updates.mjs";
+import * as workers from "./trials/workers.mjs";
 
 /**
  * @typedef {{ history: number, clients: number, rate: number, pauseMax: number }} Load
@@ -57,6 +58,11 @@ const TRIALS = [
   faults.redis,
   updates.upgrade,
   updates.upgradeStopped,
+  // xtask/src/k8s.rs recognizes these by the start of their names.
+  workers.newVersion,
+  workers.broken,
+  workers.roll,
+  workers.scale,
 ];
 
 /** @param {string[]} names */
@@ -74,6 +80,7 @@ function select(names) {
 function obstacle(trial, { cluster }) {
   if (trial.needsMachine && !cluster.own) return "it needs root on the node, so it cannot run with --kubeconfig";
   if (trial.install?.released && !cluster.images.released) return "it needs --released-image";
+  if (trial.install?.workers && !cluster.images.application) return "it needs the built-in cluster's images";
   return undefined;
 }
 

@@ -16,6 +16,9 @@ import { execute } from "./cluster.mjs";
  * @property {boolean} [tls] Serve the certificate in the Secret `starling-tls`.
  * @property {boolean} [redis] Bridge to a Redis on the node.
  * @property {number} [connectionsPerPod] Add the autoscaler, with this target.
+ * @property {number} [nodes] The number of nodes. Only with `workers`; other trials use `kubectl scale`.
+ * @property {number} [workers] Run this many workers, with the settings of the guide.
+ * @property {string} [version] Of the workers: see application.mjs.
  * @property {Record<string, string>} [env]
  * @property {Record<string, unknown>} [limits]
  *
@@ -26,7 +29,8 @@ const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 export const DRAIN_WINDOW_S = 5;
 export const REDIS_PORT = 6379;
 /** The test clients share one address. */
-const LIMITS = { per_ip: 0, per_ip_rate: 0, messages_per_second: 0, bytes_per_second: "0B", joins_per_second: 0 };
+const ADDRESS_LIMITS = { per_ip: 0, per_ip_rate: 0 };
+const LIMITS = { ...ADDRESS_LIMITS, messages_per_second: 0, bytes_per_second: "0B", joins_per_second: 0 };
 /** The test clients have no tokens, and publish without joining. */
 const NAMESPACE = {
   name: "/",
@@ -41,13 +45,28 @@ const BEHAVIOR = {
 
 export const newKey = () => randomBytes(32).toString("base64");
 
+/** @param {Record<string, string>} values */
+const variables = (values) => Object.entries(values).map(([name, value]) => ({ name: `STARLING_${name}`, value }));
+
+/**
+ * Writes a file of the guide to a folder, and returns its path.
+ * @param {string} name
+ * @param {string} folder
+ */
+function writeFromGuide(name, folder) {
+  const guide = readFileSync(join(ROOT, "docs/how-to/kubernetes.md"), "utf8");
+  writeFileSync(join(folder, name), guide.split(` file=${name}\n`)[1].split("```")[0]);
+  return join(folder, name);
+}
+
 /**
  * @param {Installation} installation
  * @param {Variant} variant
  */
 function environment({ settings, cluster }, variant) {
+  if (variant.workers) return variables({ DRAIN__WINDOW: `${DRAIN_WINDOW_S}s` });
   const redis = { BRIDGE__REDIS__URL: `redis://${cluster.socketAddress(REDIS_PORT)}`, BRIDGE__REDIS__MODE: "both" };
-  const values = {
+  return variables({
     AUTH__ANONYMOUS: "true",
     DRAIN__WINDOW: `${DRAIN_WINDOW_S}s`,
     // Clients detect a failed node quickly.
@@ -59,8 +78,7 @@ function environment({ settings, cluster }, variant) {
     STORE__HISTORY__TTL: "12h",
     ...(variant.redis && redis),
     ...variant.env,
-  };
-  return Object.entries(values).map(([name, value]) => ({ name: `STARLING_${name}`, value }));
+  });
 }
 
 /**
@@ -74,7 +92,7 @@ function image({ settings }, variant) {
   return { repository, tag };
 }
 
-/** The chart, with the values for a small cluster. It generates its own keys. */
+/** The chart, with the values for a small cluster and the guide's for workers. It generates its own keys. */
 export class Chart {
   keySecret = "starling-cluster-key";
   keyFile = "/etc/starling-key/admin.key";
@@ -94,12 +112,29 @@ export class Chart {
       config: { namespace: [NAMESPACE], limits: { ...LIMITS, ...variant.limits } },
       ...(variant.tls && { tls: { secretName: "starling-tls" } }),
       ...(connections && { autoscaling: { enabled: true, connections, behavior: BEHAVIOR } }),
+      ...(variant.workers && this.#workerValues(variant)),
     };
-    const [chart, file] = [join(ROOT, "k8s/chart"), join(this.#installation.folder, "values.json")];
+    const { folder } = this.#installation;
+    const [chart, file] = [join(ROOT, "k8s/chart"), join(folder, "values.json")];
     writeFileSync(file, JSON.stringify(values, null, 2));
     this.keySecret = `${this.#installation.name}-cluster-key`;
-    const files = ["--values", join(chart, "values-local.yaml"), "--values", file];
-    await this.helm("upgrade", "--install", prefix ?? "starling", chart, ...files);
+    const files = [join(chart, "values-local.yaml"), file];
+    if (variant.workers) {
+      const guide = ["values.yaml", "workers.yaml"].map((name) => writeFromGuide(name, folder));
+      files.unshift(join(chart, "values-production.yaml"), ...guide);
+    }
+    await this.helm("upgrade", "--install", prefix ?? "starling", chart, ...files.map((path) => `--values=${path}`));
+  }
+
+  /** @param {Variant} variant */
+  #workerValues({ nodes = 3, workers, version }) {
+    const { application } = this.#installation.settings.cluster.images;
+    return {
+      replicas: nodes,
+      requireSeparateMachines: false,
+      config: { limits: ADDRESS_LIMITS },
+      workers: { image: application, replicas: workers, env: [{ name: "VERSION", value: version }] },
+    };
   }
 
   /** @param {string[]} args */
@@ -141,7 +176,7 @@ export class Overlay {
   }
 
   async #createSecrets() {
-    const secrets = { "starling-cluster-key": ["cluster", "admin"], "starling-auth": ["jwt", "publish", "admin"] };
+    const secrets = { "starling-cluster-key": ["cluster", "admin", "worker"], "starling-auth": ["jwt", "publish", "admin"] };
     for (const [name, keys] of Object.entries(secrets)) {
       const stringData = Object.fromEntries(keys.map((key) => [`${key}.key`, newKey()]));
       await this.#installation.apply({ apiVersion: "v1", kind: "Secret", metadata: { name }, stringData });
@@ -157,14 +192,21 @@ export class Overlay {
   }
 
   /**
-   * The overlay's starling.toml, with the trials' limits and namespace.
+   * The overlay's starling.toml, with the trials' limits and their namespace or workers.
    * @param {string} k8s
    * @param {Variant} variant
    */
   #configuration(k8s, variant) {
-    const file = join(k8s, this.#name === "production" ? "overlays/production" : "base", "starling.toml");
-    const [beforeNamespaces] = readFileSync(file, "utf8").split(/^\[\[namespace]]$/m);
+    const read = (folder) => readFileSync(join(k8s, folder, "starling.toml"), "utf8");
+    const own = read(this.#name === "production" ? "overlays/production" : "base");
+    const [beforeNamespaces] = own.split(/^\[\[namespace]]$/m);
     const table = (values) => Object.entries(values).map(([key, value]) => `${key} = ${JSON.stringify(value)}`);
+    if (variant.workers) {
+      // As components/workers prescribes.
+      const [tables] = /^\[workers][^]*/m.exec(read("overlays/workers"));
+      const withoutAuth = beforeNamespaces.replace(/^\[auth][^[]*/m, "");
+      return [withoutAuth, tables, "[limits]", ...table(ADDRESS_LIMITS), ""].join("\n");
+    }
     const limits = table({ ...LIMITS, ...variant.limits });
     return [beforeNamespaces, "[[namespace]]", ...table(NAMESPACE), "[limits]", ...limits, ""].join("\n");
   }
@@ -191,6 +233,10 @@ export class Overlay {
       components.push(`${k8s}/components/hpa`);
       patches.push({ target: { kind: "HorizontalPodAutoscaler" }, patch: JSON.stringify(operations) });
     }
+    if (variant.workers) {
+      components.push(`${k8s}/components/workers`, `${k8s}/components/worker-pages`);
+      patches.push(...this.#workerPatches(variant));
+    }
     return {
       namePrefix: variant.prefix && `${variant.prefix}-`,
       resources: [`${k8s}/overlays/${this.#name}`],
@@ -199,5 +245,16 @@ export class Overlay {
       configMapGenerator: [{ name: "starling-config", behavior: "replace", files: ["starling.toml"] }],
       patches,
     };
+  }
+
+  /** @param {Variant} variant */
+  #workerPatches({ nodes = 3, workers, version }) {
+    const { application } = this.#installation.settings.cluster.images;
+    const [env, resources] = [[{ name: "VERSION", value: version }], { requests: { cpu: "250m" } }];
+    const template = { spec: { containers: [{ name: "worker", image: application, env, resources }] } };
+    return [
+      { kind: "StatefulSet", metadata: { name: "starling" }, spec: { replicas: nodes } },
+      { kind: "Deployment", metadata: { name: "starling-worker" }, spec: { replicas: workers, template } },
+    ].map((object) => ({ patch: JSON.stringify({ apiVersion: "apps/v1", ...object }) }));
   }
 }

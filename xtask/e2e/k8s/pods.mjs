@@ -1,4 +1,4 @@
-// Watches the nodes' pods: keeps their current state, saves their logs, and records every container that failed.
+// Watches the nodes' or the workers' pods: keeps their state, saves their logs, and records every container that failed.
 
 import { closeSync, openSync } from "node:fs";
 import { join } from "node:path";
@@ -29,6 +29,7 @@ export class Pods {
   #started = new Set();
   #failed = new Set();
   #installation;
+  #selector;
   /** @type {import("node:child_process").ChildProcess} */
   #watch;
   #stopped = false;
@@ -37,9 +38,13 @@ export class Pods {
   /** How often a pod became ready or stopped being ready. */
   readinessChanges = 0;
 
-  /** @param {import("./installation.mjs").Installation} installation */
-  constructor(installation) {
+  /**
+   * @param {import("./installation.mjs").Installation} installation
+   * @param {string} selector Of the pods' labels.
+   */
+  constructor(installation, selector) {
     this.#installation = installation;
+    this.#selector = encodeURIComponent(selector);
     this.#startWatch();
   }
 
@@ -67,7 +72,7 @@ export class Pods {
   #startWatch() {
     if (this.#stopped) return;
     const { cluster, namespace } = this.#installation;
-    const query = `watch=true&resourceVersion=${this.#version}&labelSelector=statefulset.kubernetes.io/pod-name`;
+    const query = `watch=true&resourceVersion=${this.#version}&labelSelector=${this.#selector}`;
     const path = `/api/v1/namespaces/${namespace}/pods?${query}`;
     this.#watch = cluster.follow(["get", "--raw", path], ["ignore", "pipe", "inherit"]);
     this.#watch.on("close", () => setTimeout(() => this.#startWatch(), REWATCH_MS));

@@ -2,6 +2,7 @@
 //!
 //! Invariant: Kubernetes and containerd are unpacked into the target directory, so no daemon starts on the machine.
 
+use super::application;
 use crate::{image, install, run};
 use anyhow::{Context as _, Result};
 use serde_json::json;
@@ -48,6 +49,11 @@ impl OwnCluster {
             names,
             &self.folder.join("images").join(format!("{}.tar", names.join("+").replace(':', "-"))),
         )
+    }
+
+    /// Writes the image of the trials' workers.
+    pub(super) fn add_application(&self) -> Result<()> {
+        application::write(&self.folder.join("images/application.tar"))
     }
 
     /// The command that runs `cluster.sh ACTION` for this cluster.
