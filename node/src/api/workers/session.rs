@@ -28,6 +28,7 @@ use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
     runtime::clock,
     shard::{context::Context, message::Message},
+    state::shutdown::Urgency,
     worker::{
         ProtocolError,
         batch::WorkerMessage,
@@ -187,12 +188,14 @@ async fn ping(link: &Link) -> End {
 /// Sends `CLUSTER` whenever it changes. Never returns.
 async fn announce(context: &Context, link: &Link, mut directory: Directory) -> End {
     let (mut links, mut sent) = (context.workers.subscribe(), Value::Null);
+    let mut draining = false;
     let mut checks = interval(CLUSTER_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = checks.tick() => directory.refresh(context).await,
             _ = links.changed() => {}
+            () = context.shutdown.reaches(Urgency::Paced), if !draining => draining = true,
         }
         let linked = links.borrow_and_update().clone();
         let ids = |keep: fn(&Hello) -> bool| -> Vec<&str> {
@@ -203,6 +206,7 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) -> E
             "workers": ids(|_| true),
             "revised": ids(Hello::is_revised),
             "guarded": context.workers.facts().is_guarded(),
+            "draining": draining,
         });
         if cluster != sent && !directory.nodes().is_empty() {
             link.send(Event::Cluster(&cluster));

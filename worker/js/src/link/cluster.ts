@@ -311,6 +311,7 @@ export class Cluster {
       this.#lastMembers = view.members = frame.body.nodes;
       view.workers = frame.body.workers;
       view.revised = frame.body.revised ?? [];
+      link.draining = frame.body.draining ?? false;
       this.#guarded ||= frame.body.guarded ?? false;
       this.#lastWorkers = [...this.workers];
       view.settle?.();

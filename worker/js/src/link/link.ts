@@ -68,6 +68,8 @@ export class Link {
   name: string;
   /** The node's revision of the protocol. */
   revision = 1;
+  /** Whether the node is shutting down. */
+  draining = false;
   readonly interest = new Interest();
   readonly #socket: Socket;
   readonly #handler: LinkHandler;

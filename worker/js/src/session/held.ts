@@ -91,7 +91,9 @@ export class HeldSessions {
     const held = this.#sessions.get(socket);
     if (!held) return;
     const others = this.#cluster.preferred.filter((link) => link.revised && link !== connectionOf(socket).link);
-    const backup = state ? others[Math.floor(Math.random() * others.length)] : undefined;
+    const staying = others.filter((link) => !link.draining);
+    const candidates = staying.length > 0 ? staying : others;
+    const backup = state ? candidates[Math.floor(Math.random() * candidates.length)] : undefined;
     for (const { position, previous, packet } of held.emits)
       backup?.sendAt(position, frames.emit(0, held.id, previous, packet));
     // A node that has closed the connection keeps the socket until now.

@@ -113,7 +113,10 @@ export type NodeFrame =
   | KeyFrame
   | StatusFrame
   | { kind: "welcome"; body: { node: Member["node"]; name: string; settings: NodeSettings } }
-  | { kind: "cluster"; body: { nodes: Member[]; workers: string[]; revised?: string[]; guarded?: boolean } }
+  | {
+      kind: "cluster";
+      body: { nodes: Member[]; workers: string[]; revised?: string[]; guarded?: boolean; draining?: boolean };
+    }
   | { kind: "relayed"; sender: string; bytes: Buffer }
   | { kind: "interest"; added: number[]; removed: number[] }
   | { kind: "ping" }

@@ -39,6 +39,7 @@ class Link:
         self.revision: int | None = None
         self.resumes = False
         self.recovers = False
+        self.draining = False
         self.interest = Interest()
         self.urgent = True
         self.changes = 0

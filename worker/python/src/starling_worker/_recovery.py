@@ -100,7 +100,7 @@ class Recovery:
         if socket.admission is not Admission.PENDING:
             others = [link for link in self._links.responsive() if link.recovers and link is not socket.connection.link]
             if state and others:
-                backup = random.choice(others)
+                backup = random.choice([link for link in others if not link.draining] or others)
                 for position, previous, packet in session.unconfirmed:
                     backup.send(_outgoing.position(position) + _outgoing.emit(0, socket.sid, previous, packet))
             report = session.claim, session.last, session.changes, state

@@ -321,6 +321,7 @@ class Worker:
             case Welcome():
                 self._welcome(link, frame.details)
             case Cluster():
+                link.draining = bool(frame.details.get("draining"))
                 self._discovery.update(link, frame.details)
                 self._discovered = True
                 self.profiler.note_cluster(frame.details)
