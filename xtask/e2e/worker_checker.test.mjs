@@ -239,6 +239,23 @@ test("coverage counts only what arrived", () => {
   assert.deepEqual(Object.entries(coverage(s.record)).filter(([, count]) => count > 0), [["history", 1]]);
 });
 
+/** The list was right at 9 s. It then gets these events of c0, each as `[at, online]`. */
+const stored = (...events) => (s) => {
+  const all = [[200, true], ...events].map(([at, online]) => ({ user: "c0", online, source: "w0", at }));
+  s.record.presence = { offlineAfter: 4000, events: all, comparisons: [{ at: 9000, missing: [], extra: [] }], visitors: [] };
+};
+const compared = (fields) => (s) => s.record.presence.comparisons.push({ at: 20_000, missing: [], extra: [], ...fields });
+const returnsAt = (at) => (s) => (s.client.connections[1].at = at);
+
+finds("not-listed", "a connected user who is not in the list", stored(), compared({ missing: ["c0"] }));
+finds("ghost", "a user in the list who has left", stored(), compared({ extra: ["c9"] }));
+finds("needless-event", "a repeated online in a deploy", stopWorker, stored([12_000, true]));
+finds("needless-event", "an offline after a quick reconnect", recover, returnsAt(12_000), stored([15_000, false]));
+finds("needless-event", "an event long after an absence", recover, stored([30_000, true]), compared());
+finds("needless-event", "an event long after a crash", killWorker, stored([30_000, true]), compared());
+allows("a repeated online after a crash", killWorker, stored([12_000, true]));
+allows("offline and online for a long absence", recover, stored([15_000, false], [15_100, true]));
+
 test("a plan depends only on its seed, and has every kind of step", () => {
   const names = (seed) => randomPlan(seed, undefined, new Options([]).setup()).map(({ name }) => name);
   assert.deepEqual(names(1), names(1));

@@ -7,6 +7,7 @@
 import { closeSync, openSync, writeSync } from "node:fs";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
+import { setTimeout as pause } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { now } from "./clock.mjs";
@@ -14,13 +15,14 @@ import { Documents } from "./documents.mjs";
 import { namespaceOf } from "./setup.mjs";
 
 const settings = JSON.parse(process.argv[2]);
-const { name, journal, groups, tick, packages, closeWindow, resume, recover, ownRecovery, signIn, routeBy, broken, dir } = settings;
+const { name, journal, groups, tick, packages, closeWindow, resume, recover, ownRecovery, signIn, routeBy, presence, broken, dir } = settings;
 const require = createRequire(`${packages}/js/package.json`);
 const { Server } = require("socket.io");
 const { useStarling } = require("starling-worker");
 
 let file = openSync(journal, "a");
 const write = (type, fields) => writeSync(file, `${JSON.stringify({ type, source: name, at: now(), ...fields })}\n`);
+const store = presence && openSync(`${dir}/presence.jsonl`, "a");
 const documents = new Documents(dir, write);
 const authorized = new WeakSet();
 /** The group of each connected socket whose user has signed in. */
@@ -43,6 +45,7 @@ const userOf = ({ auth, query, headers }) => parseUser(auth.user ?? query.user ?
 
 function authorize(socket, next) {
   authorized.add(socket);
+  if (presence && signIn === "handshake") starling.identify(socket, userOf(socket.handshake).client);
   if (!broken) return next();
   write("refused", {});
   setTimeout(next, 5, new Error("the database is unreachable"));
@@ -76,6 +79,7 @@ function signInByEvent(socket) {
     socket.once("disconnect", () => resolve({}));
     socket.once("sign_in", (text) => {
       const { client, group } = parseUser(text);
+      if (presence) starling.identify(socket, client);
       resolve({ user: client, edit: enterGroup(socket, client, group, true) });
     });
   });
@@ -123,9 +127,16 @@ function sendTraffic() {
   call("history", () => starling.history(`chat:${group}`, { last: 1, namespace: namespace.name }));
 }
 
+/** Appends to the list that all workers share. The pause is that of a database, during which the worker can be killed. */
+async function storeStatus(user, online) {
+  await pause(50);
+  writeSync(store, `${JSON.stringify({ user, online, source: name, at: now() })}\n`);
+}
+
 async function link(url) {
   starling = await useStarling(io, { url, name, resume, recover, onWarning: ({ code, message }) => console.error(code, message) });
   for (const namespace of new Set([null, ...Array(groups).keys()].map(namespaceFor))) namespace.use(authorize).on("connection", onConnection);
+  if (presence) for (const status of ["online", "offline"]) starling.on(status, ({ user }) => storeStatus(user, status === "online"));
   setInterval(sendTraffic, tick);
   process.once("SIGTERM", async () => {
     closing = true;

@@ -67,10 +67,13 @@ class Application(socketio.AsyncNamespace):
             write("refused")
             await asyncio.sleep(0.005)
             raise socketio.exceptions.ConnectionRefusedError("the database is unreachable")
-        if environ.get("starling.trial"):
-            return
         query = dict(parse_qsl(environ["QUERY_STRING"]))
         client, group = (query["label"], None) if "label" in query else user_of(environ, auth, query)
+        if SETTINGS.get("presence") and SETTINGS["signIn"] == "handshake":
+            await linked.wait()
+            starling.identify(sid, client, namespace=self.namespace)
+        if environ.get("starling.trial"):
+            return
         restored = bool(environ.get("starling.resumed") or environ.get("starling.recovered"))
         session = await self.get_session(sid)
         state = {"last": session.get("last"), "user": session.get("user"), "rooms": self.rooms(sid)}
@@ -82,7 +85,11 @@ class Application(socketio.AsyncNamespace):
             await self.enter_group(sid, user, group, is_new=not restored)
 
     async def on_sign_in(self, sid: str, text: str) -> None:
-        await self.enter_group(sid, *parse_user(text), is_new=True)
+        user, group = parse_user(text)
+        if SETTINGS.get("presence"):
+            await linked.wait()
+            starling.identify(sid, user, namespace=self.namespace)
+        await self.enter_group(sid, user, group, is_new=True)
 
     async def enter_group(self, sid: str, user: str, group: int | None, *, is_new: bool) -> None:
         await linked.wait()
@@ -173,12 +180,22 @@ async def send_traffic(tasks: asyncio.TaskGroup) -> None:
             tasks.create_task(read_history(f"chat:{group}", namespace))
 
 
+async def store_status(event: Any) -> None:
+    await asyncio.sleep(0.05)
+    entry = {"user": event.user, "online": event.online, "source": NAME, "at": time.monotonic() * 1000}
+    with open(f"{SETTINGS['dir']}/presence.jsonl", "a") as store:
+        store.write(f"{json.dumps(entry)}\n")
+
+
 async def run_command(command: str, url: str = "", group: int | None = None, **target: str) -> None:
     global starling
     if command == "link":
         # The packages from which an upgrade starts lack some of these options.
         options = {option: True for option in ("resume", "recover") if SETTINGS[option]}
         starling = await use_starling(sio, url=url, name=NAME, **options)
+        if SETTINGS.get("presence"):
+            starling.on("online", store_status)
+            starling.on("offline", store_status)
         linked.set()
     elif command == "quiet":
         quiet.set()

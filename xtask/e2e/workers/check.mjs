@@ -4,6 +4,7 @@ import { calls } from "./check/calls.mjs";
 import { deliveries, historyOrder, sourceKindOf } from "./check/deliveries.mjs";
 import { documents, edits, handovers } from "./check/documents.mjs";
 import { handshakes, shares } from "./check/handshakes.mjs";
+import { presence } from "./check/presence.mjs";
 import { indexed } from "./check/record.mjs";
 import { hasLagged, requests } from "./check/requests.mjs";
 import { admissions, connections } from "./check/sessions.mjs";
@@ -17,7 +18,7 @@ const MISSING = ["lost", "not-handled", "no-ack"];
 
 export function check(raw) {
   const record = indexed(raw);
-  const found = [...record.failures, ...calls(record), ...historyOrder(record), ...documents(record), ...shares(record)];
+  const found = [...record.failures, ...calls(record), ...historyOrder(record), ...documents(record), ...shares(record), ...presence(record)];
   for (const client of record.clients) {
     for (const find of [connections, admissions, deliveries, requests, users, handshakes, edits]) {
       for (const violation of find(record, client)) found.push({ client, ...violation });
@@ -40,6 +41,7 @@ export function coverage(raw) {
   }
   const count = (type) => record.entries(type).length;
   if (record.routed) counts["saved edits"] = record.documents?.edits.flat().length ?? 0;
+  if (record.presence) counts["offline events"] = record.presence.events.filter(({ online }) => !online).length;
   if (record.newcomers.length > 0) counts["refusals by a broken worker"] = count("refused");
   if (record.releasedRecovery && record.steps[0].released && !record.steps[0].mixed) counts["recoveries of released sessions"] = upgraded(record);
   return { ...counts, requests: count("handled"), "client acks": count("ack"), calls: count("returned") };

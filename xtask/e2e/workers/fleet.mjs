@@ -11,19 +11,23 @@ import { Node, formed, freePorts } from "../lib/cluster.mjs";
 import { freeze } from "../lib/freeze.mjs";
 import { until } from "../lib/wait.mjs";
 import { now } from "./clock.mjs";
-import { workerOptions } from "./setup.mjs";
+import { offlineAfter, workerOptions } from "./setup.mjs";
 
 export const WAIT_MS = 60_000;
 /** A node's report on its peers can be this old. */
 const REPORT_AGE_MS = 2500;
 const ROUTE_BY = { query: "query:document", namespace: "namespace" };
 const settingsFor = ({ routeBy, tls }) => `
-workers = { enabled = true, history = ["chat:*"], timeout = "12s"${routeBy ? `, route_by = "${ROUTE_BY[routeBy]}"` : ""} }
+workers.enabled = true
+workers.history = ["chat:*"]
+workers.timeout = "12s"
+${routeBy ? `workers.route_by = "${ROUTE_BY[routeBy]}"` : ""}
 socketio = { ping_interval = "3s", ping_timeout = "10s" }
 limits = { per_ip = 0, per_ip_rate = 0 }
 drain.window = "1s"
 ${tls ? `server.tls = ${table(tls)}` : ""}
 `;
+const presenceSettingsFor = (options) => (options.presence ? `workers.offline_after = "${offlineAfter(options)}ms"\ncluster.presence_ghost = "2s"\n` : "");
 const entriesOf = (journal) => readFileSync(journal, "utf8").split("\n").slice(0, -1).map((line) => JSON.parse(line));
 
 export class Fleet {
@@ -61,7 +65,7 @@ export class Fleet {
 
   /** Starts three workers and the nodes at once, so that the workers have to wait. A version is `{binary, packages, release}`. */
   async start(version) {
-    writeFileSync(this.#path("starling.toml"), settingsFor(this.#options));
+    writeFileSync(this.#path("starling.toml"), settingsFor(this.#options) + presenceSettingsFor(this.#options));
     writeFileSync(this.#path("cluster.key"), randomBytes(32).toString("hex"), { mode: 0o600 });
     const { nodes: count } = this.#options;
     const ports = await freePorts(count + 1);
@@ -99,12 +103,12 @@ export class Fleet {
 
   /** Starts a worker's process, which then waits for `linkWorker`. */
   async loadWorker({ packages, release, broken = false } = this.#options.current) {
-    const { language, python, groups, tick, closeWindow, signIn, routeBy, dir } = this.#options;
+    const { language, python, groups, tick, closeWindow, signIn, routeBy, presence, dir } = this.#options;
     const [index, name] = [this.#workers.length, `w${this.#workers.length}`];
     const journal = this.#path(`${name}.jsonl`);
     writeFileSync(journal, "");
     const [program, script] = language === "python" ? [python, "application.py"] : [process.execPath, "application.mjs"];
-    const settings = { name, journal, groups, tick, packages, closeWindow, signIn, routeBy, dir, broken, ...workerOptions(this.#options, release) };
+    const settings = { name, journal, groups, tick, packages, closeWindow, signIn, routeBy, presence, dir, broken, ...workerOptions(this.#options, release) };
     const child = spawn(program, [fileURLToPath(new URL(script, import.meta.url)), JSON.stringify(settings)], {
       stdio: ["pipe", "pipe", openSync(this.#path(`${name}.log`), "w")],
       env: { ...process.env, PYTHONPATH: join(packages, "python/src"), PYTHONDONTWRITEBYTECODE: "1" },

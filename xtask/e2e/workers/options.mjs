@@ -12,6 +12,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --sign-in event       Users sign in by an event, and the application keeps that in a closure. Needs a level without resume
   --route-by KIND       Each group of clients edits one document, whose key is in the query or is the namespace
   --round-trip MS       The delay of the clients' networks (0)
+  --presence WHEN       Compare the list of online users after each step, or only the last; off for released versions (each)
   --seed N              The order of the steps, and their targets (1)
   --clients N           (1000)
   --steps N             The number of steps (each kind once)
@@ -27,7 +28,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
 
 WORKER_PACKAGES names a built worker/ folder to test instead of this tree's.`;
 export const ORDERS = ["nodes-first", "workers-first"];
-const SHORT_SIZE = ["--clients", "30", "--in-flight", "3000"];
+const SHORT_SIZE = ["--clients", "30", "--in-flight", "3000", "--presence", "last"];
 const SHORT = [
   "--level both --kinds replace-worker,kill-worker,silent-drop,remove-offline,switch-user,kill-node",
   "--level default --sign-in event --round-trip 80 --kinds restart-workers",
@@ -37,7 +38,7 @@ const SHORT_BY_LANGUAGE = {
   js: ["--level recover --route-by query --kinds restart-node+replace-worker", "--level both --own-recovery --kinds silent-drop,broken-version"],
   python: ["--level recover --route-by namespace --kinds deploy"],
 };
-const STRINGS = "language level sign-in route-by round-trip seed clients steps kinds in-flight from order dir check examples";
+const STRINGS = "language level sign-in route-by round-trip presence seed clients steps kinds in-flight from order dir check examples";
 const FLAGS = "own-recovery short upgrade help";
 const typed = (type, names) => names.split(" ").map((name) => [name, { type }]);
 
@@ -95,6 +96,9 @@ export class Options {
     if (ownRecovery && (language !== "js" || !level.recovery)) throw new Error("--own-recovery needs Node.js workers, and --level recover or both");
     if (signIn === "event" && level.resume) throw new Error("--sign-in event needs --level default or recover: a closure does not resume");
     const routeBy = this.choice("route-by", [undefined, "query", "namespace"]);
-    return { language, ...level, ownRecovery, signIn, routeBy, roundTrip: this.number("round-trip", 0) };
+    const when = this.choice("presence", ["each", "last", "off"]);
+    // No release has presence.
+    const presence = when === "off" || this.#values.upgrade ? undefined : when;
+    return { language, ...level, ownRecovery, signIn, routeBy, presence, roundTrip: this.number("round-trip", 0) };
   }
 }

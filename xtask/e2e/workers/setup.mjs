@@ -8,6 +8,7 @@
  * @property {boolean} ownRecovery whether that is by socket.io's `connectionStateRecovery` instead of `recover`
  * @property {"handshake" | "event"} signIn
  * @property {"query" | "namespace" | undefined} routeBy with it, each group of clients edits one document
+ * @property {"each" | "last"} [presence] with it, workers name users and keep a list, which is compared after each step or the last
  * @property {number} roundTrip of the clients' networks, in milliseconds
  * @property {number} groups
  * @property {number} nodes
@@ -30,6 +31,12 @@ export const RELEASES = {
 
 /** @type {(setup: Pick<Setup, "routeBy">, group: number | null) => string} */
 export const namespaceOf = ({ routeBy }, group) => (routeBy === "namespace" && group !== null ? `/document-${group}` : "/");
+
+/**
+ * The nodes' `workers.offline_after` in milliseconds, which is longer than a client takes to reconnect.
+ * @type {(options: {inFlight: number}) => number}
+ */
+export const offlineAfter = ({ inFlight }) => inFlight + 3000;
 
 /**
  * The options with which a worker of this release, or of this tree, runs at the setup's level.

@@ -7,6 +7,7 @@ import { now } from "./clock.mjs";
 import { savedEdits } from "./documents.mjs";
 import { Fleet, WAIT_MS } from "./fleet.mjs";
 import { sendNewcomers } from "./newcomers.mjs";
+import { Presence } from "./presence.mjs";
 import { namespaceOf } from "./setup.mjs";
 import { shuffler } from "./steps.mjs";
 
@@ -21,6 +22,7 @@ export class Trial {
   #record;
   #fleet;
   #shuffle;
+  #presence;
   #clients = [];
   #published = [];
   #publishes = 0;
@@ -33,6 +35,7 @@ export class Trial {
     this.#record = { ...setup, start: now(), startedOn: Date.now(), steps: [], faults: [], additions: [], newcomers: [], lags: [], failures: [] };
     this.#fleet = new Fleet(options, this.#record);
     this.#shuffle = shuffler(`targets ${options.seed}`);
+    this.#presence = options.presence && new Presence(options);
   }
 
   get fleet() {
@@ -97,6 +100,7 @@ export class Trial {
       const deadline = now() + DRAIN_MS;
       do await pause(1000);
       while (isInFlight(this.snapshot()) && now() < deadline);
+      if (this.#options.presence === "last") await this.#presence.compare(this.#clients);
       if (this.#record.routed) await this.#collectDocuments();
     } catch (error) {
       this.fail("stuck", error);
@@ -119,15 +123,18 @@ export class Trial {
   /** The record so far. Except for `journal` and `clients`, its lists are the trial's own, and not copies. */
   snapshot() {
     const journal = [...this.#fleet.journals(), ...this.#published];
-    return { ...this.#record, end: now(), journal, clients: this.#clients.flatMap(({ records }) => records) };
+    return { ...this.#record, end: now(), journal, presence: this.#presence?.record, clients: this.#clients.flatMap(({ records }) => records) };
   }
 
   async #step({ name, double, mixed, released, run }) {
     const { steps, start } = this.#record;
     console.log(`${((now() - start) / 1000).toFixed(1).padStart(6)} s  step ${steps.length}: ${name}`);
     steps.push({ name, double, mixed, released, from: now() });
-    await run(this);
+    const isStart = steps.length === 1;
+    const changeVisitors = () => this.#presence?.changeVisitors(() => this.nextNode());
+    await (isStart ? run(this).then(changeVisitors) : Promise.all([run(this), changeVisitors()]));
     await this.settle();
+    if (isStart || this.#options.presence === "each") await this.#presence?.compare(this.#clients);
     await pause(1000);
     for (const [why, count] of Object.entries(await this.#fleet.refusedRecoveries())) console.log(`            ${count} not recovered: ${why}`);
   }
