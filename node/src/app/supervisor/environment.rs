@@ -17,6 +17,8 @@ use tokio::process::Command;
 use crate::config::{KeyRole, KeyRow, Launch, NodeConfig, read_api_key};
 
 const PRELOAD: &str = "node_modules/starling-worker/dist/cjs/preload.js";
+/// The npm package with the `starling` command, which depends on the package with the preload.
+const COMMAND_PACKAGE: &str = "node_modules/starling-gateway";
 /// The commands that certainly start a Node.js application.
 const NODE_COMMANDS: [&str; 6] = ["node", "npm", "npx", "pnpm", "yarn", "tsx"];
 
@@ -69,12 +71,28 @@ impl Environment {
         Ok(command)
     }
 
-    /// Searches as Node.js does from the application's directory, and then beside this program.
     fn preload(&self) -> Option<PathBuf> {
-        let directory = self.directory.canonicalize().ok()?;
-        let beside = env::current_exe().ok().and_then(|program| Some(program.parent()?.parent()?.join("lib/starling")));
-        directory.ancestors().chain(beside.as_deref()).map(|folder| folder.join(PRELOAD)).find(|file| file.is_file())
+        find_preload(&self.directory.canonicalize().ok()?, &env::current_exe().unwrap_or_default())
     }
+}
+
+/// Prefers the application's packages to those that npm or `cargo xtask install` has installed with this `program`.
+fn find_preload(directory: &Path, program: &Path) -> Option<PathBuf> {
+    let among_packages = |from: &Path| {
+        // pnpm shows the dependencies of a package only from that package's real directory.
+        resolve(from, PRELOAD).or_else(|| resolve(&resolve(from, COMMAND_PACKAGE)?.canonicalize().ok()?, PRELOAD))
+    };
+    among_packages(directory).or_else(|| {
+        if program.iter().any(|name| name == "node_modules") {
+            return among_packages(program);
+        }
+        Some(program.parent()?.parent()?.join("lib/starling").join(PRELOAD)).filter(|file| file.is_file())
+    })
+}
+
+/// Searches upwards, as Node.js does.
+fn resolve(from: &Path, path: &str) -> Option<PathBuf> {
+    from.ancestors().map(|folder| folder.join(path)).find(|found| found.exists())
 }
 
 /// The address at which a process on this machine reaches the admin port.
