@@ -1,6 +1,6 @@
 //! `cargo xtask reloads`: deploys an unmodified chat with `starling reload`, under load, in Chromium and behind Caddy.
 //!
-//! The trial is `worker/js/test/run/trial.mjs`.
+//! The trial is `worker/js/test/run/trial.mjs`. `xtask/e2e/launch_time.mjs` measures what `run` adds to the start.
 
 use crate::{install, run};
 use anyhow::Result;
@@ -24,7 +24,7 @@ pub(crate) struct Options {
     binary: Option<PathBuf>,
 }
 
-/// Returns whether no event was lost, no request failed and no process was left.
+/// Returns whether no event was lost, no request failed, no process was left and the start was fast enough.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let Options { reloads, clients, requests, binary } = options;
     install::npm()?;
@@ -33,9 +33,14 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         Some(binary) => std::path::absolute(binary)?,
         None => run::build_dist()?.join("starling"),
     };
-    let mut trial = run::command("node");
-    trial.arg("--test-reporter=spec").arg(install::worker_js()?.join("test/run/trial.mjs"));
+    let worker = install::worker_js()?;
+    let script = |file: PathBuf| {
+        let mut node = run::command("node");
+        node.arg("--test-reporter=spec").arg(file).env("STARLING_BIN", &binary);
+        node
+    };
+    let starts_fast = run::tee(&mut script(install::e2e().join("launch_time.mjs")))?.success;
+    let mut trial = script(worker.join("test/run/trial.mjs"));
     trial.args([format!("--reloads={reloads}"), format!("--clients={clients}"), format!("--requests={requests}")]);
-    trial.env("STARLING_BIN", binary).env("CHROMIUM", install::chromium()?);
-    Ok(run::tee(&mut trial)?.success)
+    Ok(run::tee(trial.env("CHROMIUM", install::chromium()?))?.success && starts_fast)
 }
