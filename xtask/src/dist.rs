@@ -1,19 +1,22 @@
 //! `cargo xtask dist`: the files of a release, in `target/artifacts`.
 //!
-//! Invariants: the archive and the image contain the same server; the same sources and binaries give the same bytes;
-//! `SHA256SUMS` is written last, so a failed run leaves none.
+//! Invariants: all files for one architecture contain the same server; the same sources and binaries give the same
+//! bytes; `SHA256SUMS` is written last, so a failed run leaves none.
 
+mod gateway;
 mod packages;
+mod programs;
 
 use crate::archive::{self, Owner};
 use crate::image::{self, Libraries};
-use crate::{notices, run};
+use crate::run::{self, Finished};
+use crate::{binaries, install, notices};
 use anyhow::{Context, Result, ensure};
+use programs::Programs;
 use std::path::{Path, PathBuf};
 
 /// The size limit of the shipped server.
 const SERVER_BYTES_MAX: u64 = 25 << 20;
-const PROGRAMS: [&str; 2] = ["starling", "loadtest"];
 const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
 /// The tracked files that the archive contains: the manual and the compose example.
 const MANUAL: [&str; 8] = [
@@ -29,45 +32,51 @@ const MANUAL: [&str; 8] = [
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Take `starling` and `loadtest` from this folder instead of building them.
+    /// Pack this machine's `starling` and `loadtest` from this folder instead of building static ones.
     #[arg(long, value_name = "FOLDER")]
     binaries: Option<PathBuf>,
+    /// Build only for this machine's architecture and glibc, which needs no other Rust target.
+    #[arg(long, conflicts_with = "binaries")]
+    native: bool,
 }
 
 /// Writes the files of a release. Every failure is an error, so the result is never `Ok(false)`.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    let out = run::target().join("artifacts");
+    let (out, stripped) = (run::target().join("artifacts"), tempfile::tempdir()?);
     run::empty_folder(&out)?;
-    let binaries = match &options.binaries {
-        Some(folder) => std::path::absolute(folder)?,
-        None => run::build_dist()?,
+    let builds = match &options.binaries {
+        Some(folder) => vec![Programs::of_host(&std::path::absolute(folder)?, stripped.path())?],
+        None if options.native => vec![Programs::of_host(&run::build_dist()?, stripped.path())?],
+        None => Programs::build_static()?,
     };
-    let name = format!("starling-{}-linux-{}", env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
-    let work = tempfile::tempdir()?;
-    let folder = work.path().join(&name);
-    let server = folder.join("starling");
-    copy_programs(&binaries, &folder)?;
-    let server_bytes = server.metadata()?.len();
-    check_size(server_bytes)?;
-    let libraries = Libraries::of(&server)?;
-    libraries.check_publishable()?;
-    add_documents(&folder)?;
-    compress(work.path(), &name, &out.join(format!("{name}.tar.gz")))?;
-    image::write(&server, &[image::NAME], &out.join(format!("{name}-image.tar")))?;
-    archive::put(&out, &format!("{name}-image-sources.txt"), libraries.notice())?;
+    for programs in &builds {
+        let server_bytes = programs.server().metadata()?.len();
+        check_size(server_bytes)?;
+        let architecture = programs.architecture().name;
+        println!("The server for {architecture} has {:.1} MiB.", mib(server_bytes));
+        let name = format!("starling-{}-linux-{architecture}", env!("CARGO_PKG_VERSION"));
+        write_archive(programs, &name, &out)?;
+        if architecture == std::env::consts::ARCH {
+            write_image(programs, &name, &out)?;
+        } else {
+            install::programs(&[(&format!("qemu-{architecture}"), "qemu-user")])?;
+        }
+    }
     packages::write(&out)?;
+    gateway::write(&builds, &out)?;
+    ensure!(gateway::test(&out)?.success, "the packages failed their test");
     write_checksums(&out)?;
-    println!("{} is ready. The server has {:.1} MiB.", out.display(), mib(server_bytes));
+    println!("{} is ready.", out.display());
     Ok(true)
 }
 
-fn copy_programs(from: &Path, to: &Path) -> Result<()> {
-    for program in PROGRAMS {
-        archive::copy(&from.join(program), to, program)?;
-        // Binaries of another profile still have their symbols.
-        run::check(run::command("strip").arg(to.join(program)))?;
-    }
-    Ok(())
+/// Packs the development build as a release is packed, and runs the test of the npm packages and the wheels.
+pub(crate) fn test_packages() -> Result<Finished> {
+    binaries::build()?;
+    let (out, stripped) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    packages::workers(out.path())?;
+    gateway::write(&[Programs::of_host(&binaries::folder(), stripped.path())?], out.path())?;
+    gateway::test(out.path())
 }
 
 fn check_size(server_bytes: u64) -> Result<()> {
@@ -76,27 +85,34 @@ fn check_size(server_bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Adds the manual, the licences and the system requirements to a folder that holds the programs.
-fn add_documents(folder: &Path) -> Result<()> {
-    copy_tracked(&run::root(), &MANUAL, folder)?;
-    copy_tracked(&run::root(), &LICENCES, folder)?;
-    archive::put(folder, "NOTICES", notices::of(&["node", "loadtest"])?)?;
-    let headers = run::output(run::command("objdump").arg("-p").args(PROGRAMS).current_dir(folder))?;
-    let (major, minor) = newest_glibc(&headers).context("the programs refer to no version of glibc")?;
+/// Packs the programs with the manual, the licences and the system requirements.
+fn write_archive(programs: &Programs, name: &str, out: &Path) -> Result<()> {
+    let work = tempfile::tempdir()?;
+    let folder = work.path().join(name);
+    programs.copy_to(&folder)?;
+    copy_tracked(&run::root(), &MANUAL, &folder)?;
+    copy_tracked(&run::root(), &LICENCES, &folder)?;
+    archive::put(&folder, "NOTICES", notices::of(&["node", "loadtest"])?)?;
+    let needs = match programs.glibc() {
+        Some((major, minor)) => format!("glibc {major}.{minor} or newer (see `ldd --version`), and libgcc_s"),
+        None => "no shared library".to_owned(),
+    };
     let text = include_str!("dist/INSTALL.txt")
         .replace("{version}", env!("CARGO_PKG_VERSION"))
-        .replace("{architecture}", std::env::consts::ARCH)
-        .replace("{glibc}", &format!("{major}.{minor}"));
-    archive::put(folder, "INSTALL.txt", text)
+        .replace("{architecture}", programs.architecture().name)
+        .replace("{needs}", &needs);
+    archive::put(&folder, "INSTALL.txt", text)?;
+    compress(work.path(), name, &out.join(format!("{name}.tar.gz")))
 }
 
-/// The newest glibc symbol version in the output of `objdump -p`, which is the oldest glibc that can load the files.
-fn newest_glibc(headers: &str) -> Option<(u32, u32)> {
-    let version = |word: &str| {
-        let mut numbers = word.strip_prefix("GLIBC_")?.split('.');
-        Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
-    };
-    headers.split_whitespace().filter_map(version).max()
+/// Writes the image, and the sources of its shared libraries if it has any.
+fn write_image(programs: &Programs, name: &str, out: &Path) -> Result<()> {
+    if programs.glibc().is_some() {
+        let libraries = Libraries::of(&programs.server())?;
+        libraries.check_publishable()?;
+        archive::put(out, &format!("{name}-image-sources.txt"), libraries.notice())?;
+    }
+    image::write(&programs.server(), &[image::NAME], &out.join(format!("{name}-image.tar")))
 }
 
 /// Copies the files below `from` that git tracks and that match `patterns`, so that no local file, such as a key, ships.
@@ -137,12 +153,6 @@ mod tests {
     fn a_server_above_the_size_limit_is_an_error() {
         assert!(check_size(25 << 20).is_ok());
         assert!(check_size((25 << 20) + 1).unwrap_err().to_string().contains("the limit is 25 MiB"));
-    }
-
-    #[test]
-    fn glibc_versions_are_compared_as_numbers() {
-        assert_eq!(newest_glibc("07 GLIBC_2.9\n02 GLIBC_2.34\n03 GLIBC_2.2.5\nGLIBC_PRIVATE GCC_4.2.0"), Some((2, 34)));
-        assert_eq!(newest_glibc("GCC_3.0"), None);
     }
 
     #[test]

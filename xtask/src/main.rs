@@ -64,7 +64,7 @@ enum Command {
     CheckMacos(macos::Options),
     /// Build the container image: target/image.tar, and the folder that the Dockerfile copies.
     Image(image::Options),
-    /// Build the files of a release in target/artifacts: archive, image, client packages, chart and checksums.
+    /// Build the files of a release in target/artifacts: archives, image, npm packages, wheels, chart and checksums.
     Dist(dist::Options),
     /// Build and install what `starling run` needs: the server, and the worker package for Node.js.
     Install(local_install::Options),

@@ -15,10 +15,18 @@ const HEAD: &str = "\
 Starling is licensed under the MIT licence or the Apache licence 2.0, at your option. It includes the following software.
 
 The standard library of Rust: MIT OR Apache-2.0, https://github.com/rust-lang/rust
+In static programs, musl: MIT, https://musl.libc.org
+In static programs, the runtime library of Zig: MIT, https://ziglang.org
+In static programs, libunwind: Apache-2.0 WITH LLVM-exception, https://llvm.org
 ";
-/// Our own code and the code embedded in our crates, each with its licence file.
-const OWN: [(&str, &str); 3] =
-    [("Starling", "LICENSE-MIT"), ("Starling", "LICENSE-APACHE"), ("socket.io-client", "node/assets/client/README.md")];
+/// Our own code and the code embedded in our programs, each with its licence file.
+const OWN: [(&str, &str); 5] = [
+    ("Starling", "LICENSE-MIT"),
+    ("Starling", "LICENSE-APACHE"),
+    ("socket.io-client", "node/assets/client/README.md"),
+    ("musl", "packaging/licences/musl.txt"),
+    ("Zig", "packaging/licences/zig.txt"),
+];
 
 #[derive(Deserialize)]
 struct Metadata {
@@ -96,7 +104,7 @@ mod tests {
         let notices = of(&["node"]).unwrap();
         let is_named = |name: &str| notices.lines().any(|line| line.starts_with(&format!("{name} ")));
         assert!(is_named("sled") && is_named("foca") && !is_named("proptest"));
-        for words in ["Mozilla Public License", "Jason Evans", "Guillermo Rauch"] {
+        for words in ["Mozilla Public License", "Jason Evans", "Guillermo Rauch", "Rich Felker"] {
             assert!(notices.contains(words), "{words}");
         }
     }

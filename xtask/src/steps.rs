@@ -13,7 +13,7 @@ mod workers;
 use crate::binaries::with_binaries;
 use crate::counts::{self, Count};
 use crate::run::Finished;
-use crate::{apps, chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
+use crate::{apps, chaos, clock, compat, dist, docs, fuzz, install, instructions, kube, run, tidy};
 use Work::{Build, Split, Whole};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
@@ -119,6 +119,7 @@ const STEPS: &[Step] = &[
     step("worker-js", "socket.io applications run behind real nodes", Split(workers::js)),
     step("worker-py", "python-socketio applications run behind real nodes", Split(workers::python)),
     step("docs", "the commands in README.md and docs/ succeed", Whole(docs::run)),
+    step("installs", "the npm packages and the wheels install without Rust and run a chat", Whole(installs)),
     step("promises", "revocation, token expiry and reload meet their documented time limits", Whole(promises)),
     step("browser", "the chat page, the demo, the Admin UI and a report in a headless browser", Whole(browser)),
     step("chaos", "real nodes scale and are killed; clients see one order and lose nothing", Whole(chaos::short)),
@@ -218,6 +219,10 @@ fn packages() -> Result<Count> {
     install::client()?;
     install::worker_js()?;
     Ok(Count::ONE)
+}
+
+fn installs() -> Result<Count> {
+    counted(&dist::test_packages()?, counts::node)
 }
 
 fn fmt() -> Result<Count> {

@@ -72,7 +72,7 @@ const REST: &[Stage] = &[
     &[Lane::Normal(&["install", "packages"]), Lane::Normal(&[BUILD])],
     &[
         Lane::Background(&["simulation", "instructions", "doctest"]),
-        Lane::Normal(&["e2e-js", "k8s"]),
+        Lane::Normal(&["e2e-js", "k8s", "installs"]),
         Lane::Normal(&["e2e-python", "worker-js", "worker-py", "docs", "nextest"]),
     ],
     // The compiler uses the time that the trials leave idle.
