@@ -36,7 +36,7 @@ use crate::{
     },
     worker::{
         batch::{JointReply, Share, Shared},
-        command::{Action, Broadcast, Bulk, BulkAction, Change, Publish},
+        command::{Action, Admit, Broadcast, Bulk, BulkAction, Change, Publish},
         link::Link,
         packet::{Kind, Packet},
     },
@@ -76,14 +76,7 @@ impl<G: Host> Executor<'_, G> {
         let socket_in = |namespace: &str| self.gateway.clients().socket_in(key, namespace);
         match action {
             Action::Write { volatile, packet } => self.write(key, &packet, volatile),
-            Action::Admit(admit) => {
-                let Parts { workers: Workers { connections, .. }, env, .. } = self.gateway.parts();
-                self.link.admissions().note_admitted(env.context.workers.admissions());
-                if connections.moves().is_offered(key, &admit.namespace) {
-                    connections.origins_mut().note_admitted(key, &admit.namespace, self.link);
-                }
-                Admission::new(self.gateway, self.now).admit(key, self.link, admit);
-            }
+            Action::Admit(admit) => self.admit(key, admit),
             Action::Emit { socket: id, position, previous, packet } => {
                 if let Some(socket) = socket_in(packet.namespace()).filter(|socket| socket.socket == id) {
                     let source = self.link.hello().source();
@@ -144,6 +137,15 @@ impl<G: Host> Executor<'_, G> {
             }
             Action::Close => close(self.gateway, key, CloseReason::ServerClose, self.now),
         }
+    }
+
+    fn admit(&mut self, key: ConnKey, admit: Admit) {
+        let Parts { workers: Workers { connections, .. }, env, .. } = self.gateway.parts();
+        self.link.admissions().note_admitted(env.context.workers.admissions());
+        if connections.moves().is_offered(key, &admit.namespace) {
+            connections.origins_mut().note_admitted(key, &admit.namespace, self.link);
+        }
+        Admission::new(self.gateway, self.now).admit(key, self.link, admit);
     }
 
     fn write(&mut self, key: ConnKey, packet: &Packet, volatile: bool) {
