@@ -34,6 +34,7 @@ mod run;
 mod scripts;
 mod server;
 mod sim;
+mod soak;
 mod steps;
 mod store;
 mod tidy;
@@ -76,8 +77,8 @@ enum Command {
     Instructions(instructions::Options),
     /// Time the hot functions in a release build.
     Micro,
-    /// Load three nodes and check order, loss, duplicates, a late join and an idle node.
-    ClusterSoak(scripts::Soak),
+    /// Run five nodes and three workers for an hour of random operations; checks that nothing is lost or grows.
+    Soak(soak::Options),
     /// Connect 45,000 clients in small rooms to three nodes and kill one; checks that all recover and nothing is lost.
     Crowd(bench::crowd::Options),
     /// Flood one room on three nodes, also over a slow link; checks that nothing is lost and quiet rooms stay
@@ -150,7 +151,7 @@ fn main() -> ExitCode {
         Command::Bench(options) => bench::command(&options),
         Command::Instructions(options) => instructions::command(&options),
         Command::Micro => instructions::time(),
-        Command::ClusterSoak(options) => scripts::run("soak.mjs", &options),
+        Command::Soak(options) => soak::command(&options),
         Command::Crowd(options) => bench::crowd::command(&options),
         Command::HotRoom => scripts::run("hot_room.mjs", &()),
         Command::AnyNode(options) => scripts::run_with_balancers("any_node.mjs", &options),

@@ -7,10 +7,15 @@ use crate::{install, run};
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
+use std::process::Command;
 
 /// Builds the binaries and runs a script. Returns whether it succeeded.
 pub(crate) fn run(name: &str, options: &impl Serialize) -> Result<bool> {
-    let mut script = install::release_script(name)?;
+    run_prepared(&mut install::release_script(name)?, options)
+}
+
+/// Like [`run()`], for a script that needs more than the binaries.
+pub(crate) fn run_prepared(script: &mut Command, options: &impl Serialize) -> Result<bool> {
     println!("{}, commit {}", run::machine()?, run::commit()?);
     Ok(run::tee(script.args(arguments(options)?))?.success)
 }
@@ -27,20 +32,6 @@ fn arguments(options: &impl Serialize) -> Result<Vec<String>> {
         format!("--{}={}", name.replace('_', "-"), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
     };
     Ok(options.as_object().into_iter().flatten().map(argument).collect())
-}
-
-/// Options of `cargo xtask cluster-soak`.
-#[derive(Args, Serialize)]
-pub(crate) struct Soak {
-    /// Duration of the load in seconds.
-    #[arg(long, default_value_t = 60)]
-    seconds: u32,
-    /// Messages a second, over all publishers.
-    #[arg(long, default_value_t = 200)]
-    rate: u32,
-    /// Members, spread over the three nodes.
-    #[arg(long, default_value_t = 300)]
-    members: u32,
 }
 
 /// Options of `cargo xtask any-node`.
