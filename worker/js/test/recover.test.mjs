@@ -67,6 +67,30 @@ describe("recover", () => {
     }
   });
 
+  test("sessions keep their unreceived events when two nodes stop at once", async () => {
+    const [stopping, staying] = [nodes.slice(0, 2), nodes[2]];
+    const { io } = await start();
+    const clients = await Promise.all(range(12).map((n) => connect(stopping[n % 2], { transports: ["websocket"] })));
+    for (const client of clients) {
+      client.io.engine.transport.ws.pause();
+      io.sockets.sockets.get(client.id).emit("n", 0);
+    }
+    await Promise.all(stopping.map((node) => node.stop()));
+    for (const client of clients) {
+      const { ws } = client.io.engine.transport;
+      client.io.engine.close();
+      ws.terminate();
+      client.io.uri = staying.url;
+    }
+    await eventually(() => clients.every((client) => !client.connected));
+    await Promise.all(clients.map((client) => next(client.connect(), "connect")));
+    const recovered = clients.filter((client) => client.recovered);
+    await Promise.all(stopping.map((node) => node.start()));
+    await harness.healed(nodes);
+    assert.equal(recovered.length, clients.length);
+    await eventually(() => clients.every((client) => received(client, "n").length === 1));
+  });
+
   test("a recovery that is in middleware when its worker stops is repeated by the next one", async () => {
     const waiting = [];
     const old = await start((io) =>
