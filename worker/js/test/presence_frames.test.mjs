@@ -82,6 +82,15 @@ test("a query needs a SYNC only after a change", async (t) => {
   assert.deepEqual([await starling.count(), syncs()], [count, 1]);
 });
 
+test("the time in which the caller blocks the event loop does not count", async (t) => {
+  const count = { sockets: 1, users: 1, complete: true };
+  const script = (kind, r, socket) => kind === COUNT && socket.write(reply(r.u32(), count));
+  const { starling } = await scripted(t, script, { revision: 4 });
+  const result = starling.count();
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2000);
+  assert.deepEqual(await result, count);
+});
+
 test("an overloaded node gets fewer than 64 queries, and the results are incomplete", async (t) => {
   let queries = 0;
   const { starling, links } = await scripted(t, (kind) => kind === COUNT && queries++, { revision: 4 });

@@ -27,7 +27,7 @@ type Reply = { body: object };
 
 interface Query {
   readonly selection: Selection;
-  readonly deadline: number;
+  deadline: number;
   readonly result: Promise<Result>;
   settle(outcome: Result | StarlingError): void;
   isSettled: boolean;
@@ -70,7 +70,13 @@ export class Queries {
   #create(selection: Selection, key: string): Query {
     let resolve: (result: Result) => void, reject: (error: StarlingError) => void;
     const result = new Promise<Result>((...settlers) => ([resolve, reject] = settlers));
-    const timer = setTimeout(() => query.settle(this.#expired(selection)), DEADLINE_MS);
+    let timer: NodeJS.Timeout | undefined;
+    // A blocked event loop must not use up the time before the query is sent, or hide a reply that has arrived.
+    setImmediate(() => {
+      if (query.isSettled) return;
+      query.deadline = performance.now() + DEADLINE_MS;
+      timer = setTimeout(() => setImmediate(() => query.settle(this.#expired(selection))), DEADLINE_MS);
+    });
     const settle = (outcome: Result | StarlingError) => {
       if (query.isSettled) return;
       query.isSettled = true;
@@ -82,7 +88,7 @@ export class Queries {
       if (outcome instanceof StarlingError) reject(outcome);
       else resolve(outcome);
     };
-    const deadline = performance.now() + DEADLINE_MS;
+    const deadline = Infinity;
     const query: Query = { selection, deadline, result, settle, isSettled: false, isStale: false, tried: new Map() };
     return query;
   }
