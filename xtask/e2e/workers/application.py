@@ -10,6 +10,7 @@ import signal
 import sys
 import time
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -180,11 +181,10 @@ async def send_traffic(tasks: asyncio.TaskGroup) -> None:
             tasks.create_task(read_history(f"chat:{group}", namespace))
 
 
-async def store_status(event: Any) -> None:
+async def store_status(store: int, event: Any) -> None:
     await asyncio.sleep(0.05)
     entry = {"user": event.user, "online": event.online, "source": NAME, "at": time.monotonic() * 1000}
-    with open(f"{SETTINGS['dir']}/presence.jsonl", "a") as store:
-        store.write(f"{json.dumps(entry)}\n")
+    os.write(store, f"{json.dumps(entry)}\n".encode())
 
 
 async def run_command(command: str, url: str = "", group: int | None = None, **target: str) -> None:
@@ -194,8 +194,9 @@ async def run_command(command: str, url: str = "", group: int | None = None, **t
         options = {option: True for option in ("resume", "recover") if SETTINGS[option]}
         starling = await use_starling(sio, url=url, name=NAME, **options)
         if SETTINGS.get("presence"):
-            starling.on("online", store_status)
-            starling.on("offline", store_status)
+            store = os.open(f"{SETTINGS['dir']}/presence.jsonl", os.O_WRONLY | os.O_APPEND)
+            for status in ("online", "offline"):
+                starling.on(status, partial(store_status, store))
         linked.set()
     elif command == "quiet":
         quiet.set()
