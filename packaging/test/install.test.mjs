@@ -4,7 +4,7 @@
 // Python with pip in `WORKER_PYTHON`.
 
 import assert from "node:assert/strict";
-import { existsSync, readdirSync, readFileSync, renameSync } from "node:fs";
+import { existsSync, readFileSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { chat, inPackage } from "../../worker/js/test/run/harness.mjs";
@@ -133,15 +133,13 @@ test("npm", async (t) => {
   });
 });
 
-test("pnpm installs the worker and this platform's server as dependencies, and hoists neither", async (t) => {
+test("pnpm installs the worker and the server as dependencies, and hoists neither", async (t) => {
   const project = await emptyProject(t);
-  // The overrides take the place of a registry.
+  // The overrides take the place of a registry. pnpm does not filter local files by platform.
   const overrides = Object.fromEntries(Object.entries(tarballs).map(([name, path]) => [name, `file:${path}`]));
   project.write("package.json", JSON.stringify({ pnpm: { overrides } }));
   await project.check(...PNPM, "add", "--config.hoist=false", tarballs["starling-gateway"], ...LIBRARIES);
   assert.ok(!existsSync(join(project.folder, "node_modules/starling-worker")));
-  const installed = readdirSync(join(project.folder, "node_modules/.pnpm")).map((name) => name.split("@")[0]);
-  assert.deepEqual(installed.filter((name) => name.startsWith("starling-gateway-")), [SERVER]);
   await deploy(project, [LAUNCHER]);
 });
 
