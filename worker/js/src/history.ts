@@ -40,10 +40,13 @@ export class History {
   /** A failure in the cluster does not reject: in a `connection` handler that would end the process. */
   async join(socket: Socket, room: string, range: JoinOptions): Promise<JoinResult> {
     const wanted = this.#validate(String(room), range);
-    const fields = {
-      ...(this.#sessions.isRestoredIn(socket, String(room)) ? { last: 0 } : wanted),
-      positions: Boolean(range.positions),
-    };
+    const isRestored = this.#sessions.isRestoredIn(socket, String(room));
+    const fields = { ...(isRestored ? { last: 0 } : wanted), positions: Boolean(range.positions) };
+    if (isRestored && this.#sessions.mayEndAnyTime(socket)) {
+      // The socket gets the room's events already, so the request can wait until the node has the socket.
+      await admittedConnection(socket)?.link.sync();
+      if (!this.#sessions.isRestoredIn(socket, String(room))) return NOTHING;
+    }
     const connection = admittedConnection(socket);
     if (!connection) {
       if (!isInMiddleware(socket)) return NOTHING;

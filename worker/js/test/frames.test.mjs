@@ -19,8 +19,8 @@ const NODE = {
   enter: (conn, id, text = "0") => w.begin(4).u64(conn).str("/").str(id).packet(packet(text)),
   data: (conn, text) => w.begin(5).u64(conn).packet(packet(text)),
   closed: (conn) => w.begin(8).u64(conn).str("transport close"),
-  restore: (conn, namespace, id, claim, saved, text) =>
-    w.begin(19).u64(conn).str(namespace).str(id).u64(claim).strings(["room"]).bytes(saved).packet(packet(text)),
+  restore: (conn, namespace, id, claim, saved, text, rooms = ["room"]) =>
+    w.begin(19).u64(conn).str(namespace).str(id).u64(claim).strings(rooms).bytes(saved).packet(packet(text)),
   release: (conn) => w.begin(20).u64(conn).u32(1000).u8(0),
   evict: (id, claim) => w.begin(21).u32(1).str("/").str(id).u64(claim),
   moved: (conn, pending, ended) => w.begin(22).u64(conn).u8(pending).strings(ended).str("ping timeout"),
@@ -38,6 +38,7 @@ const WORKER = {
   75: (r) => `bulk join ${target(r)} ${[r.u8(), r.strings()][1]}`,
   76: (r) => `bulk leave ${target(r)} ${[r.u8(), r.strings()][1]}`,
   77: (r) => `bulk disconnect ${target(r)}`,
+  79: (r) => `join with history ${[r.u32(), r.u64()][1]}`,
   85: () => "stop",
   87: (r) => `save ${[r.u64(), r.str(), r.bytes()][2]}`,
   88: (r) => `released ${r.u64()}`,
@@ -253,6 +254,22 @@ test("a recovered socket joins its session's rooms even if its ADMIT crosses the
   assert.equal(node.find("join"), undefined);
   io.sockets.sockets.get("ann").join("later");
   await node.got("join 1");
+});
+
+test("a recovered socket joins a room of its session with history only when the node has the socket", async (t) => {
+  const { io, starling, node } = await start(t, { recover: true });
+  io.on("connection", (socket) => {
+    void starling.join(socket, "chat", { last: 10 });
+    if (socket.id === "ann") node.send("closed", 1);
+  });
+  for (const [conn, id] of [[1, "ann"], [2, "bob"]]) {
+    node.send("open", conn);
+    await node.got(`accept ${conn}`);
+    node.send("restore", conn, "/", id, 4, state({ pid: "", claim: 0 }), `0{"pid":"${"p".repeat(22)}"}`, ["chat"]);
+  }
+  await node.got("park");
+  await node.got("join with history 2");
+  assert.equal(node.find("join with history 1"), undefined);
 });
 
 test("an event in the socket's middleware reaches its handler while the worker closes, and its emit the node", async (t) => {

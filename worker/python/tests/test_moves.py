@@ -26,7 +26,7 @@ from starling_worker._wire import (
 from test_revisions import BROADCAST, HELLO, RELEASED, SAVE, SYNC, Rig, sent
 
 ACCEPT, ADMIT, CLOSE, STOP, PARK, EVICTED, TRIED, CLAIMED, VACATED = 66, 69, 72, 85, 93, 94, 95, 96, 97
-JOIN, BULK_JOIN = 70, 75
+JOIN, BULK_JOIN, JOIN_HISTORY = 70, 75, 79
 REQUEST = {"method": "GET", "url": "/", "headers": [], "address": "", "secure": False, "transport": "polling"}
 KEY, MOVE = "0123456789abcdef", "server shutting down"
 
@@ -245,3 +245,16 @@ def test_join_applies_to_the_session_until_the_node_has_admitted_a_recovered_soc
     rig.receive(frame(13, u32(frames[1][1].u32()), document({})))
     rig.sio.enter_room("id", "second")
     assert kinds(rig.first) == [JOIN]
+
+
+@pytest.mark.parametrize(("crossing", "expected"), [((), [JOIN_HISTORY]), ((closed(),), [])])
+def test_join_with_history_of_a_restored_room_waits_until_the_node_has_the_socket(crossing, expected):
+    rig, connect = serving(recover=True), packet(Packet('0{"pid":"AAAAAAAAAAAAAAAAAAAAAA"}'))
+    restore = frame(19, u64(1), text("/"), text("id"), u64(4), texts(["chat"]), blob(_state.encode({})), connect)
+    rig.receive(frame(3, u64(1), document(REQUEST)), restore)
+    joined = rig.worker.sockets.join_with_history("id", "/", "chat", {"last": 10}, False)
+    syncs = sent(rig.first, SYNC, JOIN_HISTORY)
+    assert {kind for kind, _ in syncs} == {SYNC}
+    rig.receive(*crossing, *(frame(13, u32(sync.u32()), document({})) for _, sync in syncs))
+    assert [kind for kind, _ in sent(rig.first, JOIN_HISTORY)] == expected
+    assert joined.done() == bool(crossing)

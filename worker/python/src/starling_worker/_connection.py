@@ -154,6 +154,10 @@ class Connection:
     unplaced: bool = False
     """It has been released, and no worker can take it now."""
 
+    @property
+    def is_ending(self) -> bool:
+        return bool(self.has_cause or self.ended or self.link.failure)
+
 
 # The sockets whose disconnect handlers run in this context although their sessions go on.
 released_sids: ContextVar[frozenset[str]] = ContextVar("released_sids", default=frozenset())

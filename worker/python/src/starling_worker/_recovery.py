@@ -51,8 +51,7 @@ class Recovery:
 
     def change_room(self, socket: Socket, room: str, joins: bool) -> None:
         session, connection = socket.recoverable, socket.connection
-        is_ending = connection.has_cause or connection.ended or connection.link.failure
-        if session and (session.parked or session.in_transit or is_ending):
+        if session and (session.parked or session.in_transit or connection.is_ending):
             # A `JOIN` or `LEAVE` that arrives after the socket's end would prevent the recovery.
             bulk = _outgoing.bulk_join if joins else _outgoing.bulk_leave
             self._links.send_change(bulk(Target(socket.namespace, [socket.sid]), room))

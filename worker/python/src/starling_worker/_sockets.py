@@ -238,7 +238,7 @@ class Sockets:
                 raise StarlingError("not_connected", f"{sid!r} is not connected to {namespace} on this worker")
             if not self._links.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
-            link, conn = socket.connection.link, socket.connection.conn
+            link = socket.connection.link
             if positions and link.revision == 1:
                 raise unsupported("positions")
             if socket.connection.stand_in:
@@ -256,25 +256,41 @@ class Sockets:
                 {"positions": True} if positions else {}
             )
             self.admit_early(socket)
-            was_member = self.is_member(socket, room)
-            self._server.manager.basic_enter_room(sid, namespace, room)
+            if room in socket.restored_rooms and socket.recoverable and socket.recoverable.in_transit:
+                # A request that crossed the socket's end would prevent the next recovery, and this one can wait.
+                def on_sync(_: object) -> None:
+                    with self.lock:
+                        is_connected = self.find(sid, namespace) is socket and not socket.connection.is_ending
+                        if is_connected and room in socket.restored_rooms:
+                            self._request_history(socket, room, query, joined)
+                        else:
+                            joined.set_result(UNCONFIRMED_JOIN)
 
-            def on_reply(outcome: Reply | StarlingError) -> None:
-                if isinstance(outcome, Reply):
-                    joined.set_result(parse_joined(outcome))
-                elif outcome.code == LINK_LOST:
-                    # A node that was only paused still performs the join. Otherwise the socket is disconnected.
-                    joined.set_result(UNCONFIRMED_JOIN)
-                else:
-                    if not was_member and self.find(sid, namespace):
-                        self.leave_room(sid, namespace, room)
-                    joined.set_exception(outcome)
-
-            request = self._links.requests.next_id()
-            frame = _outgoing.join_history(request, conn, namespace, room, query)
-            self._links.requests.send(link, request, frame, on_reply, Until.SILENCE)
-            self.recovery.count_change(socket)
+                self._links.requests.call(link, _outgoing.sync).add_done_callback(on_sync)
+            else:
+                self._request_history(socket, room, query, joined)
             return joined
+
+    def _request_history(self, socket: Socket, room: str, query: Json, joined: "Future[Joined]") -> None:
+        sid, namespace, connection = socket.sid, socket.namespace, socket.connection
+        was_member = self.is_member(socket, room)
+        self._server.manager.basic_enter_room(sid, namespace, room)
+
+        def on_reply(outcome: Reply | StarlingError) -> None:
+            if isinstance(outcome, Reply):
+                joined.set_result(parse_joined(outcome))
+            elif outcome.code == LINK_LOST:
+                # A node that was only paused still performs the join. Otherwise the socket is disconnected.
+                joined.set_result(UNCONFIRMED_JOIN)
+            else:
+                if not was_member and self.find(sid, namespace):
+                    self.leave_room(sid, namespace, room)
+                joined.set_exception(outcome)
+
+        request = self._links.requests.next_id()
+        frame = _outgoing.join_history(request, connection.conn, namespace, room, query)
+        self._links.requests.send(connection.link, request, frame, on_reply, Until.SILENCE)
+        self.recovery.count_change(socket)
 
     def _own_stand_in(self, sid: Hashable, namespace: str) -> Socket | None:
         socket = self._stand_ins.get((sid, namespace))
