@@ -44,7 +44,8 @@ pub(super) static SUITE: Suite = Suite {
             clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.\n\n\
             `Recovery cost` and `Presence` use that application too, with all servers on core 0. The memory is \
             resident memory, 12 s after a garbage collection. The stock servers get their users from \
-            `fetchSockets()`. Every socket has another user, and each time is the median of the calls in 3 s.\n\n\
+            `fetchSockets()`. Each socket has a different user, and each time is the median of the calls in \
+            3 s.\n\n\
             [The notation](benchmarks.md#method) is that of the other benchmarks.",
     file: "docs/benchmarks-workers.md",
     options: " --workers",
