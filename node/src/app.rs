@@ -121,6 +121,8 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     key::retired::load(&context);
     let vetting = api::workers::vetting::Vetting(&context);
     vetting.load();
+    let presence_use = api::workers::presence_use::PresenceUse(&context);
+    presence_use.load();
     let configuration = ConfigReloader::new(&context, services.api_keys.clone(), set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port is served from before the first client until after the last, so startup and shutdown can be
@@ -142,6 +144,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = api::workers::readiness::watch(&context) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
+        () = anti_entropy::run_anti_entropy(&context, &presence_use) => Ok(()),
         () = api::workers::emitters::hub::run(&context) => Ok(()),
         () = journals::expire(&context) => Ok(()),
         () = context.old_peers.watch(context.mesh.as_ref(), context.node) => Ok(()),

@@ -7,6 +7,7 @@
 //! | `dispatch` | Passes a link's commands to the shards, within the link's budgets |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
 //! | `edits`, `queries` | Run the requests that concern no single shard |
+//! | `presence_use` | Remembers that the application handles `online` and `offline` |
 //! | `vetting` | Decides which workers serve clients |
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
 //! | `directory` | The admin addresses and the workers of all nodes |
@@ -19,6 +20,7 @@ mod edits;
 pub(crate) mod emitters;
 mod exporting;
 mod journaling;
+pub(crate) mod presence_use;
 mod queries;
 pub(crate) mod readiness;
 mod session;

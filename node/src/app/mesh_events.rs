@@ -25,7 +25,7 @@ use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
     api::{
-        workers::{directory, vetting::Vetting},
+        workers::{directory, presence_use::PresenceUse, vetting::Vetting},
         zones,
     },
     auth::Revoked,
@@ -156,6 +156,7 @@ impl Peers {
                 let known = match kind {
                     directory::KIND => directory::reply(&self.context),
                     Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
+                    PresenceUse::KIND => replicated_set::handle(&PresenceUse(&self.context), update),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     crate::state::old_peers::KIND => Some(Vec::new()),

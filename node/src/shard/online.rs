@@ -16,7 +16,7 @@
 //! | `listeners` | The workers that receive the events |
 //! | `saved` | A standalone node's copy, which outlasts the history |
 //!
-//! Invariant: a node opens no bucket until a worker with a handler for these events has linked to it.
+//! Invariant: a node opens no bucket until the cluster has had a worker with a handler for these events.
 
 mod bucket;
 mod listeners;
@@ -50,7 +50,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// The buckets that one shard owns.
 #[derive(Default)]
 pub(crate) struct Online {
-    /// The rooms whose slots run on this shard. Empty until a worker listens.
+    /// The rooms whose slots run on this shard. Empty until a worker has listened.
     rooms: Vec<(u8, RoomKey)>,
     buckets: BTreeMap<u8, Bucket>,
     /// The buckets that have had an input in this turn.
@@ -63,7 +63,7 @@ impl Online {
     /// Updates the workers that receive the events.
     pub(crate) fn note_workers(&mut self, env: &Env, now: Instant) {
         self.listeners.update(env.context.workers.links());
-        if self.listeners.is_empty() {
+        if !env.context.workers.uses_presence() {
             return;
         }
         if self.next_tick.replace(now).is_none() {
@@ -79,7 +79,7 @@ impl Online {
         if let Some(bucket) = self.buckets.get_mut(&number) {
             // The members of a node that has failed are removed only after a grace period.
             let left_at = env.context.absences.down_since(node).unwrap_or(now);
-            bucket.note_user(user, left_at + env.settings.config.workers.offline_after, slots);
+            bucket.note_member(id, user, left_at + env.settings.config.workers.offline_after, slots);
             self.changed.insert(number);
         }
     }

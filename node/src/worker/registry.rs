@@ -4,7 +4,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use tokio::sync::watch;
@@ -36,6 +36,7 @@ pub(crate) struct Registry {
     admitting: CancellationToken,
     journal: Journal,
     facts: Facts,
+    uses_presence: AtomicBool,
     emitted: Inbox,
     reconnects: Reconnects,
     admissions: Totals,
@@ -109,6 +110,16 @@ impl Registry {
 
     pub(crate) fn facts(&self) -> &Facts {
         &self.facts
+    }
+
+    /// Whether the cluster has ever had a worker with a handler for `online` or `offline`.
+    pub(crate) fn uses_presence(&self) -> bool {
+        self.uses_presence.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether that was new.
+    pub(crate) fn note_presence_use(&self) -> bool {
+        !self.uses_presence.swap(true, Ordering::Relaxed)
     }
 
     pub(crate) fn journal(&self) -> &Journal {

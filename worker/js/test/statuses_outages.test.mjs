@@ -1,7 +1,7 @@
 // The events `online` and `offline` when nodes are cut off, frozen or down. The last event of each user must be true.
 
 import assert from "node:assert/strict";
-import { rmSync } from "node:fs";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { startCluster } from "../../../xtask/e2e/lib/cluster.mjs";
@@ -10,6 +10,8 @@ import * as harness from "./lib/harness.mjs";
 import { SETTINGS, signIn, startOffice } from "./lib/users.mjs";
 
 const { eventually, range } = harness;
+
+const inDataDir = (node, name) => join(node.flags[node.flags.indexOf("--data-dir") + 1], name);
 
 /** The users whose last event is `online`, as sorted text. */
 function online(statuses) {
@@ -37,12 +39,24 @@ describe("online and offline on a single node", () => {
       await startOffice(nodes, { statuses });
       const { users } = await signInAll(nodes, statuses, signal);
       await node.stop(signal);
-      if (expires) rmSync(join(node.flags[node.flags.indexOf("--data-dir") + 1], "history"), { recursive: true });
+      if (expires) rmSync(inDataDir(node, "history"), { recursive: true });
       await node.start();
       await signIn(node, users[0]);
       await eventually(() => online(statuses) === users[0]);
     });
   }
+
+  test("offline comes for a user whose record has expired, although later records are left", async () => {
+    const [statuses, [node]] = [[], nodes];
+    await startOffice(nodes, { statuses });
+    await signIn(node, "ann");
+    await eventually(() => statuses.includes("ann online"));
+    await node.stop("SIGTERM");
+    // This is the copy of Ann's bucket.
+    writeFileSync(inDataDir(node, "online/200.json"), '["ann", "earlier"]');
+    await node.start();
+    await eventually(() => statuses.includes("earlier offline"));
+  });
 });
 
 describe("online and offline in a cluster", () => {
@@ -57,6 +71,16 @@ describe("online and offline in a cluster", () => {
     await eventually(() => online(statuses) === users.filter((_, n) => n % 3 !== 2).join());
     thaw();
     await eventually(() => online(statuses) === users.join());
+  });
+
+  test("a node that starts while no worker runs learns that it must keep the records", async () => {
+    const { starling } = await startOffice(nodes, { statuses: [] });
+    await starling.close();
+    const file = inDataDir(nodes[0], "presence.json");
+    await nodes[0].stop("SIGTERM");
+    rmSync(file);
+    await nodes[0].start();
+    await eventually(() => existsSync(file));
   });
 
   test("all users are online again after a partition, except those who left during it", async () => {

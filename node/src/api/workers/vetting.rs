@@ -4,6 +4,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use super::presence_use::PresenceUse;
 use crate::{
     config::StoreKind,
     metrics::WorkerLinkEnd,
@@ -37,6 +38,9 @@ impl Vetting<'_> {
         facts.check_path(profile, &self.profiles(|link| link.hello().id != id), path)?;
         if facts.learn(profile, path) {
             anti_entropy::persist(self.0, self);
+        }
+        if profile.has_presence() && self.0.workers.note_presence_use() {
+            anti_entropy::persist(self.0, &PresenceUse(self.0));
         }
         Ok(())
     }

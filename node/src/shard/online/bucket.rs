@@ -91,13 +91,14 @@ impl Bucket {
         &self.room
     }
 
-    /// Handles a change among a user's members. Without any, the user goes offline at `offline_at`.
-    pub(super) fn note_user(&mut self, user: &str, offline_at: Instant, slots: &impl Slots) {
+    /// Handles a member of a user that has entered or left. One that has left keeps the user online until `offline_at`.
+    pub(super) fn note_member(&mut self, id: &str, user: &str, offline_at: Instant, slots: &impl Slots) {
         let Some(Loaded { statuses, .. }) = &mut self.loaded else { return };
+        if !slots.listed(&self.room, id).any(|listed| listed == id) {
+            statuses.note_left(user, offline_at);
+        }
         if slots.listed(&self.room, &members::prefix(user)).next().is_some() {
             statuses.note_connected(user);
-        } else {
-            statuses.note_left(user, offline_at);
         }
     }
 
@@ -147,7 +148,10 @@ impl Bucket {
             let want = Want::Page { limit: u32::MAX, since: *next, reverse: true };
             *token = Some(slots.read(self.number, &self.room, want));
         }
-        let Some(Loaded { statuses, full, .. }) = self.loaded.as_mut().filter(|_| !is_outdated) else { return };
+        let Some(Loaded { statuses, full, .. }) = &mut self.loaded else { return };
+        if is_outdated {
+            return statuses.forget_visitors(now);
+        }
         // The other side has reported this side's users as offline, and its records of that may be overwritten.
         if merged_at(returns.long).is_some_and(|at| now < at + AFTERMATH) && self.repeated_for != returns.long {
             self.repeated_for = returns.long;
@@ -178,15 +182,16 @@ impl Bucket {
             self.io = Io::Reading { token: None, records, next: Some((oldest.n, Some(page.lineage))) };
             return;
         }
-        let is_first = self.loaded.is_none();
-        let mut known = if records.is_empty() && is_first { Saved::read(env, self.number) } else { Known::new() };
+        // Records expire one by one, so those that are left may name only some of the users in the copy.
+        let mut known = if self.loaded.is_none() { Saved::read(env, self.number) } else { Known::new() };
         records.into_iter().rev().for_each(|record| record.apply(&mut known));
         let read = (slots.term(&self.room), now);
+        let connected = slots.listed(&self.room, "").filter_map(|id| Some(members::parse(id)?.0));
         if let Some(loaded) = &mut self.loaded {
             loaded.statuses.reconcile(&known, deadline(env, now));
+            loaded.statuses.relist(connected, deadline(env, now));
             loaded.read = read;
         } else {
-            let connected = slots.listed(&self.room, "").filter_map(|id| Some(members::parse(id)?.0));
             self.loaded =
                 Some(Loaded { statuses: Statuses::new(known, connected, deadline(env, now)), read, full: None });
         }

@@ -36,10 +36,6 @@ impl Listeners {
         self.links = links;
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.links.is_empty()
-    }
-
     fn available(&self) -> impl Iterator<Item = &Arc<Link>> {
         self.links.iter().filter(|link| link.is_open() && !link.is_starting() && !link.is_silent())
     }

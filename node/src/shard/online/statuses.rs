@@ -22,6 +22,8 @@ use crate::{metrics::StatusResult, worker::link::LinkId};
 /// The most events of one bucket that are in flight. One whose handler takes longer than `SLOW` no longer counts.
 const WINDOW: usize = 8;
 const SLOW: Duration = Duration::from_secs(10);
+/// While this many users of one bucket are uncertain, a new one waits, and is forgotten if it leaves first.
+const UNCERTAIN_MAX: usize = 1_024;
 /// The pause after a handler has failed. It doubles with each failure in a row, up to 64 times.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -62,11 +64,14 @@ struct Unsettled {
     presence: Presence,
     step: Step,
     failures: u8,
+    /// The latest time until which a member that has left keeps the user online. A crashed node's members leave late,
+    /// with an earlier time.
+    held_until: Option<Instant>,
 }
 
 impl Unsettled {
     fn new(presence: Presence) -> Unsettled {
-        Unsettled { presence, step: Step::Ready, failures: 0 }
+        Unsettled { presence, step: Step::Ready, failures: 0, held_until: None }
     }
 
     /// The true status, or `None` while it is open.
@@ -126,7 +131,9 @@ impl Statuses {
     }
 
     pub(super) fn note_left(&mut self, user: &str, offline_at: Instant) {
-        self.set_presence(user, Presence::Leaving(offline_at));
+        let entry = self.set_presence(user, Presence::Leaving(offline_at));
+        entry.presence =
+            Presence::Leaving(*entry.held_until.insert(entry.held_until.unwrap_or(offline_at).max(offline_at)));
     }
 
     /// Records the end of a handler. If its event was not the awaited one, it may have overwritten a newer status.
@@ -166,6 +173,24 @@ impl Statuses {
         users.iter().for_each(|user| self.doubt(user, deadline));
     }
 
+    /// Corrects who is connected. The list may have changed unnoticed while another node owned the bucket.
+    pub(super) fn relist<'a>(&mut self, connected: impl Iterator<Item = &'a str>, deadline: Instant) {
+        for user in self.users() {
+            self.unsettled.entry(user).or_insert(Unsettled::new(Presence::Connected));
+        }
+        for entry in self.unsettled.values_mut().filter(|entry| matches!(entry.presence, Presence::Connected)) {
+            entry.presence = Presence::Missing(deadline);
+        }
+        connected.for_each(|user| self.note_connected(user));
+    }
+
+    /// Forgets the users who came and left without an event. `advance` does that too.
+    pub(super) fn forget_visitors(&mut self, now: Instant) {
+        let Statuses { ledger, unsettled } = self;
+        unsettled
+            .retain(|user, entry| ledger.get(user) != Status::Offline || entry.wanted(now) != Some(Status::Offline));
+    }
+
     /// Repeats the event of every user who is online.
     pub(super) fn doubt_all(&mut self, deadline: Instant) {
         self.users().iter().for_each(|user| self.doubt(user, deadline));
@@ -182,8 +207,10 @@ impl Statuses {
         self.ledger.set(user, Status::Uncertain);
     }
 
-    fn set_presence(&mut self, user: &str, presence: Presence) {
-        self.unsettled.entry(user.into()).or_insert(Unsettled::new(presence)).presence = presence;
+    fn set_presence(&mut self, user: &str, presence: Presence) -> &mut Unsettled {
+        let entry = self.unsettled.entry(user.into()).or_insert(Unsettled::new(presence));
+        entry.presence = presence;
+        entry
     }
 }
 
@@ -193,6 +220,7 @@ impl Statuses {
     pub(super) fn advance(&mut self, workers: &mut impl Workers, now: Instant) -> u64 {
         let is_in_flight = |entry: &&Unsettled| matches!(entry.step, Step::Sent { at, .. } if now < at + SLOW);
         let (mut in_flight, mut lost) = (self.unsettled.values().filter(is_in_flight).count(), 0);
+        let mut uncertain = self.unsettled.keys().filter(|user| self.ledger.get(user) == Status::Uncertain).count();
         let is_available = workers.is_available();
         self.unsettled.retain(|user, entry| {
             match entry.step {
@@ -203,10 +231,12 @@ impl Statuses {
             }
             entry.step = Step::Ready;
             let Some(status) = entry.wanted(now) else { return true };
-            if self.ledger.get(user) == status {
-                return matches!(entry.presence, Presence::Leaving(until) if now < until);
+            let known = self.ledger.get(user);
+            if known == status {
+                return entry.held_until.is_some_and(|until| now < until);
             }
-            if is_available {
+            if is_available && (known != Status::Offline || uncertain < UNCERTAIN_MAX) {
+                uncertain += usize::from(known != Status::Uncertain);
                 self.ledger.set(user, Status::Uncertain);
                 if in_flight < WINDOW
                     && self.ledger.is_written(user)

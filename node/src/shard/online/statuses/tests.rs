@@ -192,6 +192,56 @@ fn the_events_of_another_owner_are_corrected() {
     assert_eq!(world.run(30).len(), 2);
 }
 
+#[test]
+fn visitors_do_not_add_up_while_no_event_completes() {
+    let mut world = World::new();
+    for user in (0..3 * UNCERTAIN_MAX).map(|number| number.to_string()) {
+        world.set(&user, true);
+        world.set(&user, false);
+    }
+    world.set("ann", true);
+    world.advance();
+    world.now += AFTER;
+    world.advance();
+    assert!(world.statuses.unsettled.len() <= UNCERTAIN_MAX + 1);
+    assert!(world.run(60).contains(&"+ann".to_owned()));
+}
+
+#[test]
+fn visitors_are_forgotten_while_the_records_cannot_be_read() {
+    let mut world = World::new();
+    world.set("ann", true);
+    world.run(1);
+    world.set("bob", true);
+    ["ann", "bob"].into_iter().for_each(|user| world.set(user, false));
+    world.statuses.forget_visitors(world.now + AFTER);
+    assert_eq!(world.statuses.unsettled.keys().collect::<Vec<_>>(), ["ann"]);
+}
+
+#[test]
+fn a_crashed_nodes_member_does_not_shorten_the_delay_of_a_later_one() {
+    let mut world = World::new();
+    let crashed_at = world.now;
+    world.set("ann", true);
+    world.run(9);
+    // Her socket on another node closes while the crashed node's member is still listed.
+    world.statuses.note_left("ann", world.now + AFTER);
+    world.statuses.note_connected("ann");
+    world.run(1);
+    world.statuses.note_left("ann", crashed_at + AFTER);
+    assert_eq!(world.run(8), NONE);
+    assert_eq!(world.run(1), ["-ann"]);
+}
+
+#[test]
+fn changes_of_the_list_during_another_ownership_are_found() {
+    let mut world = World::new();
+    ["ann", "bob"].into_iter().for_each(|user| world.set(user, true));
+    world.run(1);
+    world.statuses.relist(["bob", "cyd"].into_iter(), world.now + AFTER);
+    assert_eq!(world.run(30), ["+cyd", "-ann"]);
+}
+
 proptest! {
     #[test]
     fn the_last_event_of_each_user_is_true(steps in prop::collection::vec((0_u8..10, 0_usize..3, any::<bool>()), 0..200)) {

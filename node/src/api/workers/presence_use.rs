@@ -1,0 +1,45 @@
+//! Remembers on every node that the application handles `online` and `offline`.
+//!
+//! A node that starts while all workers are down must still renew the records of who is online. This is a set of its
+//! own, because a node of release 0.2.0 refuses the set of `vetting` if it has an unknown entry.
+
+use crate::{
+    config::StoreKind,
+    shard::{context::Context, message::Message},
+    state::replicated_set::{self, ReplicatedSet},
+    worker::batch::WorkerMessage,
+};
+
+/// A set that is empty, or holds `true`.
+pub(crate) struct PresenceUse<'a>(pub(crate) &'a Context);
+
+impl PresenceUse<'_> {
+    /// Reads the set from the data directory.
+    pub(crate) fn load(&self) {
+        let store = &self.0.settings().config.store;
+        if self.is_enabled() && store.kind == StoreKind::Sled {
+            self.merge(replicated_set::read(&store.dir, Self::KIND));
+        }
+    }
+}
+
+impl ReplicatedSet for PresenceUse<'_> {
+    type Entry = bool;
+
+    const KIND: &'static str = "presence";
+
+    fn merge(&self, entries: Vec<bool>) -> bool {
+        if entries.contains(&true) && self.0.workers.note_presence_use() {
+            self.0.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Reviewed)));
+        }
+        true
+    }
+
+    fn all(&self) -> Vec<bool> {
+        if self.0.workers.uses_presence() { vec![true] } else { Vec::new() }
+    }
+
+    fn is_enabled(&self) -> bool {
+        self.0.settings().config.workers.enabled
+    }
+}
