@@ -78,6 +78,8 @@ impl Children {
         let folder = run::target().join("test-steps");
         fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let program = folder.join("xtask");
+        // A step of an interrupted run may still execute the previous copy, which can then be removed but not written.
+        _ = fs::remove_file(&program);
         fs::copy(std::env::current_exe()?, &program).with_context(|| format!("cannot write {}", program.display()))?;
         println!("the output of running steps is in {}", folder.display());
         Ok(Children { folder, program })
