@@ -105,9 +105,9 @@ describe("the installed package", () => {
     ann.emit("message", "hello");
     await next(ann, "message");
     const bob = await connect(nodes[0], { auth: { name: "bob" } });
-    await eventually(() => received(bob, "users").length > 0 && received(bob, "message").length > 0);
+    await eventually(() => received(bob, "members").at(-1)?.length === 2 && received(bob, "message").length > 0);
     assert.deepEqual(received(bob, "message"), [{ name: "ann", text: "hello" }]);
-    assert.deepEqual(received(bob, "users").at(-1), ["ann", "bob"]);
+    assert.deepEqual(received(bob, "members").at(-1), ["ann", "bob"]);
     for (const each of [ann, bob]) each.disconnect();
     assert.deepEqual(await stop(), [0, null]);
   });

@@ -155,7 +155,7 @@ describe("starling run", { concurrency: 3 }, () => {
     const [first, second] = apps;
     for (const app of apps) await app.serving();
     await first.until(async () => (await first.page()) === "200 version 1");
-    assert.equal(readFileSync(join(first.folder, "starling-data/.gitignore"), "utf8"), "*\n");
+    assert.match(readFileSync(join(first.folder, "starling-data/.gitignore"), "utf8"), /^\/\*$/m);
     first.child.kill("SIGHUP");
     await first.until(() => first.output.includes("the configuration was read again"));
     assert.match(await first.page("/socket.io/?EIO=4&transport=polling"), /"pingInterval":7000/);
