@@ -156,4 +156,6 @@ async function deploy(count) {
 }
 
 const results = await { memory, deploy, presence, identities, connects }[kind](Number(size));
+// The CPU time of a process that ends after this one would count as background load.
+await servers.kill();
 process.stdout.write(`${JSON.stringify(results)}\n`, () => process.exit(0));

@@ -140,7 +140,12 @@ export class Servers {
   /** Ends all processes, and returns the reports of all applications that have run. */
   async stop() {
     this.#reports.push(...(await this.commandAll("report")));
-    for (const child of [...this.#children].reverse()) await this.#kill(child);
+    await this.kill();
     return this.#reports;
+  }
+
+  /** Ends the processes that still run, and waits for them. */
+  async kill() {
+    for (const child of [...this.#children].reverse()) await this.#kill(child);
   }
 }
