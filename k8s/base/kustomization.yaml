@@ -1,4 +1,4 @@
-# Starling on Kubernetes. Create the Secret first (docs/how-to/kubernetes.md), then run `kubectl apply -k k8s/base`.
+# Starling on Kubernetes. Create the Secret first (docs/reference/kubernetes.md), then run `kubectl apply -k k8s/base`.
 # Cluster-specific settings belong in an overlay.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -1,11 +1,14 @@
-# The cluster tolerates the loss of one node at a time.
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: starling
+  labels:
+    app.kubernetes.io/name: starling
+    app.kubernetes.io/part-of: starling
 spec:
   maxUnavailable: 1
-  # A crash-looping pod must not block a machine drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
-    matchLabels: {}
+    matchLabels:
+      app.kubernetes.io/name: starling

@@ -1,18 +1,20 @@
-# The service for clients, or for an Ingress or Gateway.
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: v1
 kind: Service
 metadata:
   name: starling
+  labels:
+    app.kubernetes.io/name: starling
+    app.kubernetes.io/part-of: starling
 spec:
   type: ClusterIP
-  # No sticky sessions: nodes forward requests to the session's node.
   sessionAffinity: None
-  # With Local, a machine whose pod is restarting would refuse connections.
   internalTrafficPolicy: Cluster
+  selector:
+    app.kubernetes.io/name: starling
   ports:
     - name: http
       port: 80
       targetPort: http
       protocol: TCP
-      # Declares HTTP/1.1, so that a service mesh skips protocol detection.
       appProtocol: http

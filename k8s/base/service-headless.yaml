@@ -1,12 +1,16 @@
-# Peer discovery. Clients do not use this service.
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: v1
 kind: Service
 metadata:
   name: starling-headless
+  labels:
+    app.kubernetes.io/name: starling
+    app.kubernetes.io/part-of: starling
 spec:
   clusterIP: None
-  # A node becomes ready only after discovery, so a cold start needs the addresses of unready pods.
   publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: starling
   ports:
     - name: mesh
       port: 3002

@@ -1,4 +1,4 @@
-# Three small nodes for kind, minikube or k3d, like k8s/overlays/local.
+# Three small nodes for kind, minikube or k3d. k8s/overlays/local is rendered from these values.
 
 config:
   drain:

@@ -1,5 +1,5 @@
-# For public deployments, like k8s/overlays/production: clients need tokens, backends use the HTTP API with a key, and a
-# network policy restricts traffic. It needs one machine for each node.
+# For public deployments: clients need tokens, backends use the HTTP API with a key, and a network policy restricts
+# traffic. It needs one machine for each node. k8s/overlays/production is rendered from these values.
 
 config:
   server:

@@ -1,5 +1,5 @@
-# The defaults install what k8s/base installs. values-production.yaml adds tokens, API keys and a network policy.
-# docs/how-to/kubernetes.md is the guide.
+# k8s/base is rendered from these defaults. values-production.yaml adds tokens, API keys and a network policy.
+# docs/how-to/kubernetes.md is the guide, and docs/reference/kubernetes.md has the rare cases.
 
 # Failover needs two of three votes. 0 stops all nodes and keeps their volumes, even with autoscaling.
 replicas: 3
@@ -119,13 +119,14 @@ autoscaling:
   minReplicas: 3
   maxReplicas: 10
   # For `helm template` and Argo CD: leaves the count out, so that an apply does not reset it. On a running
-  # installation, follow "Autoscale" in the guide first.
+  # installation, first follow "Autoscaling" in docs/reference/kubernetes.md.
   omitReplicas: false
   # Per node: 60 % of the default limits.connections, which leaves room for the clients of a failed node.
   connections: 12000
   # Removing a pod disconnects its clients, so scale down late, and one pod at a time.
   behavior:
     scaleUp:
+      # Ignores the brief spike that a restart causes.
       stabilizationWindowSeconds: 30
       policies:
         - type: Percent

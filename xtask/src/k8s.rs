@@ -1,11 +1,12 @@
 //! `cargo xtask k8s`: runs the trials of `xtask/e2e/k8s` on a real Kubernetes, or starts a cluster for use by hand.
+//! `cargo xtask k8s render` renders the kustomize files from the chart.
 //!
 //! Invariant: the only clusters ever contacted are the one that `--kubeconfig` names and the one that `own` starts.
 
 mod application;
 mod own;
 
-use crate::{chaos, image, install, run};
+use crate::{chaos, image, install, kube, run};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand, ValueEnum};
 use own::OwnCluster;
@@ -23,7 +24,7 @@ const RELEASED_IMAGE: &str = "starling:released";
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Options {
     #[command(subcommand)]
-    by_hand: Option<ByHand>,
+    action: Option<Action>,
     #[command(flatten)]
     trials: Trials,
     #[command(flatten)]
@@ -33,7 +34,9 @@ pub(crate) struct Options {
 }
 
 #[derive(Subcommand)]
-enum ByHand {
+enum Action {
+    /// Render the kustomize files from the chart. This needs no cluster.
+    Render,
     /// Start a one-node cluster that has Starling's image, and leave it running.
     Up(ClusterOptions),
     /// Run a command, or a shell, in the network of that cluster, with its kubeconfig, kubectl and helm.
@@ -117,18 +120,19 @@ enum Source {
 /// Replaces this process with the program that does the work, so that it receives signals and can clean up.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let by_hand = OwnCluster::at(folder().join("cluster"));
-    let mut program = match &options.by_hand {
-        Some(ByHand::Up(cluster)) => {
+    let mut program = match &options.action {
+        Some(Action::Render) => return kube::generated::write().map(|()| true),
+        Some(Action::Up(cluster)) => {
             by_hand.prepare()?;
             by_hand.add_image(&server(cluster, false)?, &[image::NAME, NEXT_IMAGE])?;
             by_hand.script("up", cluster.ipv6)?
         }
-        Some(ByHand::Exec { command }) => {
+        Some(Action::Exec { command }) => {
             let mut script = by_hand.script("exec", false)?;
             script.args(command);
             script
         }
-        Some(ByHand::Down) => by_hand.script("down", false)?,
+        Some(Action::Down) => by_hand.script("down", false)?,
         None => trials(options)?,
     };
     Err(program.exec()).with_context(|| format!("cannot start {}", program.get_program().display()))

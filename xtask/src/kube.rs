@@ -1,24 +1,26 @@
-//! The `k8s` step: renders the chart and the kustomizations, validates them against three Kubernetes versions, and
-//! checks them against each other and the binary. It also checks the alerts with `promtool`. It needs no cluster.
+//! The `k8s` step: checks that the kustomize files are those that the chart renders, and validates the chart and the
+//! kustomizations against schemas, each other and the binary. It also checks the alerts. It needs no cluster.
 //!
 //! Invariant: the checks apply to the output of `helm template` and `kubectl kustomize`, never to a single source file.
 
 mod alerts;
 mod chart;
 mod compare;
+pub(crate) mod generated;
 mod isolation;
-mod lint;
+mod mistakes;
 mod options;
 mod pod;
+mod relations;
 mod render;
+mod schema;
 
 use crate::counts::Count;
-use crate::{install, run};
-use anyhow::{Context, Result, bail};
+use crate::run;
+use anyhow::{Context, Result, bail, ensure};
 use render::Renderer;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeMap;
 
 /// The oldest supported Kubernetes version, an intermediate one, and the newest with published schemas.
 const VERSIONS: [&str; 3] = ["1.30", "1.33", "1.37"];
@@ -33,6 +35,8 @@ const TWINS: [(&str, &str); 4] = [
          --set autoscaling.enabled=true,tls.secretName=starling-tls,monitoring.enabled=true",
     ),
 ];
+/// The kustomizations that running installations were applied from.
+const RELEASED: [&str; 5] = ["base", "overlays/local", "overlays/production", "overlays/complete", "overlays/workers"];
 /// The installations that are rendered for one namespace.
 const NEIGHBOURS: [&str; 7] =
     ["unrenamed", "prefix", "suffix", "c-workers", "d-workers", "release blue", "release with workers"];
@@ -53,19 +57,21 @@ impl Report {
     }
 }
 
-/// Runs all checks. Each lint rule, pod configuration, comparison, refused value and alert case counts as a test.
+/// Runs all checks. Each schema, rule, pod configuration, comparison, mistake and alert case counts as a test.
 pub(crate) fn run() -> Result<Count> {
+    let stale = generated::check()?;
+    ensure!(stale.is_empty(), "{}", stale.join("\n"));
     let folder = run::target().join("k8s-static");
     let renderer = Renderer::new(&folder)?;
     let installations = render_all(&renderer)?;
-    validate(&installations, &folder)?;
-    let mut report = Report { checks: VERSIONS.len(), findings: Vec::new() };
+    schema::kubernetes(&installations, &folder)?;
+    let mut report = Report { checks: 1 + VERSIONS.len(), findings: Vec::new() };
 
-    let metrics = std::fs::read_to_string(run::root().join("docs/reference/metrics.md"))?;
-    let paths = pod::served_paths(installations.values().flat_map(|objects| lint::probe_paths(objects)).collect())?;
     let files = pod::Files::create(&folder.join("pod"))?;
-    for (name, objects) in &installations {
-        report.add(name, lint::RULE_COUNT, lint::check(objects, env!("CARGO_PKG_VERSION"), &metrics, &paths));
+    let policy = schema::violations(schema::POLICY, installations.values())?;
+    for ((name, objects), violations) in installations.iter().zip(policy) {
+        report.add(name, 1, violations);
+        report.add(name, relations::RULES.len(), relations::check(objects));
         files.check(objects).with_context(|| format!("a pod of {name} would not start"))?;
         report.checks += 1;
     }
@@ -73,15 +79,18 @@ pub(crate) fn run() -> Result<Count> {
         let (kustomized, chart) = (&installations[name], &installations[&format!("chart as {name}")]);
         let settings = [files.settings(kustomized)?, files.settings(chart)?];
         report.add(&format!("{name} and the chart"), 1, compare::differences([kustomized, chart], &settings));
-        report.add(name, 1, compare::immutable_fields(kustomized));
     }
+    let released = schema::violations(schema::RELEASED, RELEASED.map(|name| &installations[name]))?;
+    RELEASED.into_iter().zip(released).for_each(|(name, violations)| report.add(name, 1, violations));
     let neighbours = NEIGHBOURS.map(|name| installations[name].as_slice());
     report.add("one namespace", 1, isolation::crossed_selectors(&neighbours));
+    mistakes::check(&installations, &mut report)?;
     chart::check(&mut report)?;
     options::check(&renderer, &installations, &mut report)?;
     if !report.findings.is_empty() {
         bail!("{} findings in the chart and the manifests:\n{}", report.findings.len(), report.findings.join("\n"));
     }
+    let metrics = std::fs::read_to_string(run::root().join("docs/reference/metrics.md"))?;
     Ok(Count::passed(report.checks + alerts::check(&folder, &metrics)?))
 }
 
@@ -107,6 +116,7 @@ fn render_all(renderer: &Renderer) -> Result<Installations> {
     let [kustomized, chart, workers] = renderer.guide()?;
     let pages = ["networkpolicy", "worker-pages"].map(|name| format!("../starling/k8s/components/{name}"));
     let others = [
+        ("overlays/workers", renderer.kustomization("overlays/workers")?),
         ("components/worker-pages", renderer.overlay("pages", "overlays/workers", json!({"components": pages}))?),
         ("the guide's kustomization", kustomized),
         ("the guide's values", chart),
@@ -121,20 +131,6 @@ fn render_all(renderer: &Renderer) -> Result<Installations> {
     Ok(all)
 }
 
-/// Validates each distinct object against the schemas of Kubernetes.
-fn validate(installations: &Installations, folder: &Path) -> Result<()> {
-    let distinct: BTreeSet<String> = installations.values().flatten().map(Value::to_string).collect();
-    let file = folder.join("all.yaml");
-    std::fs::write(&file, Vec::from_iter(distinct).join("\n---\n"))?;
-    for version in VERSIONS {
-        println!("validating against Kubernetes {version}");
-        let mut validate = run::command(install::python()?.with_file_name("kubernetes-validate"));
-        validate.args(["--quiet", "--no-warn", "--strict", "--kubernetes-version", version]);
-        run::check(validate.arg(&file))?;
-    }
-    Ok(())
-}
-
 /// The elements of a JSON array; empty for any other value.
 fn array(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
@@ -147,6 +143,22 @@ fn name(object: &Value) -> &str {
 /// Whether Helm creates the object as a hook, outside the release.
 fn is_hook(object: &Value) -> bool {
     object["metadata"]["annotations"]["helm.sh/hook"].is_string()
+}
+
+/// The labels by which an object selects pods. Its own selector comes first, and then those that spread its pods.
+fn selectors(object: &Value) -> impl Iterator<Item = &Value> {
+    let (spec, pod) = (&object["spec"], &object["spec"]["template"]["spec"]);
+    let main = match object["kind"].as_str() {
+        Some("Service") => Some(&spec["selector"]),
+        Some("NetworkPolicy") => Some(&spec["podSelector"]["matchLabels"]),
+        Some("StatefulSet" | "Deployment" | "PodDisruptionBudget" | "PodMonitor") => {
+            Some(&spec["selector"]["matchLabels"])
+        }
+        _ => None,
+    };
+    let apart = &pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    let scheduling = array(&pod["topologySpreadConstraints"]).iter().chain(array(apart));
+    main.into_iter().chain(scheduling.map(|rule| &rule["labelSelector"]["matchLabels"]))
 }
 
 /// Whether a selector's labels are not empty, and are all among `labels`.

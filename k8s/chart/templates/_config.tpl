@@ -34,6 +34,7 @@
   {{- $_ := mergeOverwrite $config (dict "cluster" (dict "expected_nodes" (min $nodes 3))) -}}
 {{- end -}}
 
+{{- /* "[::]" accepts IPv4 and IPv6. drain.grace is the grace period of the pod without its preStop delay. */ -}}
 {{- $_ := mergeOverwrite $config (dict
   "server" (dict "listen" "[::]:3000" "admin_listen" "[::]:3001")
   "admin" (dict "keys" (concat $keys (dig "admin" "keys" list $config | default list)))

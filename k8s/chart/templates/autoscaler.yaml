@@ -1,4 +1,3 @@
-{{- /* k8s/components/hpa/autoscaler.yaml gives the reasons for these settings. */ -}}
 {{- with .Values.autoscaling }}
 {{- if .enabled }}
 {{- if gt (int .minReplicas) (int .maxReplicas) }}{{ fail "autoscaling.minReplicas exceeds autoscaling.maxReplicas" }}{{ end }}
@@ -14,6 +13,7 @@ spec:
   minReplicas: {{ .minReplicas }}
   maxReplicas: {{ .maxReplicas }}
   metrics:
+    # Scales by connections, because idle clients use memory and descriptors but almost no CPU.
     - type: Pods
       pods:
         metric:

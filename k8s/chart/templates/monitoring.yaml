@@ -7,7 +7,9 @@ metadata:
 spec:
   selector:
     matchLabels: {{- include "starling.selector" . | nindent 6 }}
+  # The alerts use it to keep the installations of one namespace apart.
   podTargetLabels: [starling-cluster]
+  # Includes pods that are not ready, such as draining ones.
   podMetricsEndpoints:
     - port: admin
       path: /metrics

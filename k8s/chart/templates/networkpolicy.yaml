@@ -1,4 +1,3 @@
-{{- /* k8s/components/networkpolicy/networkpolicy.yaml gives the reasons for these rules. */ -}}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -9,9 +8,11 @@ spec:
     matchLabels: {{- include "starling.selector" . | nindent 6 }}
   policyTypes: ["Ingress", "Egress"]
   ingress:
+    # The client port is open to all sources.
     - ports:
         - port: http
           protocol: TCP
+    # The admin port is open to Prometheus and to labelled pods. Network plugins always admit the kubelet's probes.
     - from:
         - namespaceSelector:
             matchLabels:
@@ -22,6 +23,7 @@ spec:
       ports:
         - port: admin
           protocol: TCP
+    # The mesh port is open only to other nodes.
     - from:
         - podSelector:
             matchLabels: {{- include "starling.selector" . | nindent 14 }}
@@ -36,6 +38,7 @@ spec:
       ports:
         - port: mesh
           protocol: UDP
+    # DNS to any destination, because some clusters run a resolver on each machine.
     - ports:
         - port: 53
           protocol: UDP

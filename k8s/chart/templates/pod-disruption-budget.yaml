@@ -5,6 +5,7 @@ metadata:
   {{- include "starling.metadata" (list . "") | nindent 2 }}
 spec:
   maxUnavailable: 1
+  # A crash-looping pod must not block a machine drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "starling.selector" . | nindent 6 }}

@@ -8,7 +8,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  # No sticky sessions: nodes forward requests to the session's node.
   sessionAffinity: None
+  # With Local, a machine whose pod is restarting would refuse connections.
   internalTrafficPolicy: Cluster
   selector: {{- include "starling.selector" . | nindent 4 }}
   ports:
@@ -17,6 +19,7 @@ spec:
       port: {{ include "starling.servicePort" . }}
       targetPort: http
       protocol: TCP
+      # Declares HTTP/1.1, so that a service mesh skips protocol detection.
       appProtocol: {{ $scheme }}
 ---
 # Peer discovery. A node becomes ready only after discovery, so this lists unready pods too.

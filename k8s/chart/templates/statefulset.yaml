@@ -1,4 +1,3 @@
-{{- /* k8s/base/statefulset.yaml gives the reasons for these settings. */ -}}
 {{- $name := include "starling.name" . -}}
 {{- /*
 Kubernetes resets `replicas` to 1 when a manifest stops setting it. So only a StatefulSet that was created
@@ -13,6 +12,7 @@ autoscaling.omitReplicas.
   {{- $replicas = max (dig "spec" "replicas" (min $replicas .Values.autoscaling.maxReplicas) $live) .Values.autoscaling.minReplicas -}}
 {{- end -}}
 {{- $affinity := deepCopy .Values.affinity -}}
+{{- /* A spread constraint is not enough: it only keeps the counts even, and so accepts three nodes on one machine. */ -}}
 {{- if .Values.requireSeparateMachines -}}
   {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" -}}
   {{- $nodes := dict "matchLabels" (include "starling.selector" . | fromYaml) -}}
@@ -32,12 +32,15 @@ spec:
   replicas: {{ $replicas }}
   {{- end }}
   serviceName: {{ $name }}-headless
+  # A cold start needs a majority of the nodes, so they must start together. Updates replace one pod at a time.
   podManagementPolicy: Parallel
+  # Some Kubernetes versions ignore this with Parallel. The pause between two pods is then the 5 s of preStop.
   minReadySeconds: {{ .Values.minReadySeconds }}
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
       partition: {{ .Values.partition }}
+  # History is the only state. A pod that returns with an old volume treats it as a stale replica.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -49,6 +52,7 @@ spec:
         {{- $labels := merge (include "starling.selector" . | fromYaml) .Values.podLabels (dict "app.kubernetes.io/instance" .Release.Name) }}
         {{- toYaml $labels | nindent 8 }}
       annotations:
+        # The seeds. They are in an annotation, so that kustomize's `namePrefix` can rename them.
         starling-headless-service: {{ $name }}-headless
         {{- if .Values.restartOnConfigChange }}
         {{- /* Nodes reload expected_nodes. A restart during a scale-down would stop the nodes that take over. */}}
@@ -57,6 +61,7 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      # A service called `starling` would inject STARLING_PORT and the like into every pod of the namespace.
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
@@ -68,6 +73,7 @@ spec:
       {{- with $affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
+      # Only a preference, so that small clusters can schedule the pods.
       topologySpreadConstraints:
         {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
         - maxSkew: 1
@@ -81,8 +87,10 @@ spec:
           image: {{ include "starling.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: ["serve", "--config", "/etc/starling/starling.toml"]
+          # `kubectl describe pod` then shows why a node exited, for example an invalid configuration.
           terminationMessagePolicy: FallbackToLogsOnError
           env:
+            # The name's trailing number is the node's ordinal.
             - name: STARLING_CLUSTER__NODE
               valueFrom:
                 fieldRef:
@@ -97,12 +105,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
+            # Peers connect directly to the pod's IPv4 or IPv6 address, without a proxy.
             - name: STARLING_CLUSTER__ADVERTISE
               value: "$(POD_IP)"
             - name: HEADLESS_SERVICE
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.annotations['starling-headless-service']
+            # Nodes resolve the name repeatedly to find new pods.
             - name: STARLING_CLUSTER__SEEDS
               value: "$(HEADLESS_SERVICE):3002"
             {{- if .Values.tls.secretName }}
@@ -116,18 +126,23 @@ spec:
             - name: http
               containerPort: 3000
               protocol: TCP
+            # Probes, metrics and the HTTP API. Never on the public route.
             - name: admin
               containerPort: 3001
               protocol: TCP
+            # Node to node, QUIC with mutual TLS.
             - name: mesh
               containerPort: 3002
               protocol: UDP
+          # Allows two minutes for store recovery. It does not depend on peers.
           startupProbe:
             httpGet:
               path: /startupz
               port: admin
             periodSeconds: 1
             failureThreshold: 120
+          # Ready means joined, listening, store writable and not draining. Losing peers later does not fail it, because
+          # a partition must not empty the service.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -135,21 +150,25 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
+          # Checks only that the threads are running.
           livenessProbe:
             httpGet:
               path: /livez
               port: admin
             periodSeconds: 10
+            # The default of 1 s would restart a node on a machine that is merely busy.
             timeoutSeconds: 5
             failureThreshold: 3
           lifecycle:
             preStop:
+              # Lets endpoints remove the pod before SIGTERM starts the drain. The image has no shell to sleep in.
               sleep:
                 seconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             readOnlyRootFilesystem: true
             {{- include "starling.containerSecurity" . | nindent 12 }}
+          # Secrets are mounted as directories, because subPath mounts receive no updates.
           volumeMounts:
             - name: data
               mountPath: /var/lib/starling
@@ -172,6 +191,7 @@ spec:
         - name: cluster-key
           secret:
             secretName: {{ include "starling.secret" . | quote }}
+            # Readable only by the fsGroup.
             defaultMode: 0440
         {{- with .Values.tls.secretName }}
         - name: tls

@@ -1,3 +1,4 @@
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -9,24 +10,23 @@ spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/name: starling
-  policyTypes: ["Ingress", "Egress"]
+  policyTypes:
+    - Ingress
+    - Egress
   ingress:
-    # The client port is open to all sources.
     - ports:
         - port: http
           protocol: TCP
-    # The admin port is open to Prometheus and to labelled pods. Network plugins always admit the kubelet's probes.
     - from:
         - namespaceSelector:
             matchLabels:
               kubernetes.io/metadata.name: monitoring
         - podSelector:
             matchLabels:
-              starling-api: "yes"
+              starling-api: 'yes'
       ports:
         - port: admin
           protocol: TCP
-    # The mesh port is open only to other nodes.
     - from:
         - podSelector:
             matchLabels:
@@ -35,7 +35,6 @@ spec:
         - port: mesh
           protocol: UDP
   egress:
-    # To the other nodes.
     - to:
         - podSelector:
             matchLabels:
@@ -43,10 +42,8 @@ spec:
       ports:
         - port: mesh
           protocol: UDP
-    # DNS to any destination, because some clusters run a resolver on each machine.
     - ports:
         - port: 53
           protocol: UDP
         - port: 53
           protocol: TCP
-    # Add rules for [backend], [bridge.redis] and auth.jwt.jwks if you use them.

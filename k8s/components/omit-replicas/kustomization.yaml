@@ -1,5 +1,5 @@
-# Leaves the replica count to components/hpa. On a running installation, follow "Autoscale" in docs/how-to/kubernetes.md
-# first: Kubernetes resets `replicas` to 1 when the manifest that has set it stops doing so.
+# Leaves the replica count to components/hpa. On a running installation, first follow "Autoscaling" in
+# docs/reference/kubernetes.md: Kubernetes resets `replicas` to 1 when the manifest that has set it stops doing so.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 

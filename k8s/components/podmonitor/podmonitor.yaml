@@ -1,4 +1,4 @@
-# Scrapes every pod's admin port, including pods that are not ready, such as draining ones.
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -10,8 +10,8 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: starling
-  # The alerts use it to keep the installations of one namespace apart.
-  podTargetLabels: [starling-cluster]
+  podTargetLabels:
+    - starling-cluster
   podMetricsEndpoints:
     - port: admin
       path: /metrics

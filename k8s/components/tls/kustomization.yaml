@@ -6,9 +6,5 @@ kind: Component
 
 patches:
   - path: statefulset.yaml
-  - target: {kind: Service, name: starling}
-    patch: |-
-      # The port then accepts only TLS.
-      - op: replace
-        path: /spec/ports/0
-        value: {name: https, port: 443, targetPort: http, protocol: TCP, appProtocol: https}
+  - path: service-port.yaml
+    target: {kind: Service, name: starling}

@@ -1,3 +1,4 @@
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,8 +18,7 @@ spec:
               mountPath: /etc/starling-tls
               readOnly: true
       volumes:
-        # Mounted as a directory, because subPath mounts receive no updates.
         - name: tls
           secret:
             secretName: starling-tls
-            defaultMode: 0440
+            defaultMode: 288

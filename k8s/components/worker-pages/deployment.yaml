@@ -1,3 +1,4 @@
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -10,7 +11,6 @@ spec:
           ports:
             - name: http
               containerPort: 8080
-          # The readiness probe covers only the link, so a version that never listens would replace the running one.
           startupProbe:
             tcpSocket:
               port: http

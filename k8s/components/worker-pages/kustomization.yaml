@@ -7,15 +7,5 @@ kind: Component
 patches:
   - path: statefulset.yaml
   - path: deployment.yaml
-  - target: {kind: NetworkPolicy, name: starling}
-    patch: |-
-      - op: add
-        path: /spec/egress/-
-        value:
-          to:
-            - podSelector:
-                matchLabels:
-                  app.kubernetes.io/name: starling-worker
-          ports:
-            - port: http
-              protocol: TCP
+  - path: egress.yaml
+    target: {kind: NetworkPolicy, name: starling}

@@ -1,3 +1,4 @@
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,4 +10,4 @@ spec:
         - name: starling
           env:
             - name: STARLING_WORKERS__SERVE_HTTP
-              value: "true"
+              value: 'true'

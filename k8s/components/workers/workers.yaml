@@ -1,4 +1,4 @@
-# k8s/chart/templates/workers.yaml gives the reasons for these settings.
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,9 +21,8 @@ spec:
       labels:
         app.kubernetes.io/name: starling-worker
         app.kubernetes.io/instance: starling
-        starling-api: "yes"
+        starling-api: 'yes'
       annotations:
-        # For the first link. Every overlay has this Service, whose name resolves to the nodes' pods.
         starling-nodes: starling-headless
     spec:
       enableServiceLinks: false
@@ -41,7 +40,8 @@ spec:
             matchLabels:
               app.kubernetes.io/name: starling-worker
               app.kubernetes.io/instance: starling
-          matchLabelKeys: ["pod-template-hash"]
+          matchLabelKeys:
+            - pod-template-hash
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -49,7 +49,8 @@ spec:
             matchLabels:
               app.kubernetes.io/name: starling-worker
               app.kubernetes.io/instance: starling
-          matchLabelKeys: ["pod-template-hash"]
+          matchLabelKeys:
+            - pod-template-hash
       containers:
         - name: worker
           image: application
@@ -60,14 +61,14 @@ spec:
                 fieldRef:
                   fieldPath: metadata.annotations['starling-nodes']
             - name: STARLING_URL
-              value: "http://$(STARLING_NODES):3001"
+              value: http://$(STARLING_NODES):3001
             - name: STARLING_KEY
               valueFrom:
                 secretKeyRef:
                   name: starling-cluster-key
                   key: worker.key
             - name: STARLING_READY_PORT
-              value: "3003"
+              value: '3003'
           readinessProbe:
             httpGet:
               path: /
@@ -77,7 +78,8 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
-              drop: ["ALL"]
+              drop:
+                - ALL
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

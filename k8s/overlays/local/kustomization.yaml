@@ -1,4 +1,4 @@
-# Three small nodes for kind, minikube or k3d. Create the Secret first (docs/how-to/kubernetes.md), then run `kubectl
+# Three small nodes for kind, minikube or k3d. Create the Secret first (docs/reference/kubernetes.md), then run `kubectl
 # apply -k k8s/overlays/local`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -8,9 +8,5 @@ resources:
 
 patches:
   - path: statefulset.yaml
-  # Volume claim templates have no merge key, so this patch uses an index.
-  - target: {kind: StatefulSet, name: starling}
-    patch: |-
-      - op: replace
-        path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
-        value: 1Gi
+  - path: volume-claim.yaml
+    target: {kind: StatefulSet, name: starling}

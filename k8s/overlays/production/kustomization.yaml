@@ -1,6 +1,6 @@
 # For public deployments: clients need tokens, the HTTP API needs keys, and a network policy restricts traffic.
 # It needs one machine for each node.
-# Reference it from your own overlay, which sets the image and adds components (docs/how-to/kubernetes.md).
+# Reference it from your own overlay, which sets the image and adds components (docs/reference/kubernetes.md).
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -21,10 +21,6 @@ configMapGenerator:
 
 patches:
   - path: statefulset.yaml
-  - target: {kind: StatefulSet, name: starling}
-    patch: |-
-      # Prevents a force-deleted pod from writing beside its replacement. Needs a CSI driver; otherwise use
-      # ReadWriteOnce.
-      - op: replace
-        path: /spec/volumeClaimTemplates/0/spec/accessModes/0
-        value: ReadWriteOncePod
+  # ReadWriteOncePod needs a CSI driver. Without one, patch it back to ReadWriteOnce.
+  - path: volume-claim.yaml
+    target: {kind: StatefulSet, name: starling}

@@ -1,5 +1,4 @@
-# The HTTP API for backends in the cluster: http://starling-admin:3001/api/publish, with a key from `starling-auth`.
-# Do not expose it through an Ingress.
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: v1
 kind: Service
 metadata:

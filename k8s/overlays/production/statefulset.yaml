@@ -1,3 +1,4 @@
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -5,32 +6,28 @@ metadata:
 spec:
   template:
     spec:
-      # Two nodes on one machine could lose both copies of a slot, so a node stays Pending rather than share one. A
-      # spread constraint is not enough: it only keeps the counts even, and so accepts three nodes on a single machine.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
+            - labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: starling
                   starling-cluster: starling
+              topologyKey: kubernetes.io/hostname
       containers:
         - name: starling
           resources:
-            requests:
-              cpu: "1"
-              memory: 1Gi
             limits:
-              # The node sheds load before it reaches this limit.
               memory: 2Gi
+            requests:
+              cpu: '1'
+              memory: 1Gi
           volumeMounts:
             - name: auth
               mountPath: /etc/starling-auth
               readOnly: true
       volumes:
-        # Token and API keys. Mounted as a directory, so that changes arrive without a restart.
         - name: auth
           secret:
+            defaultMode: 288
             secretName: starling-auth
-            defaultMode: 0440

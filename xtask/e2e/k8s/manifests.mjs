@@ -197,15 +197,16 @@ export class Overlay {
    * @param {Variant} variant
    */
   #configuration(k8s, variant) {
-    const read = (folder) => readFileSync(join(k8s, folder, "starling.toml"), "utf8");
-    const own = read(this.#name === "production" ? "overlays/production" : "base");
+    const folder = this.#name === "production" ? "overlays/production" : "base";
+    const own = readFileSync(join(k8s, folder, "starling.toml"), "utf8");
     const [beforeNamespaces] = own.split(/^\[\[namespace]]$/m);
     const table = (values) => Object.entries(values).map(([key, value]) => `${key} = ${JSON.stringify(value)}`);
     if (variant.workers) {
       // As components/workers prescribes.
-      const [tables] = /^\[workers][^]*/m.exec(read("overlays/workers"));
+      const key = table({ role: "worker", key_file: "/etc/starling-key/worker.key" });
+      const tables = ["[workers]", "enabled = true", "[[admin.keys]]", ...key];
       const withoutAuth = beforeNamespaces.replace(/^\[auth][^[]*/m, "");
-      return [withoutAuth, tables, "[limits]", ...table(ADDRESS_LIMITS), ""].join("\n");
+      return [withoutAuth, ...tables, "[limits]", ...table(ADDRESS_LIMITS), ""].join("\n");
     }
     const limits = table({ ...LIMITS, ...variant.limits });
     return [beforeNamespaces, "[[namespace]]", ...table(NAMESPACE), "[limits]", ...limits, ""].join("\n");

@@ -1,9 +1,10 @@
-//! Compares a kustomization with the chart, and with the fields of the released StatefulSet that cannot change.
+//! Compares a kustomization with the chart. This finds what the rendered files cannot show: a mistake in a
+//! `kustomization.yaml`, or a part of the chart that no file is rendered from.
 //!
 //! Invariant: every field is compared, except those that `is_ignored` and `fields` name.
 
 use super::{is_hook, name};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The path of each scalar, and its value.
@@ -73,31 +74,10 @@ fn flatten(path: &str, value: &Value, fields: &mut Fields) {
     }
 }
 
-/// Lists the changes that would make `kubectl apply` fail on an existing installation, or take its pods out of service.
-pub(super) fn immutable_fields(objects: &[Value]) -> Vec<String> {
-    let labels = json!({"app.kubernetes.io/name": "starling"});
-    let released = [
-        ("/metadata/name", json!("starling")),
-        ("/spec/selector", json!({"matchLabels": labels})),
-        ("/spec/serviceName", json!("starling-headless")),
-        ("/spec/podManagementPolicy", json!("Parallel")),
-        ("/spec/volumeClaimTemplates/0/metadata", json!({"name": "data", "labels": labels})),
-    ];
-    let of = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
-    let mut findings = Vec::new();
-    for workload in of("StatefulSet") {
-        let changed = released.iter().filter(|(place, value)| workload.pointer(place) != Some(value));
-        findings.extend(changed.map(|(place, value)| format!("{place} of the StatefulSet must remain {value}")));
-    }
-    // Running pods of the first release have no other label.
-    let narrowed = of("Service").filter(|service| service["spec"]["selector"] != labels);
-    findings.extend(narrowed.map(|service| format!("`{}` would not select the running pods", name(service))));
-    findings
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     fn service(labels: &Value, ports: &Value) -> [Value; 1] {
         [json!({"kind": "Service", "metadata": {"name": "a", "labels": labels}, "spec": {"ports": ports}})]
@@ -117,13 +97,5 @@ mod tests {
         let expected = ["Service/a/spec/ports/0/port is 80, but 81", "settings/shards is 1, but absent"];
         assert_eq!(found, expected.map(|start| format!("{start} in the chart")));
         assert!(!differences([&one, &[]], &[json!({}), json!({})]).is_empty());
-    }
-
-    #[test]
-    fn a_narrower_selector_is_found() {
-        let labels = json!({"app.kubernetes.io/name": "starling", "other": "label"});
-        let workload = json!({"kind": "StatefulSet", "spec": {"selector": {"matchLabels": labels}}});
-        assert!(immutable_fields(&[workload]).iter().any(|finding| finding.starts_with("/spec/selector ")));
-        assert_eq!(immutable_fields(&[json!({"kind": "Service", "spec": {"selector": labels}})]).len(), 1);
     }
 }

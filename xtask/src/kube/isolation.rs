@@ -2,7 +2,7 @@
 //!
 //! A StatefulSet's own selector is exempt: it cannot be changed, and its controller manages only pods with its name.
 
-use super::{array, name, selects};
+use super::{name, pod, selectors, selects};
 use serde_json::Value;
 
 /// Lists the objects that select a pod of another installation.
@@ -11,8 +11,10 @@ pub(super) fn crossed_selectors(installations: &[&[Value]]) -> Vec<String> {
     for (index, own) in installations.iter().enumerate() {
         let others = installations.iter().enumerate().filter(|(other, _)| *other != index);
         for other in others.flat_map(|(_, objects)| *objects) {
-            let pod = if other["kind"] == "Pod" { other } else { &other["spec"]["template"] };
-            let crosses = |object: &&Value| selectors(object).any(|s| selects(s, &pod["metadata"]["labels"]));
+            let crosses = |object: &&Value| {
+                let exempt = usize::from(object["kind"] == "StatefulSet");
+                selectors(object).skip(exempt).any(|selector| selects(selector, pod::labels(other)))
+            };
             findings.extend(
                 own.iter().filter(crosses).map(|object| {
                     format!("{} `{}` selects the pods of `{}`", object["kind"], name(object), name(other))
@@ -21,20 +23,6 @@ pub(super) fn crossed_selectors(installations: &[&[Value]]) -> Vec<String> {
         }
     }
     findings
-}
-
-/// The labels by which an object selects its installation's pods.
-fn selectors(object: &Value) -> impl Iterator<Item = &Value> {
-    let (spec, pod) = (&object["spec"], &object["spec"]["template"]["spec"]);
-    let main = match object["kind"].as_str() {
-        Some("Service") => &spec["selector"],
-        Some("NetworkPolicy") => &spec["podSelector"]["matchLabels"],
-        Some("StatefulSet") => &Value::Null,
-        _ => &spec["selector"]["matchLabels"],
-    };
-    let apart = &pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
-    let scheduling = array(&pod["topologySpreadConstraints"]).iter().chain(array(apart));
-    scheduling.map(|rule| &rule["labelSelector"]["matchLabels"]).chain([main])
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 pub(super) fn check(renderer: &Renderer, all: &Installations, report: &mut Report) -> Result<()> {
     let values = "--set workers.enabled=true,workers.image=application,workers.readyPort=3003";
-    let [kustomized, chart] = [renderer.kustomization("overlays/workers")?, renderer.release("starling", values)?]
+    let [kustomized, chart] = [all["overlays/workers"].clone(), renderer.release("starling", values)?]
         .map(|objects| Vec::from_iter(objects.into_iter().filter(|object| name(object) == "starling-worker")));
     let differences = compare::differences([&kustomized, &chart], &[Value::Null, Value::Null]);
     report.add("the workers and the chart's", 1, differences);

@@ -3,12 +3,10 @@
 //! Invariant: the manifest's whole environment is passed, so that a value that conflicts with the file is found before
 //! deployment.
 
-use super::{array, lint};
-use crate::server::{self, Server};
+use super::array;
 use crate::{binaries, run};
 use anyhow::{Context, Result};
 use serde_json::Value;
-use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -26,7 +24,8 @@ impl Files {
         Ok(Files { folder: folder.to_owned() })
     }
 
-    /// Checks that the binary accepts the first pod's configuration, with an IPv4 and with an IPv6 address.
+    /// Checks that the binary accepts the first pod's configuration, with an IPv4 and with an IPv6 address. The
+    /// binary reads the key files, so this fails on one that is in no mounted Secret.
     pub(super) fn check(&self, objects: &[Value]) -> Result<()> {
         for ip in ["10.0.0.1", "fd00::1"] {
             run::output(&mut self.config_command("check", objects, ip)?)
@@ -41,9 +40,9 @@ impl Files {
     }
 
     fn config_command(&self, action: &str, objects: &[Value], ip: &str) -> Result<Command> {
-        let config = lint::config(objects).context("no ConfigMap holds starling.toml")?;
+        let config = config(objects).context("no ConfigMap holds starling.toml")?;
         let workload = objects.iter().find(|object| object["kind"] == "StatefulSet").context("no StatefulSet")?;
-        let (secrets, folder) = (lint::secret_folders(objects), self.folder.to_string_lossy());
+        let (secrets, folder) = (secret_folders(workload), self.folder.to_string_lossy());
         let here = |text: &str| secrets.iter().fold(text.to_owned(), |text, at| text.replace(at, &folder));
         let file = self.folder.join("starling.toml");
         std::fs::write(&file, here(config))?;
@@ -54,21 +53,24 @@ impl Files {
     }
 }
 
-/// Returns those of `paths` for which a node's admin port does not return 404.
-pub(super) fn served_paths(paths: BTreeSet<&str>) -> Result<Vec<String>> {
-    let (port, admin) = (server::free_port()?, server::free_port()?);
-    let data = run::target().join("k8s-static/probed");
-    let mut node = run::command(binaries::folder().join("starling"));
-    node.env("STARLING_STORE__KIND", "memory").env("STARLING_LOG__FILTER", "warn").arg("--data-dir").arg(data);
-    node.args(["--listen", &format!("127.0.0.1:{port}"), "--admin-listen", &format!("127.0.0.1:{admin}")]);
-    let _node = Server::start(binaries::with_binaries(&mut node)?, port)?;
-    let mut served = Vec::new();
-    for path in paths {
-        if server::get(admin, path)?.split(' ').nth(1) != Some("404") {
-            served.push(path.to_owned());
-        }
-    }
-    Ok(served)
+/// The nodes' configuration as the ConfigMap holds it.
+pub(super) fn config(objects: &[Value]) -> Option<&str> {
+    objects.iter().find_map(|object| object["data"]["starling.toml"].as_str())
+}
+
+/// The labels of a pod, or of a workload's pods; null for any other object.
+pub(super) fn labels(object: &Value) -> &Value {
+    let pod = if object["kind"] == "Pod" { object } else { &object["spec"]["template"] };
+    &pod["metadata"]["labels"]
+}
+
+/// The mount paths of the Secrets of a workload's first container.
+fn secret_folders(workload: &Value) -> Vec<&str> {
+    let pod = &workload["spec"]["template"]["spec"];
+    let is_secret =
+        |name: &Value| array(&pod["volumes"]).iter().any(|it| it["name"] == *name && it["secret"].is_object());
+    let mounts = array(&pod["containers"][0]["volumeMounts"]).iter().filter(|mount| is_secret(&mount["name"]));
+    mounts.filter_map(|mount| mount["mountPath"].as_str()).collect()
 }
 
 /// Creates valid key and certificate files with the names that the Kubernetes guide uses in Secrets.

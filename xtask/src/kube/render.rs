@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(super) const CHART: &str = "k8s/chart";
-const GUIDE: &str = "docs/how-to/kubernetes.md";
+/// The pages whose example files are rendered.
+const PAGES: [&str; 2] = ["docs/how-to/kubernetes.md", "docs/reference/kubernetes.md"];
 
 /// `helm template` for the chart, with arguments that are separated by spaces. It contacts no cluster.
 pub(super) fn template(release: &str, arguments: &str) -> Result<Command> {
@@ -53,7 +54,9 @@ impl Renderer {
     pub(super) fn guide(&self) -> Result<[Vec<Value>; 3]> {
         let own = self.folder.join("guide");
         std::fs::create_dir_all(&own)?;
-        docs::write_files(&std::fs::read_to_string(run::root().join(GUIDE))?, &own)?;
+        for page in PAGES {
+            docs::write_files(&std::fs::read_to_string(run::root().join(page))?, &own)?;
+        }
         std::fs::copy(run::root().join("k8s/overlays/production/starling.toml"), own.join("starling.toml"))?;
         let mut helm = template("starling", "-f k8s/chart/values-production.yaml")?;
         let mut add = |values: &str| self.parse_output(helm.arg("-f").arg(own.join(values)));

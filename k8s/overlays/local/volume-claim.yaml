@@ -1,0 +1,4 @@
+# Rendered by `cargo xtask k8s render` from k8s/chart, whose templates and values explain the settings.
+- op: replace
+  path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
+  value: 1Gi
