@@ -20,6 +20,8 @@ drain.window = "500ms"
 `;
 
 let cleanups = [];
+/** The servers of the current test's workers in this process. */
+const servers = new Set();
 
 /** Runs `cleanup` after the current test, in reverse order of registration. */
 export function defer(cleanup) {
@@ -73,7 +75,11 @@ export async function startWorker(nodes, setUp = () => {}, { server = {}, io = n
     onWarning: (error) => warnings.push(error),
     ...options,
   });
-  defer(() => starling.close({ window: 0 }));
+  servers.add(io);
+  defer(() => {
+    servers.delete(io);
+    return starling.close({ window: 0 });
+  });
   await eventually(() => starling.nodes.length === nodes.length);
   return { io, starling, warnings };
 }
@@ -173,11 +179,13 @@ export async function connectTo(worker, node, options = {}) {
   }
 }
 
-/** Disconnects a client, and waits until the node has closed its transport. */
+/** Disconnects a client, and waits until the node has closed its transport and its worker has removed its socket. */
 async function leave(socket) {
+  const { id, nsp } = socket;
   const closed = next(socket.io.engine.transport.ws, "close");
   socket.disconnect();
   await closed;
+  await eventually(() => ![...servers].some((io) => io._nsps.get(nsp)?.sockets.has(id)));
 }
 
 /** The codes of a worker's warnings. */
