@@ -120,9 +120,9 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
     let vetting = api::workers::vetting::Vetting(&context);
-    vetting.load();
+    anti_entropy::load(&context, &vetting);
     let presence_use = api::workers::presence_use::PresenceUse(&context);
-    presence_use.load();
+    anti_entropy::load(&context, &presence_use);
     let configuration = ConfigReloader::new(&context, services.api_keys.clone(), set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port is served from before the first client until after the last, so startup and shutdown can be

@@ -3,7 +3,10 @@
 //! A new entry is sent to every node at once. In addition, each node compares digests with one peer every second, and
 //! receives the whole set if they differ.
 
-use std::time::Duration;
+use std::{
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use mesh::wire::request::Request;
@@ -11,7 +14,7 @@ use tokio::time::sleep;
 
 use super::{
     node::{NodeState, others},
-    replicated_set::{ReplicatedSet, encode_request, file, write},
+    replicated_set::{ReplicatedSet, encode_request, file, read, write},
 };
 use crate::config::StoreKind;
 
@@ -80,10 +83,21 @@ async fn sync_with_peer<T: ReplicatedSet>(context: &NodeState, set: &T, round: u
     }
 }
 
+/// Adds the entries of the set's file, if the store is on disk.
+pub(crate) fn load<T: ReplicatedSet>(context: &NodeState, set: &T) {
+    let store = &context.settings().config.store;
+    if set.is_enabled() && store.kind == StoreKind::Sled {
+        set.merge(read(&store.dir, T::KIND));
+    }
+}
+
 /// Writes the set to its file if the store is on disk, and returns `false` if that fails. This blocks, so never call it
 /// on the mesh thread.
 pub(crate) fn persist<T: ReplicatedSet>(context: &NodeState, set: &T) -> bool {
     if context.settings().config.store.kind == StoreKind::Sled {
+        // The links of workers add entries on several threads, which must not write one file at the same time.
+        static WRITING: Mutex<()> = Mutex::new(());
+        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         let file = file(&context.settings().config.store.dir, T::KIND);
         if let Err(error) = write(&set.all(), &file) {
             tracing::error!(file = %file.display(), %error, "cannot write the replicated set to its file");

@@ -4,24 +4,13 @@
 //! own, because a node of release 0.2.0 refuses the set of `vetting` if it has an unknown entry.
 
 use crate::{
-    config::StoreKind,
     shard::{context::Context, message::Message},
-    state::replicated_set::{self, ReplicatedSet},
+    state::replicated_set::ReplicatedSet,
     worker::batch::WorkerMessage,
 };
 
 /// A set that is empty, or holds `true`.
 pub(crate) struct PresenceUse<'a>(pub(crate) &'a Context);
-
-impl PresenceUse<'_> {
-    /// Reads the set from the data directory.
-    pub(crate) fn load(&self) {
-        let store = &self.0.settings().config.store;
-        if self.is_enabled() && store.kind == StoreKind::Sled {
-            self.merge(replicated_set::read(&store.dir, Self::KIND));
-        }
-    }
-}
 
 impl ReplicatedSet for PresenceUse<'_> {
     type Entry = bool;

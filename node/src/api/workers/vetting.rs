@@ -6,13 +6,9 @@ use std::sync::{Mutex, PoisonError};
 
 use super::presence_use::PresenceUse;
 use crate::{
-    config::StoreKind,
     metrics::WorkerLinkEnd,
     shard::{context::Context, message::Message},
-    state::{
-        anti_entropy,
-        replicated_set::{self, ReplicatedSet},
-    },
+    state::{anti_entropy, replicated_set::ReplicatedSet},
     worker::{
         batch::WorkerMessage,
         link::Link,
@@ -24,14 +20,6 @@ use crate::{
 pub(crate) struct Vetting<'a>(pub(crate) &'a Context);
 
 impl Vetting<'_> {
-    /// Reads the facts from the data directory.
-    pub(crate) fn load(&self) {
-        let store = &self.0.settings().config.store;
-        if store.kind == StoreKind::Sled {
-            self.merge(replicated_set::read(&store.dir, Self::KIND));
-        }
-    }
-
     /// Accepts the profile of the worker `id`, or fails with a message for it. [`Vetting::review`] must follow.
     pub(super) fn accept(&self, id: &str, profile: &Profile) -> Result<(), String> {
         let (facts, path) = (self.0.workers.facts(), &self.0.settings().config.socketio.path.clone());
@@ -47,7 +35,7 @@ impl Vetting<'_> {
 
     /// Decides about every link again, and makes the shards move the connections that are at the wrong worker.
     pub(super) fn review(&self) {
-        // The mesh thread reviews too, and an older decision must not overwrite a newer one.
+        // Several threads review, and an older decision must not overwrite a newer one.
         static REVIEWING: Mutex<()> = Mutex::new(());
         let _reviewing = REVIEWING.lock().unwrap_or_else(PoisonError::into_inner);
         let (facts, path) = (self.0.workers.facts(), &self.0.settings().config.socketio.path.clone());
