@@ -8,16 +8,20 @@
 //! | `command`, `decode` | The frames that a worker sends, and their decoder |
 //! | `event` | Encodes the frames that a node sends |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
-//! | `link` | One link's output queue, credit and load |
+//! | `link` | One link's credit, load and lifetime |
+//! | `output` | The frames that wait to be sent on a link |
 //! | `admissions` | Whether a worker admits its new clients |
 //! | `profile` | Which workers may serve clients |
 //! | `registry` | The links of this node |
+//! | `placement` | The shard whose thread reads and writes each link |
 //! | `reconnects` | Orders a polling client's new connection behind its old one |
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `user` | The user that a worker names for a socket |
 //! | `route` | The worker for a key of `workers.route_by` |
 //! | `batch` | What a link passes to a shard |
+//! | `room_index` | Which shards may have members of a room |
+//! | `progress` | How far each shard is in a link's operations |
 //! | `emitted` | The batches of emitters |
 
 pub(crate) mod admissions;
@@ -29,10 +33,14 @@ pub(crate) mod event;
 mod fields;
 pub(crate) mod journal;
 pub(crate) mod link;
+mod output;
 pub(crate) mod packet;
+mod placement;
 pub(crate) mod profile;
+pub(crate) mod progress;
 mod reconnects;
 pub(crate) mod registry;
+pub(crate) mod room_index;
 pub(crate) mod rooms;
 pub(crate) mod route;
 pub(crate) mod user;

@@ -4,7 +4,10 @@
 //! |---|---|
 //! | `socket` | The connection, with or without TLS |
 //! | `session` | One link from `HELLO` to its end |
-//! | `dispatch` | Passes a link's commands to the shards, within the link's budgets |
+//! | `transport` | Reads and writes a link's frames, on the thread of a shard |
+//! | `dispatch` | Handles each command, or routes it to the shards |
+//! | `batches` | Collects the commands for each shard that they concern |
+//! | `budget` | Bounds what a link has in progress |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
 //! | `edits`, `queries` | Run the requests that concern no single shard |
 //! | `presence_use` | Remembers that the application handles `online` and `offline` |
@@ -14,6 +17,8 @@
 //! | `emitters` | `POST /api/workers/emit`, for processes without clients |
 //! | `exporting` | Passes a link's commands to the Redis bridge |
 
+mod batches;
+mod budget;
 pub(crate) mod directory;
 mod dispatch;
 mod edits;
@@ -25,6 +30,7 @@ mod queries;
 pub(crate) mod readiness;
 mod session;
 mod socket;
+mod transport;
 pub(crate) mod vetting;
 
 use axum::{
@@ -69,7 +75,7 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
     state.node.context().workers.spawn(async move {
         // An error means that the worker disconnected before the response.
         if let Some(socket) = upgrade.await.ok().and_then(LinkSocket::take) {
-            session::serve(node.context(), socket).await;
+            session::serve(node, socket).await;
         }
     });
     let identity = [("starling-node", state.node.context().node.0), ("starling-revision", REVISION)];

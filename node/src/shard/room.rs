@@ -243,6 +243,10 @@ impl Rooms {
         self.named
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &RoomKey> {
+        self.by_key.keys()
+    }
+
     pub(crate) fn find(&self, key: &RoomKey) -> Option<RoomId> {
         self.by_key.get(key).copied()
     }

@@ -12,7 +12,7 @@
 //! | `selection` | The sockets that a target selects |
 //! | `delivery` | Writes to clients, keeping unicasts and room broadcasts in order |
 //! | `backlogs` | Watches the clients that are far behind, or whose worker waits for them |
-//! | `interest` | Reports to the workers which rooms may have members here |
+//! | `interest` | Which rooms may have members here, for the links and the workers |
 //! | `storage`, `subscription` | The requests to the owners of rooms |
 //! | `acks` | The acks for a worker's broadcasts |
 //! | `resume` | The connections that move between workers |
@@ -98,6 +98,7 @@ use self::{
 use crate::{
     config::route_by::RouteBy,
     formats::{conn_key::ConnKey, positions::Positions},
+    metrics::Direction,
     runtime::clock,
     shard::{env::Env, room::Rooms},
     worker::{
@@ -172,6 +173,7 @@ impl Workers {
             rotation: usize::from(env.context.node.0),
             routes_by_namespace: env.settings.config.workers.route_by == Some(RouteBy::Namespace),
             connections: Connections::new(env.shard),
+            interest: Interest::new(env.context.workers.room_index().clone(), env.shard),
             ..Workers::default()
         }
     }
@@ -278,7 +280,7 @@ impl Workers {
             return;
         }
         self.interest.report(self.peers.values().map(|peer| &*peer.link), now);
-        self.peers.values().for_each(|peer| peer.link.flush());
+        self.flush_links(env);
         self.turn_shares.clear();
         let held = i64::try_from(self.connections.moves().len()).unwrap_or(i64::MAX);
         if held != self.reported_held {
@@ -296,6 +298,17 @@ impl Workers {
             && !self.sessions.has_unwritten();
         if !is_idle || !self.unsubscribed.is_empty() || self.peers.values().any(Peer::needs_ticks) {
             self.next_tick.get_or_insert(now + TICK);
+        }
+    }
+
+    /// Under load a turn has frames for many links, whose tasks then combine those of all shards in one write each.
+    fn flush_links(&self, env: &Env) {
+        let mut links = self.peers.values().map(|peer| &peer.link).filter(|link| link.queued_bytes() > 0);
+        match (links.next(), links.next()) {
+            (Some(only), None) => {
+                env.context.metrics.worker_bytes.of(Direction::Out).inc_by(only.flush_directly() as u64);
+            }
+            (first, second) => first.into_iter().chain(second).chain(links).for_each(|link| link.flush()),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Measures the fraction of time that each of the node's runtime threads is busy.
+//! The runtimes of the node's threads, and the fraction of time that each is busy.
 //!
 //! Each tokio runtime measures its own busy time. This module only reads the totals when metrics are scraped.
 
@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::runtime::{Handle, RuntimeMetrics};
+use tokio::runtime::Handle;
 
 use crate::metrics::{ByThread, SecondsGauge};
 
@@ -17,7 +17,7 @@ const SAMPLE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The monitored threads and their runtimes. A thread's index is its position in [`Threads::names`].
 pub(crate) struct Threads {
     shards: usize,
-    runtimes: Vec<OnceLock<RuntimeMetrics>>,
+    runtimes: Vec<OnceLock<Handle>>,
 }
 
 impl Threads {
@@ -44,14 +44,19 @@ impl Threads {
     /// Registers the calling thread's runtime under the index `thread`.
     pub(crate) fn register(&self, thread: usize) {
         if let Some(place) = self.runtimes.get(thread) {
-            place.get_or_init(|| Handle::current().metrics());
+            place.get_or_init(Handle::current);
         }
     }
 
+    /// The runtime of a thread. Until that has registered, this is the caller's own.
+    pub(crate) fn runtime(&self, thread: usize) -> Handle {
+        self.runtimes.get(thread).and_then(OnceLock::get).cloned().unwrap_or_else(Handle::current)
+    }
+
     fn busy(&self) -> impl Iterator<Item = Duration> {
-        self.runtimes
-            .iter()
-            .map(|runtime| runtime.get().map_or(Duration::ZERO, |runtime| runtime.worker_total_busy_duration(0)))
+        self.runtimes.iter().map(|runtime| {
+            runtime.get().map_or(Duration::ZERO, |runtime| runtime.metrics().worker_total_busy_duration(0))
+        })
     }
 }
 

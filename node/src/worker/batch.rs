@@ -17,9 +17,10 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     ConnId,
-    command::{Action, Broadcast, Bulk, Handled, HandoverReply, Publish, Range, Target, Verdict},
+    command::{Action, Broadcast, Bulk, BulkAction, Change, Handled, HandoverReply, Publish, Range, Target, Verdict},
     event::Event,
     link::{Link, LinkId},
+    room_index::Wildcard,
 };
 
 /// A share of a link's budget. It is returned when the last shard drops it.
@@ -48,8 +49,22 @@ pub(crate) struct Batch {
     pub(crate) bytes: usize,
     /// Held until the end of the turn that receives the batch. It bounds how much one turn delivers.
     pub(crate) turn: Share,
-    /// Held until the last operation has been applied. It bounds the memory of deferred operations.
-    pub(crate) memory: Share,
+    pub(crate) lease: Lease,
+}
+
+/// What each operation of a batch holds until it has been applied.
+#[derive(Clone)]
+pub(crate) struct Lease {
+    /// Bounds the memory of deferred operations.
+    _memory: Share,
+    /// Makes the shard receive the broadcasts to rooms that the batch may be about to join.
+    _wildcard: Option<Arc<Wildcard>>,
+}
+
+impl Lease {
+    pub(crate) fn new(memory: Share, wildcard: Option<Wildcard>) -> Lease {
+        Lease { _memory: memory, _wildcard: wildcard.map(Arc::new) }
+    }
 }
 
 /// One command for a shard.
@@ -63,7 +78,10 @@ pub(crate) enum Input {
     /// The worker's operations up to this position have been passed on.
     Position(u64),
     /// The worker has parked the session of this socket.
-    Parked(ByteString),
+    Parked {
+        socket: ByteString,
+        position: u64,
+    },
     /// Submits a message to its room's owner.
     Submit {
         request: u32,
@@ -79,7 +97,26 @@ pub(crate) enum Input {
     },
 }
 
-/// A command that every shard applies.
+impl Input {
+    /// Whether it can put a socket into a room that workers can name.
+    pub(crate) fn may_add_members(&self) -> bool {
+        match self {
+            Input::Connection(_, action, _) => action.may_add_members(),
+            Input::Shared(shared) => {
+                matches!(shared, Shared::Bulk(bulk) if matches!(bulk.action, BulkAction::Membership(Change::Join(_))))
+            }
+            Input::Verdict(..)
+            | Input::Handover(_)
+            | Input::Handled(_)
+            | Input::Position(_)
+            | Input::Parked { .. }
+            | Input::Submit { .. }
+            | Input::Read { .. } => false,
+        }
+    }
+}
+
+/// A command that several shards may apply.
 #[derive(Clone)]
 pub(crate) enum Shared {
     Broadcast(Arc<Broadcast>),
@@ -96,6 +133,19 @@ pub(crate) enum Shared {
 }
 
 impl Shared {
+    /// The rooms without whose members a shard does not need this command. `None` if every shard needs it.
+    pub(crate) fn rooms(&self) -> Option<&[ByteString]> {
+        let target = match self {
+            // The tokens of sessions that workers hold themselves state each worker's last `seq`, from whatever room.
+            Shared::Broadcast(broadcast) | Shared::BroadcastAck { broadcast, .. } if broadcast.seq > 0 => return None,
+            Shared::Broadcast(broadcast) | Shared::BroadcastAck { broadcast, .. } => &broadcast.target,
+            Shared::Bulk(bulk) => &bulk.target,
+            // A shard that joins a history room later must know which of its messages are past, and which are uncommitted.
+            Shared::Marker(_) | Shared::Sync(_) | Shared::Stop(_) => return None,
+        };
+        (!target.rooms.is_empty()).then_some(&target.rooms)
+    }
+
     /// The position and the target of an operation that has a position.
     pub(crate) fn numbered(&self) -> Option<(u64, &Target)> {
         let (position, target) = match self {
@@ -108,7 +158,7 @@ impl Shared {
     }
 }
 
-/// The reply to a request that every shard takes part in. It is sent when the last shard drops it.
+/// The reply to a request that several shards take part in. It is sent when the last shard drops it.
 pub(crate) struct JointReply {
     link: Arc<Link>,
     request: u32,

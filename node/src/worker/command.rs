@@ -224,6 +224,29 @@ pub(crate) enum Action {
     Decline { namespace: ByteString },
 }
 
+impl Action {
+    /// Whether it can put a socket into a room that workers can name.
+    pub(crate) fn may_add_members(&self) -> bool {
+        match self {
+            Action::Admit(_) | Action::JoinHistory { .. } => true,
+            Action::Membership { change, .. } => matches!(change, Change::Join(_)),
+            Action::Write { .. }
+            | Action::Replay { .. }
+            | Action::Close
+            | Action::Drain
+            | Action::Save { .. }
+            | Action::Adopt { .. }
+            | Action::Released { .. }
+            | Action::Resumed { .. }
+            | Action::Parked { .. }
+            | Action::Emit { .. }
+            | Action::Identify { .. }
+            | Action::Verified { .. }
+            | Action::Decline { .. } => false,
+        }
+    }
+}
+
 /// A worker's consent to a socket.
 #[derive(Debug)]
 pub(crate) struct Admit {

@@ -15,7 +15,9 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{admissions::Admissions, command::Hello, event::Event, profile::Profile};
+use super::{
+    admissions::Admissions, command::Hello, event::Event, output::Output, profile::Profile, progress::Progress,
+};
 use crate::metrics::WorkerLinkEnd;
 
 /// The most credit that a worker can have, whatever it grants.
@@ -32,12 +34,13 @@ pub(crate) struct LinkId(pub(crate) u64);
 pub(crate) struct Link {
     id: LinkId,
     hello: Hello,
-    output: Mutex<Vec<u8>>,
+    output: Mutex<Output>,
     output_bytes_max: usize,
     flushed: Notify,
     credit: AtomicI64,
     connections: AtomicUsize,
     admissions: Admissions,
+    progress: Progress,
     page_requests: Gauge,
     silent: AtomicBool,
     stopping: AtomicBool,
@@ -81,11 +84,11 @@ impl Link {
             return;
         }
         let mut output = self.output();
-        if output.len() > self.output_bytes_max {
-            *output = Vec::new();
+        if output.frames().len() > self.output_bytes_max {
+            output.discard();
             return self.end(WorkerLinkEnd::Overflow, "the worker reads its link too slowly");
         }
-        let length = event.encode(&mut output);
+        let length = event.encode(output.frames());
         if event.uses_credit() {
             self.unconfirmed.fetch_add(1, Relaxed);
             self.credit.fetch_sub(i64::try_from(length).unwrap_or(CREDIT_MAX), Relaxed);
@@ -97,6 +100,13 @@ impl Link {
         if self.queued_bytes() > 0 {
             self.flushed.notify_one();
         }
+    }
+
+    /// As [`Link::flush`], but writes a few frames on this thread, which saves a wake-up. Returns their size.
+    pub(crate) fn flush_directly(&self) -> usize {
+        let written = self.output().write_directly();
+        self.flush();
+        written
     }
 
     pub(crate) fn send(&self, event: Event<'_>) {
@@ -116,7 +126,7 @@ impl Link {
             // Under the lock, so that the requests leave in the order of their numbers.
             let mut output = self.output();
             let request = self.evict.fetch_add(1, Relaxed).wrapping_add(1);
-            Event::Evict { request, namespace, socket, claim }.encode(&mut output);
+            Event::Evict { request, namespace, socket, claim }.encode(output.frames());
             request
         };
         self.flush();
@@ -134,11 +144,21 @@ impl Link {
 
     /// Exchanges the queued frames for `buffer`, which must be empty.
     pub(crate) fn take_output(&self, buffer: &mut Vec<u8>) {
-        std::mem::swap(&mut *self.output(), buffer);
+        self.output().take(buffer);
+    }
+
+    /// Records that the link's task has written what it has taken.
+    pub(crate) fn note_written(&self) {
+        self.output().note_written();
+    }
+
+    /// Sets the socket for [`Link::flush_directly`].
+    pub(crate) fn set_socket(&self, socket: Option<std::net::TcpStream>) {
+        self.output().set_socket(socket);
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.output().len()
+        self.output().frames().len()
     }
 
     /// Whether the queue is so long that optional frames must not be added.
@@ -151,7 +171,7 @@ impl Link {
         self.queued_bytes() + bytes <= OUTPUT_BYTES_MAX / 2
     }
 
-    fn output(&self) -> MutexGuard<'_, Vec<u8>> {
+    fn output(&self) -> MutexGuard<'_, Output> {
         self.output.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -182,6 +202,10 @@ impl Link {
 
     pub(crate) fn admissions(&self) -> &Admissions {
         &self.admissions
+    }
+
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.progress
     }
 
     /// The HTTP requests that this node has open at the worker (`workers.serve_http`).

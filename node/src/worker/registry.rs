@@ -17,8 +17,10 @@ use super::{
     event::Event,
     journal::Journal,
     link::{Link, LinkId},
+    placement::Placement,
     profile::Facts,
     reconnects::Reconnects,
+    room_index::RoomIndex,
 };
 use crate::{
     logging::log_limit::warn_limited,
@@ -35,6 +37,8 @@ pub(crate) struct Registry {
     closing: CancellationToken,
     admitting: CancellationToken,
     journal: Journal,
+    room_index: Arc<RoomIndex>,
+    placement: Placement,
     facts: Facts,
     uses_presence: AtomicBool,
     emitted: Inbox,
@@ -43,6 +47,15 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    /// The registry of a node that accepts workers.
+    pub(crate) fn new(shards: usize) -> Registry {
+        Registry {
+            room_index: Arc::new(RoomIndex::new(shards)),
+            placement: Placement::new(shards),
+            ..Registry::default()
+        }
+    }
+
     /// Adds a link, and ends an earlier link of the same worker.
     pub(crate) fn insert(&self, hello: Hello, max_payload: usize) -> Arc<Link> {
         let link = Arc::new(Link::new(LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)), hello, max_payload));
@@ -120,6 +133,14 @@ impl Registry {
     /// Returns whether that was new.
     pub(crate) fn note_presence_use(&self) -> bool {
         !self.uses_presence.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn room_index(&self) -> &Arc<RoomIndex> {
+        &self.room_index
+    }
+
+    pub(crate) fn placement(&self) -> &Placement {
+        &self.placement
     }
 
     pub(crate) fn journal(&self) -> &Journal {

@@ -1,130 +1,101 @@
-//! One worker's link, from its `HELLO` to its end.
+//! One worker's link, from its `HELLO` to its end. The admin thread starts and ends it. In between, the thread of a shard
+//! reads and writes its frames, so that the links of a node use all its cores.
 //!
 //! Invariants:
 //! - The shards learn of a link before its first command, and of its end after its last.
 //! - Whatever a worker sends, and however slowly it reads, only its own link ends. The exception is a flood of bulk
 //!   operations: their notifications cannot be dropped, and can overflow the queue of a worker that reads too slowly.
-//! - While the node does not read a link for backpressure, the worker's silence does not count.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
-use bytes::{Buf, BytesMut};
 use serde_json::{Value, json};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    sync::mpsc,
-    time::{MissedTickBehavior, interval, sleep, timeout},
+    runtime::Handle,
+    time::{MissedTickBehavior, interval},
 };
 
 use super::{
     directory::Directory,
-    dispatch::Dispatcher,
-    edits, queries,
-    socket::{LinkSocket, ReadHalf, WriteHalf},
+    socket::LinkSocket,
+    transport::{End, Transport},
     vetting::Vetting,
 };
 use crate::{
     logging::log_limit::warn_limited,
-    metrics::{Direction, Metrics, WorkerLinkEnd},
+    metrics::WorkerLinkEnd,
     runtime::clock,
-    shard::{context::Context, message::Message},
+    shard::{context::Context, handler::Node, message::Message},
     state::shutdown::Urgency,
-    worker::{
-        ProtocolError,
-        batch::WorkerMessage,
-        command::Hello,
-        decode::{decode, decode_hello},
-        event::Event,
-        link::Link,
-    },
+    worker::{batch::WorkerMessage, command::Hello, event::Event, link::Link},
 };
 
-const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// A worker with revision 2 avoids a node that has missed a few of these pings.
-const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
-/// A worker that has been silent for this long gets new connections only if no other is responsive.
-const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
 /// How often the list of nodes is compared with the one that the worker has.
 const CLUSTER_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a link that has ended may take to send its last frames.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The size of one read, and so of most batches.
-const READ_BYTES: usize = 64 * 1024;
-
-/// Why a link ends, with a message for the log and the worker.
-type End = (WorkerLinkEnd, String);
 
 /// Serves a link until it ends.
-pub(super) async fn serve(context: &Context, socket: LinkSocket) {
-    let LinkSocket { input: socket_in, output: socket_out, rest, local, remote } = socket;
-    let mut reader = Reader { socket: socket_in, buffer: BytesMut::from(&rest[..]), context };
-    let mut writer = Writer { socket: socket_out, buffer: Vec::new(), written: 0, metrics: &context.metrics };
-    let hello = tokio::select! {
-        hello = reader.hello() => hello,
-        () = context.workers.closing().cancelled() => return,
+pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }: LinkSocket) {
+    let (context, mut transport) = (node.context(), Transport::new(stream, &rest));
+    let Some(hello) = context.workers.closing().run_until_cancelled(transport.read_hello(context)).await else {
+        return;
     };
-    let (reason, message) = match hello {
-        Ok(mut hello) => {
-            hello.addresses = Some((remote.ip(), local.ip()));
-            tracing::info!(worker = hello.id, name = hello.name, %remote, standby = hello.standby, "worker linked");
-            run(context, hello, Directory::new(local.ip()), &mut reader, &mut writer).await
-        }
-        Err(end) => end,
+    let mut hello = match hello {
+        Ok(hello) => hello,
+        Err(end) => return close(context, Some(transport), end, remote).await,
     };
-    context.metrics.worker_links_ended.of(reason).inc();
-    if matches!(reason, WorkerLinkEnd::Closed | WorkerLinkEnd::Shutdown) {
-        tracing::info!(%remote, reason = message, "worker link ended");
-    } else {
-        warn_limited!(%remote, reason = message, "ending a worker link");
-    }
-    if !matches!(reason, WorkerLinkEnd::Closed | WorkerLinkEnd::Shutdown) {
-        Event::Error(&message).encode(&mut writer.buffer);
-    }
-    let farewell = async {
-        writer.write_buffer().await?;
-        writer.socket.shutdown().await?;
-        // Closing a socket that has unread input resets the connection, which can discard the last frames.
-        tokio::io::copy(&mut reader.socket, &mut tokio::io::sink()).await
+    hello.addresses = Some((remote.ip(), local.ip()));
+    tracing::info!(worker = hello.id, name = hello.name, %remote, standby = hello.standby, "worker linked");
+    let assignment = context.workers.placement().assign(&hello.id);
+    let runtime = context.threads.runtime(assignment.shard());
+    let link = match transport.move_to(&runtime).and_then(|()| open(context, hello, &mut transport)) {
+        Ok(link) => link,
+        Err(end) => return close(context, Some(transport), end, remote).await,
     };
-    let _ = timeout(FAREWELL_TIMEOUT, farewell).await;
+    let transport = run(&node, &link, transport, &runtime, Directory::new(local.ip())).await;
+    let (reason, message) = link.ended().await;
+    remove(context, &link, reason);
+    close(context, transport, (reason, message.to_owned()), remote).await;
 }
 
-/// Runs a link after its `HELLO`. The frames that remain to be sent are left in the writer's buffer.
-async fn run(
-    context: &Context,
-    hello: Hello,
-    directory: Directory,
-    reader: &mut Reader<'_>,
-    writer: &mut Writer<'_>,
-) -> End {
-    if let Some(Err(why)) = hello.profile.as_ref().map(|profile| Vetting(context).accept(&hello.id, profile)) {
-        return (WorkerLinkEnd::Malformed, why);
+/// Registers a link, unless its worker is refused.
+fn open(context: &Context, hello: Hello, transport: &mut Transport) -> Result<Arc<Link>, End> {
+    if let Some(profile) = &hello.profile {
+        Vetting(context).accept(&hello.id, profile).map_err(|why| (WorkerLinkEnd::Malformed, why))?;
     }
     // Written directly, because other tasks can queue frames as soon as the link is registered.
-    Event::Welcome(&welcome(context)).encode(&mut writer.buffer);
+    transport.push(Event::Welcome(&welcome(context)));
     begin_journal(context, &hello);
     let link = context.workers.insert(hello, context.settings().session.max_payload);
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
     Vetting(context).review();
     context.metrics.workers.inc();
-    let ((edits, edit_queue), (queries, query_queue)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-    let (reason, message) = tokio::select! {
-        biased;
-        (reason, message) = link.ended() => (reason, message.to_owned()),
-        () = context.workers.closing().cancelled() => (WorkerLinkEnd::Shutdown, "the node is shutting down".to_owned()),
-        end = ping(&link) => end,
-        end = announce(context, &link, directory) => end,
-        end = async {
-            let end = broken(&writer.run(&link).await);
-            // The last frames of a worker that has just ended may still be unread.
-            sleep(FAREWELL_TIMEOUT).await;
-            end
-        } => end,
-        end = edits::run(context, &link, edit_queue) => end,
-        end = queries::run(context, &link, query_queue) => end,
-        end = reader.run(&link, Dispatcher::new(context, link.clone(), edits, queries)) => end,
+    Ok(link)
+}
+
+/// Runs the transport on `runtime` until the link has ended. Returns the transport, unless its task has panicked.
+async fn run(
+    node: &Node,
+    link: &Arc<Link>,
+    mut transport: Transport,
+    runtime: &Handle,
+    directory: Directory,
+) -> Option<Transport> {
+    let (context, (own_node, own_link)) = (node.context(), (node.clone(), link.clone()));
+    let mut task = pin!(runtime.spawn(async move {
+        transport.run(own_node.context(), &own_link).await;
+        transport
+    }));
+    let transport = tokio::select! {
+        transport = &mut task => transport,
+        _ = context.workers.closing().run_until_cancelled(announce(context, link, directory)) => {
+            link.end(WorkerLinkEnd::Shutdown, "the node is shutting down");
+            task.await
+        }
     };
-    link.end(reason, &message);
+    transport.inspect_err(|error| link.end(WorkerLinkEnd::Closed, error.to_string())).ok()
+}
+
+/// Unregisters a link whose last command has been passed on.
+fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
     context.workers.remove(link.id());
     context.workers.journal().unlink(link.hello().source(), clock::wall_us());
     if link.unconfirmed() > 0 && reason != WorkerLinkEnd::Shutdown {
@@ -137,10 +108,22 @@ async fn run(
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Unlinked(link.id()))));
     Vetting(context).review();
     context.metrics.workers.dec();
-    let mut last = Vec::new();
-    link.take_output(&mut last);
-    writer.buffer.append(&mut last);
-    (reason, message)
+}
+
+/// Reports why a link has ended, and closes its connection.
+async fn close(context: &Context, transport: Option<Transport>, (reason, message): End, remote: SocketAddr) {
+    context.metrics.worker_links_ended.of(reason).inc();
+    let is_normal = matches!(reason, WorkerLinkEnd::Closed | WorkerLinkEnd::Shutdown);
+    if is_normal {
+        tracing::info!(%remote, reason = message, "worker link ended");
+    } else {
+        warn_limited!(%remote, reason = message, "ending a worker link");
+    }
+    let Some(mut transport) = transport else { return };
+    if !is_normal {
+        transport.push(Event::Error(&message));
+    }
+    transport.close(&context.metrics).await;
 }
 
 fn begin_journal(context: &Context, hello: &Hello) {
@@ -177,16 +160,8 @@ fn welcome(context: &Context) -> Value {
     })
 }
 
-/// Sends `PING`. Never returns.
-async fn ping(link: &Link) -> End {
-    loop {
-        sleep(if link.hello().is_revised() { QUICK_PING_INTERVAL } else { PING_INTERVAL }).await;
-        link.send(Event::Ping);
-    }
-}
-
 /// Sends `CLUSTER` whenever it changes. Never returns.
-async fn announce(context: &Context, link: &Link, mut directory: Directory) -> End {
+async fn announce(context: &Context, link: &Link, mut directory: Directory) {
     let (mut links, mut sent) = (context.workers.subscribe(), Value::Null);
     let mut draining = false;
     let mut checks = interval(CLUSTER_INTERVAL);
@@ -212,119 +187,5 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) -> E
             link.send(Event::Cluster(&cluster));
             sent = cluster;
         }
-    }
-}
-
-fn broken(error: &io::Error) -> End {
-    // TLS reports the end of a connection without its closing message as an error.
-    let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
-    (WorkerLinkEnd::Closed, if is_end { "the worker closed the link".to_owned() } else { error.to_string() })
-}
-
-impl From<ProtocolError> for End {
-    fn from(error: ProtocolError) -> End {
-        (WorkerLinkEnd::Malformed, error.to_string())
-    }
-}
-
-struct Reader<'a> {
-    socket: ReadHalf,
-    buffer: BytesMut,
-    context: &'a Context,
-}
-
-impl Reader<'_> {
-    async fn hello(&mut self) -> Result<Hello, End> {
-        loop {
-            match decode_hello(&mut self.buffer)? {
-                Some(hello) => return Ok(hello),
-                None => self.read(|_| {}).await?,
-            }
-        }
-    }
-
-    async fn run(&mut self, link: &Arc<Link>, mut dispatcher: Dispatcher<'_>) -> End {
-        loop {
-            let decoded = self.dispatch_buffered(&mut dispatcher).await;
-            // The commands before a malformed frame still take effect.
-            dispatcher.flush().await;
-            if let Err(error) = decoded {
-                return error.into();
-            }
-            if let Err(end) = self.read(|silent| link.set_silent(silent)).await {
-                return end;
-            }
-        }
-    }
-
-    async fn dispatch_buffered(&mut self, dispatcher: &mut Dispatcher<'_>) -> Result<(), ProtocolError> {
-        loop {
-            let before = self.buffer.remaining();
-            let Some(command) = decode(&mut self.buffer)? else { return Ok(()) };
-            dispatcher.dispatch(command, before - self.buffer.remaining()).await?;
-        }
-    }
-
-    /// Reads more bytes, and reports through `set_silent` whether the worker has missed its pings.
-    async fn read(&mut self, set_silent: impl Fn(bool)) -> Result<(), End> {
-        if self.buffer.is_empty() && self.buffer.capacity() > 4 * READ_BYTES {
-            self.buffer = BytesMut::new();
-        }
-        if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
-            self.buffer.reserve(READ_BYTES);
-        }
-        let limit = self.context.settings().config.workers.timeout;
-        let mut socket = (&mut self.socket).take(READ_BYTES as u64);
-        let mut read = timeout(limit.min(UNRESPONSIVE_AFTER), socket.read_buf(&mut self.buffer)).await;
-        if read.is_err() {
-            set_silent(true);
-            read = timeout(limit.saturating_sub(UNRESPONSIVE_AFTER), socket.read_buf(&mut self.buffer)).await;
-        }
-        match read {
-            Ok(Ok(0)) => Err((WorkerLinkEnd::Closed, "the worker closed the link".to_owned())),
-            Ok(Ok(bytes)) => {
-                set_silent(false);
-                self.context.metrics.worker_bytes.of(Direction::In).inc_by(bytes as u64);
-                Ok(())
-            }
-            Ok(Err(error)) => Err(broken(&error)),
-            Err(_) => Err((WorkerLinkEnd::Timeout, format!("the worker sent nothing for {limit:?} (workers.timeout)"))),
-        }
-    }
-}
-
-struct Writer<'a> {
-    socket: WriteHalf,
-    buffer: Vec<u8>,
-    /// The bytes of `buffer` that have been sent.
-    written: usize,
-    metrics: &'a Metrics,
-}
-
-impl Writer<'_> {
-    /// Sends the link's frames until a write fails. Cancel safe: no byte is lost or repeated.
-    async fn run(&mut self, link: &Link) -> io::Error {
-        loop {
-            if let Err(error) = self.write_buffer().await {
-                return error;
-            }
-            link.flushed().await;
-            link.take_output(&mut self.buffer);
-        }
-    }
-
-    async fn write_buffer(&mut self) -> io::Result<()> {
-        while self.written < self.buffer.len() {
-            let bytes = self.socket.write(&self.buffer[self.written..]).await?;
-            if bytes == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-            self.written += bytes;
-            self.metrics.worker_bytes.of(Direction::Out).inc_by(bytes as u64);
-        }
-        self.written = 0;
-        self.buffer.clear();
-        self.buffer.shrink_to(4 * READ_BYTES);
-        self.socket.flush().await
     }
 }

@@ -1,6 +1,6 @@
 //! The connection of a link after its HTTP upgrade, with or without TLS.
 
-use std::net::SocketAddr;
+use std::{io, net::SocketAddr, os::fd::AsFd};
 
 use bytes::Bytes;
 use hyper::upgrade::Upgraded;
@@ -8,19 +8,49 @@ use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    runtime::Handle,
 };
 use tokio_rustls::server::TlsStream;
 
 use crate::net::dual_stack::canonical;
 
-pub(super) type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;
-/// Must be flushed, because TLS buffers its output.
-pub(super) type WriteHalf = Box<dyn AsyncWrite + Send + Sync + Unpin>;
+/// A byte stream over TCP. It must be flushed, because TLS buffers its output.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
+    fn tcp(&mut self) -> &mut TcpStream;
+
+    /// A socket through which other threads can write to the stream.
+    fn duplicate(&self) -> Option<std::net::TcpStream> {
+        None
+    }
+
+    /// Makes the stream's events wake the thread of another runtime.
+    fn move_to(&mut self, runtime: &Handle) -> io::Result<()> {
+        let (_entered, tcp) = (runtime.enter(), self.tcp());
+        // TLS cannot give up its socket, so a duplicate replaces it.
+        *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
+    }
+}
+
+impl Stream for TcpStream {
+    fn tcp(&mut self) -> &mut TcpStream {
+        self
+    }
+
+    fn duplicate(&self) -> Option<std::net::TcpStream> {
+        self.as_fd().try_clone_to_owned().ok().map(Into::into)
+    }
+}
+
+impl Stream for TlsStream<TcpStream> {
+    fn tcp(&mut self) -> &mut TcpStream {
+        self.get_mut().0
+    }
+}
 
 /// The parts of an upgraded connection.
 pub(super) struct LinkSocket {
-    pub(super) input: ReadHalf,
-    pub(super) output: WriteHalf,
+    pub(super) stream: Box<dyn Stream>,
     /// The bytes that were read beyond the upgrade request.
     pub(super) rest: Bytes,
     pub(super) local: SocketAddr,
@@ -30,28 +60,14 @@ pub(super) struct LinkSocket {
 impl LinkSocket {
     /// Takes the connection from the HTTP server. `None` if it has already ended.
     pub(super) fn take(upgraded: Upgraded) -> Option<LinkSocket> {
-        match upgraded.downcast::<TokioIo<TcpStream>>() {
-            Ok(plain) => {
-                let (local, remote) = addresses(plain.io.inner())?;
-                let (input, output) = plain.io.into_inner().into_split();
-                Some(LinkSocket {
-                    input: Box::new(input),
-                    output: Box::new(output),
-                    rest: plain.read_buf,
-                    local,
-                    remote,
-                })
-            }
+        let (mut stream, rest): (Box<dyn Stream>, Bytes) = match upgraded.downcast::<TokioIo<TcpStream>>() {
+            Ok(plain) => (Box::new(plain.io.into_inner()), plain.read_buf),
             Err(upgraded) => {
                 let tls = upgraded.downcast::<TokioIo<TlsStream<TcpStream>>>().ok()?;
-                let (local, remote) = addresses(tls.io.inner().get_ref().0)?;
-                let (input, output) = tokio::io::split(tls.io.into_inner());
-                Some(LinkSocket { input: Box::new(input), output: Box::new(output), rest: tls.read_buf, local, remote })
+                (Box::new(tls.io.into_inner()), tls.read_buf)
             }
-        }
+        };
+        let (local, remote) = (stream.tcp().local_addr().ok()?, stream.tcp().peer_addr().ok()?);
+        Some(LinkSocket { stream, rest, local: canonical(local), remote: canonical(remote) })
     }
-}
-
-fn addresses(tcp: &TcpStream) -> Option<(SocketAddr, SocketAddr)> {
-    Some((canonical(tcp.local_addr().ok()?), canonical(tcp.peer_addr().ok()?)))
 }

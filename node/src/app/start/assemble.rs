@@ -104,7 +104,7 @@ pub(super) fn assemble(
     let behind = backend::start(config, opened.generation, &metrics, health.clone());
     let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
-    let workers = Registry::default();
+    let workers = if config.workers.enabled { Registry::new(shards) } else { Registry::default() };
     settings.policy.retain_for_workers(workers.journal().shared_retention());
     let live = SharedSettings::new(ArcSwap::from_pointee(settings));
     let Layers { handler, headers, api_keys, visits } =

@@ -13,7 +13,6 @@ use protocol::engine::session::CloseReason;
 
 use super::{
     Peer, Workers,
-    admission::rooms_of,
     balancer::Balancer,
     closing::close,
     executor::{Executor, release_frames},
@@ -35,9 +34,10 @@ use crate::{
     shard::socket_ref::SocketRef,
     worker::{
         ConnId,
-        batch::{Batch, Input, Share, Shared, WorkerMessage},
+        batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
         command::{Action, HandoverReply, Verdict},
         link::{Link, LinkId},
+        rooms::unescape,
     },
 };
 
@@ -72,10 +72,11 @@ impl<'a, G: Host> Driver<'a, G> {
                 online.note_workers(env, self.now);
             }
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
-            WorkerMessage::Batch(Batch { link, inputs, turn, memory, .. }) => {
+            WorkerMessage::Batch(Batch { link, inputs, turn, lease, .. }) => {
                 workers.turn_shares.push(turn);
                 let Some(link) = workers.peers.get(&link).map(|peer| peer.link.clone()) else { return };
-                inputs.into_iter().for_each(|input| self.receive(&link, input, &memory));
+                inputs.into_iter().for_each(|input| self.receive(&link, input, &lease));
+                link.progress().lock().end_batch(self.gateway.env().shard.into());
             }
             WorkerMessage::Unlinked(id) => {
                 workers.sequencer.unlink(id);
@@ -97,13 +98,14 @@ impl<'a, G: Host> Driver<'a, G> {
 
     fn link(&mut self, link: Arc<Link>) {
         let (id, hello) = (link.id(), link.hello());
+        self.gateway.parts().workers.sessions.received.refresh();
         if hello.position > self.gateway.workers().sessions.received.of(hello.source()) {
             self.handle_missed_operations(&link);
         }
         let Parts { workers, env, .. } = self.gateway.parts();
         workers.sessions.received.expire(env.context.workers.journal().retention(), self.now);
         if hello.is_revised() {
-            workers.sessions.received.advance(hello.source(), hello.position);
+            workers.sessions.received.link(link.clone(), env.shard);
         }
         workers.sequencer.link(id, hello.id.clone(), hello.number);
         workers.interest.greet(&link);
@@ -130,7 +132,7 @@ impl<'a, G: Host> Driver<'a, G> {
         }
     }
 
-    fn receive(&mut self, link: &Arc<Link>, input: Input, memory: &Share) {
+    fn receive(&mut self, link: &Arc<Link>, input: Input, lease: &Lease) {
         let (workers, request) =
             (self.gateway.parts().workers, |id, share| Request { link: link.clone(), id, _share: share });
         match input {
@@ -152,14 +154,15 @@ impl<'a, G: Host> Driver<'a, G> {
                 online.note_handled(env, link, &handled, self.now);
             }
             Input::Position(position) => workers.sessions.received.advance(link.hello().source(), position),
-            Input::Parked(id) => {
+            Input::Parked { socket: id, position } => {
+                workers.sessions.received.advance(link.hello().source(), position);
                 if workers.connections.has_parking()
                     && let Some(SocketRef { key, namespace, .. }) = self.gateway.clients().find_socket(&id)
                 {
-                    self.schedule(link, Step::Connection(key, Action::Parked { namespace }, None), Some(memory));
+                    self.schedule(link, Step::Connection(key, Action::Parked { namespace }, None), Some(lease));
                 }
             }
-            Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, memory),
+            Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, lease),
             Input::Shared(shared) => {
                 if let Some((position, _)) = shared.numbered() {
                     workers.sessions.received.advance(link.hello().source(), position);
@@ -170,7 +173,7 @@ impl<'a, G: Host> Driver<'a, G> {
                         return;
                     }
                 }
-                self.schedule(link, Step::Shared(shared), Some(memory));
+                self.schedule(link, Step::Shared(shared), Some(lease));
             }
             Input::Submit { request: id, publish, share } => {
                 let message = storage::message(self.gateway.env(), link, &publish);
@@ -192,7 +195,7 @@ impl<'a, G: Host> Driver<'a, G> {
         }
     }
 
-    fn receive_action(&mut self, link: &Arc<Link>, conn: ConnId, action: Action, share: Option<Share>, memory: &Share) {
+    fn receive_action(&mut self, link: &Arc<Link>, conn: ConnId, action: Action, share: Option<Share>, lease: &Lease) {
         let connections = &mut self.gateway.parts().workers.connections;
         let key = connections.find(link.id(), conn);
         if let Action::Released { kept: false } = action {
@@ -212,16 +215,16 @@ impl<'a, G: Host> Driver<'a, G> {
             }
             _ => None,
         };
-        self.schedule(link, Step::Connection(key, action, share), Some(memory));
+        self.schedule(link, Step::Connection(key, action, share), Some(lease));
         if let Some(wait) = wait {
-            self.schedule(link, wait, Some(memory));
+            self.schedule(link, wait, Some(lease));
         }
     }
 
     /// Appends a step to its worker's order, and runs it unless it has to wait.
-    fn schedule(&mut self, link: &Arc<Link>, step: Step, memory: Option<&Share>) {
+    fn schedule(&mut self, link: &Arc<Link>, step: Step, lease: Option<&Lease>) {
         if let Some(peer) = self.gateway.parts().workers.peers.get_mut(&link.id()) {
-            peer.scheduler.push(Operation { step, _memory: memory.cloned() });
+            peer.scheduler.push(Operation { step, _lease: lease.cloned() });
         }
         while self.run_one(link, |scheduler, shard| scheduler.pop(shard)) {}
     }
@@ -329,11 +332,10 @@ impl<'a, G: Host> Driver<'a, G> {
         mover.handle_timeout();
         Balancer::new(self.gateway, now).handle_timeout();
         Membership::new(self.gateway, now).retry();
-        if self.gateway.workers().interest.needs_sweep() {
-            let gateway = &*self.gateway;
-            let sockets = gateway.workers().connections.keys().flat_map(|key| gateway.clients().sockets_of(key));
-            let rooms: Vec<_> = sockets.flat_map(|it| rooms_of(gateway, &it).into_iter().chain([it.socket])).collect();
-            self.gateway.parts().workers.interest.sweep(&rooms);
+        let Parts { workers, clients, rooms, .. } = self.gateway.parts();
+        if workers.interest.needs_sweep() {
+            let sockets = clients.iter().flat_map(|(_, connection)| &connection.sockets).map(|socket| &*socket.id);
+            workers.interest.sweep(rooms.keys().map(|room| unescape(room.room())).chain(sockets));
         }
     }
 }

@@ -1,29 +1,29 @@
-//! Reports to the workers which rooms may have members on this shard, so that they can batch broadcasts to other rooms.
+//! Which rooms may have members on this shard. The node's [`RoomIndex`] has each room at once. The workers receive
+//! reports, so that they can batch broadcasts to other rooms.
 //!
-//! Invariant: this is only a hint. Every broadcast still reaches every node in order, so a late report costs a delay.
+//! Invariant: a report is only a hint. Every broadcast still reaches every node in order, so a late report costs a delay.
 
 use std::{
     collections::HashSet,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use crate::worker::{event::Event, link::Link};
+use crate::worker::{
+    event::Event,
+    link::Link,
+    room_index::{RoomIndex, bucket},
+};
 
-/// Room names share this many buckets.
-const BUCKETS: u32 = 1 << 18;
 /// Each report wakes every worker.
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// Unused buckets are withdrawn after this many joins, or after as many as the last sweep had to visit.
 const SWEEP_JOINS_MIN: usize = 1_024;
 
-/// FNV-1a over UTF-16 code units, which JavaScript can compute without encoding the name.
-fn bucket(room: &str) -> u32 {
-    room.encode_utf16().fold(0x811c_9dc5, |hash: u32, unit| (hash ^ u32::from(unit)).wrapping_mul(0x0100_0193))
-        % BUCKETS
-}
-
 #[derive(Default)]
 pub(super) struct Interest {
+    index: Arc<RoomIndex>,
+    shard: u8,
     /// What every linked worker has received.
     reported: HashSet<u32>,
     added: HashSet<u32>,
@@ -34,12 +34,18 @@ pub(super) struct Interest {
 }
 
 impl Interest {
+    pub(super) fn new(index: Arc<RoomIndex>, shard: u8) -> Interest {
+        Interest { index, shard, ..Interest::default() }
+    }
+
     /// Notes that a room, or the id of a socket, has a member.
     pub(super) fn add(&mut self, room: &str) {
         let bucket = bucket(room);
         self.joins += 1;
         self.removed.remove(&bucket);
-        self.added.extend((!self.reported.contains(&bucket)).then_some(bucket));
+        if !self.reported.contains(&bucket) && self.added.insert(bucket) {
+            self.index.insert(bucket, self.shard);
+        }
     }
 
     pub(super) fn needs_sweep(&self) -> bool {
@@ -47,9 +53,10 @@ impl Interest {
     }
 
     /// Withdraws the buckets of all rooms but these.
-    pub(super) fn sweep(&mut self, rooms: &[impl AsRef<str>]) {
-        let used = rooms.iter().map(|room| bucket(room.as_ref())).collect();
-        (self.removed, self.joins, self.visited) = (&self.reported - &used, 0, rooms.len());
+    pub(super) fn sweep<'a>(&mut self, rooms: impl Iterator<Item = &'a str>) {
+        (self.joins, self.visited) = (0, 0);
+        let used = rooms.inspect(|_| self.visited += 1).map(bucket).collect();
+        self.removed = &self.reported - &used;
     }
 
     pub(super) fn has_changes(&self) -> bool {
@@ -69,7 +76,10 @@ impl Interest {
         self.next_report = Some(now + REPORT_INTERVAL);
         let [added, removed] = [&mut self.added, &mut self.removed].map(|set| Vec::from_iter(std::mem::take(set)));
         links.for_each(|link| send(link, &added, &removed));
-        removed.iter().for_each(|bucket| _ = self.reported.remove(bucket));
+        for bucket in removed {
+            self.reported.remove(&bucket);
+            self.index.remove(bucket, self.shard);
+        }
         self.reported.extend(added);
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     formats::conn_key::ConnKey,
     shard::{audience::EVERYONE, env::Env},
     worker::{
-        batch::{Share, Shared},
+        batch::{Lease, Share, Shared},
         command::{Action, Admit, Broadcast, BulkAction, Publish, Target},
         link::LinkId,
     },
@@ -26,8 +26,7 @@ use crate::{
 /// One step in a worker's order.
 pub(super) struct Operation {
     pub(super) step: Step,
-    /// Counts the operation against its link's memory budget until it has run.
-    pub(super) _memory: Option<Share>,
+    pub(super) _lease: Option<Lease>,
 }
 
 pub(super) enum Step {

@@ -18,13 +18,15 @@ use tokio::sync::oneshot;
 pub(crate) use self::attempts::Taken;
 pub(super) use self::attempts::{Attempt, Attempts};
 use self::{connects::Connects, progress::Received};
-use crate::{formats::positions::Positions, shard::socket_ref::SocketRef};
+use crate::{formats::positions::Positions, shard::socket_ref::SocketRef, worker::room_index::Wildcard};
 
 /// An attempt that waits until this shard has applied the workers' operations up to `positions`.
 pub(super) struct Waiter {
     pub(super) socket: SocketRef,
     pub(super) positions: Positions,
     pub(super) done: oneshot::Sender<()>,
+    /// Makes every operation wake the shard.
+    pub(super) _wildcard: Wildcard,
 }
 
 /// A shard's state for the workers' sessions.

@@ -87,6 +87,7 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Continues the attempts that have waited for this shard to apply the workers' operations.
     pub(crate) fn wake_caught_up(&mut self) {
         for waiter in self.gateway.parts().workers.sessions.take_waiters() {
+            self.gateway.parts().workers.sessions.received.refresh();
             match self.has_applied(&waiter.socket, &waiter.positions) {
                 Ok(true) => _ = waiter.done.send(()),
                 Ok(false) => self.gateway.parts().workers.sessions.add_waiter(waiter),
@@ -134,7 +135,8 @@ impl<'a, G: Host> Restorer<'a, G> {
             gateway.parts().workers.sessions.attempts.watch(socket, room);
             gateway.parts().workers.note_member(room, socket.key);
         }
-        Ok(gateway.workers().sessions.received.all())
+        // Operations on these rooms up to here may have been routed past this shard, so they must be in the replay.
+        Ok(gateway.workers().sessions.received.routed())
     }
 
     /// Reads a watched room's history. Returns `None` for a room that can have none.
@@ -150,8 +152,9 @@ impl<'a, G: Host> Restorer<'a, G> {
 
     /// Completes when [`Restorer::has_applied`] holds, and fails when the attempt is cancelled.
     pub(crate) fn catch_up(&mut self, socket: &SocketRef, positions: Positions) -> oneshot::Receiver<()> {
-        let (done, reply) = oneshot::channel();
-        self.gateway.parts().workers.sessions.add_waiter(Waiter { socket: socket.clone(), positions, done });
+        let (Parts { workers, env, .. }, (done, reply)) = (self.gateway.parts(), oneshot::channel());
+        let _wildcard = env.context.workers.room_index().wildcard(env.shard.into());
+        workers.sessions.add_waiter(Waiter { socket: socket.clone(), positions, done, _wildcard });
         reply
     }
 

@@ -246,6 +246,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
         self.gateway.parts().fanout().deliver_socket(socket, DisconnectScope::Namespace);
         let Parts { clients, rooms, workers, env, .. } = self.gateway.parts();
         let Some(Session { trail: Some(trail), positions, .. }) = clients.recovery_mut(socket) else { return };
+        workers.sessions.received.refresh();
         let is_in = |room: &RoomKey| {
             room.namespace() == &*socket.namespace
                 && rooms.find(room).and_then(|id| rooms.get(id)).is_some_and(|room| room.is_recoverable(&socket.key))

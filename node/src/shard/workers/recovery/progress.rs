@@ -2,48 +2,82 @@
 
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use crate::formats::positions::Positions;
+use crate::{formats::positions::Positions, worker::link::Link};
 
 /// A worker that has ended stays known for this long beyond the journal's retention.
 const KNOWN_FOR: Duration = Duration::from_secs(60);
 
-/// For each recent worker, the position of the last operation that this shard has received.
+#[derive(Default)]
+struct Worker {
+    position: u64,
+    /// Its newest link, until that ends, and the number of this shard.
+    link: Option<(Arc<Link>, usize)>,
+    unlinked_at: Option<Instant>,
+}
+
+impl Worker {
+    fn refresh(&mut self) {
+        if let Some((link, shard)) = &self.link {
+            self.position = self.position.max(link.progress().lock().received_by(*shard));
+        }
+    }
+}
+
+/// For each recent worker, the position up to which this shard has received the operations that concern it.
 #[derive(Default)]
 pub(crate) struct Received {
-    /// The position, and when the worker's link ended.
-    workers: BTreeMap<u64, (u64, Option<Instant>)>,
+    workers: BTreeMap<u64, Worker>,
 }
 
 impl Received {
     pub(crate) fn of(&self, source: u64) -> u64 {
-        self.workers.get(&source).map_or(0, |(position, _)| *position)
+        self.workers.get(&source).map_or(0, |worker| worker.position)
     }
 
     pub(crate) fn all(&self) -> Positions {
-        self.workers.iter().map(|(source, (position, _))| (*source, *position)).collect()
+        self.workers.iter().map(|(source, worker)| (*source, worker.position)).collect()
+    }
+
+    /// The positions that this shard will reach once it has received the batches that are on their way.
+    pub(crate) fn routed(&self) -> Positions {
+        let routed = |worker: &Worker| worker.link.as_ref().map_or(0, |(link, _)| link.progress().lock().position());
+        self.workers.iter().map(|(source, worker)| (*source, worker.position.max(routed(worker)))).collect()
     }
 
     pub(crate) fn linked(&self) -> Vec<u64> {
-        self.workers.iter().filter(|(_, (_, ended))| ended.is_none()).map(|(source, _)| *source).collect()
+        self.workers.iter().filter(|(_, worker)| worker.unlinked_at.is_none()).map(|(source, _)| *source).collect()
+    }
+
+    /// Advances past the operations that the links have not passed to this shard, because they select nobody here.
+    pub(crate) fn refresh(&mut self) {
+        self.workers.values_mut().for_each(Worker::refresh);
+    }
+
+    pub(crate) fn link(&mut self, link: Arc<Link>, shard: u8) {
+        let source = link.hello().source();
+        self.advance(source, link.hello().position);
+        self.workers.entry(source).or_default().link = Some((link, shard.into()));
     }
 
     /// Records a linked worker's position.
     pub(crate) fn advance(&mut self, source: u64, position: u64) {
-        let entry = self.workers.entry(source).or_default();
-        *entry = (entry.0.max(position), None);
+        let worker = self.workers.entry(source).or_default();
+        (worker.position, worker.unlinked_at) = (worker.position.max(position), None);
     }
 
     pub(crate) fn unlink(&mut self, source: u64, now: Instant) {
-        if let Some((_, ended)) = self.workers.get_mut(&source) {
-            *ended = Some(now);
+        if let Some(worker) = self.workers.get_mut(&source) {
+            worker.refresh();
+            (worker.link, worker.unlinked_at) = (None, Some(now));
         }
     }
 
     /// Forgets the workers of which no journal has anything.
     pub(crate) fn expire(&mut self, retention: Duration, now: Instant) {
-        self.workers.retain(|_, (_, ended)| ended.is_none_or(|at| now < at + retention + KNOWN_FOR));
+        self.workers.retain(|_, worker| worker.unlinked_at.is_none_or(|at| now < at + retention + KNOWN_FOR));
     }
 }

@@ -1,0 +1,146 @@
+//! Collects the commands that have been read from a link, in one batch for each shard that they concern.
+//!
+//! Invariant: to a shard, an operation that it does not receive is the same as one that it receives at the same place in
+//! the link's order and that selects nobody.
+
+use std::sync::{Arc, Weak};
+
+use bytestring::ByteString;
+use mesh::room::RoomKey;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::budget::Budget;
+use crate::{
+    shard::{context::Context, message::Message},
+    worker::{
+        batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
+        link::Link,
+        progress::Routed,
+        room_index::{RoomIndex, ShardSet, Wildcard},
+    },
+};
+
+/// Bytes of commands that the shards have not processed. It is well below what a client may be behind.
+const TURN_BYTES: usize = 512 << 10;
+/// Bytes of commands that have not been applied on every shard, mostly because they wait for a history room.
+const DEFERRED_BYTES: usize = 32 << 20;
+
+/// What has been collected for one shard.
+#[derive(Default)]
+struct Collected {
+    inputs: Vec<Input>,
+    /// Present if any of the inputs may add a member to a room.
+    wildcard: Option<Wildcard>,
+    /// The last position that an input for this shard has stated.
+    position: u64,
+}
+
+/// The batches of one link that have not been passed on.
+pub(super) struct Batches<'a> {
+    context: &'a Context,
+    link: Arc<Link>,
+    /// Indexed by shard.
+    collected: Vec<Collected>,
+    /// The shards that have inputs.
+    filled: Vec<usize>,
+    bytes: usize,
+    turn: Budget,
+    deferred: Budget,
+}
+
+impl<'a> Batches<'a> {
+    pub(super) fn new(context: &'a Context, link: Arc<Link>) -> Batches<'a> {
+        let collected = context.shards.iter().map(|_| Collected::default()).collect();
+        let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
+        Batches { context, link, collected, filled: Vec::new(), bytes: 0, turn, deferred }
+    }
+
+    /// Adds a command for one shard. A shard that does not exist has no connections, so the command is ignored.
+    pub(super) fn push(&mut self, shard: usize, input: Input) {
+        let Batches { context, link, collected, filled, .. } = self;
+        if let Some(collected) = collected.get_mut(shard) {
+            filled.extend(collected.inputs.is_empty().then_some(shard));
+            collected.push(shard, input, &mut link.progress().lock(), context.workers.room_index());
+        }
+    }
+
+    /// Adds a command for the shard that runs a room's slot.
+    pub(super) fn push_for_room(&mut self, room: &RoomKey, input: Input) {
+        self.push(self.context.shard_of_slot(room.slot()).into(), input);
+    }
+
+    /// Adds a command for each shard that it may concern.
+    pub(super) fn push_shared(&mut self, shared: &Shared) {
+        let position = shared.numbered().map_or(0, |(position, _)| position);
+        let select = |index: &RoomIndex| shared.rooms().map_or(ShardSet::ALL, |rooms| index.shards_of(rooms));
+        self.route(position, select, || Input::Shared(shared.clone()));
+    }
+
+    /// Adds a worker's last report on a socket, for the shard that may still have that socket.
+    pub(super) fn push_parked(&mut self, position: u64, socket: &ByteString) {
+        self.route(position, |index| index.shards_of(&[socket]), || Input::Parked { socket: socket.clone(), position });
+    }
+
+    /// Records that nothing up to `position` is missing.
+    pub(super) fn advance(&mut self, position: u64) {
+        self.route(position, RoomIndex::with_wildcard, || Input::Position(position));
+    }
+
+    /// Adds an operation for the selected shards. Its `position` is 0 if it has none.
+    fn route(&mut self, position: u64, select: impl FnOnce(&RoomIndex) -> ShardSet, input: impl Fn() -> Input) {
+        let (index, mut routed) = (self.context.workers.room_index(), self.link.progress().lock());
+        for shard in select(index).iter(self.collected.len()) {
+            let collected = &mut self.collected[shard];
+            self.filled.extend(collected.inputs.is_empty().then_some(shard));
+            collected.push(shard, input(), &mut routed, index);
+            collected.position = collected.position.max(position);
+        }
+        routed.advance(position);
+    }
+
+    /// Charges the batches for a command.
+    pub(super) fn add_bytes(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+
+    /// Waits for a share of another budget. That may be free only after the earlier commands have run.
+    pub(super) async fn take_share(&mut self, budget: &Budget, amount: usize) -> Share {
+        if !budget.has(amount) {
+            self.flush().await;
+        }
+        budget.take(amount).await
+    }
+
+    /// Passes the batches on. Returns the share that the shards hold until they have applied the commands.
+    pub(super) async fn flush(&mut self) -> Weak<OwnedSemaphorePermit> {
+        let bytes = std::mem::take(&mut self.bytes);
+        if self.filled.is_empty() {
+            return Weak::new();
+        }
+        let (memory, turn) = (self.deferred.take(bytes).await, self.turn.take(bytes).await);
+        for shard in self.filled.drain(..) {
+            let Collected { inputs, wildcard, .. } = &mut self.collected[shard];
+            let (inputs, lease) = (std::mem::take(inputs), Lease::new(memory.clone(), wildcard.take()));
+            let batch = Batch { link: self.link.id(), inputs, bytes, turn: turn.clone(), lease };
+            self.context.shards[shard].send(Message::Worker(WorkerMessage::Batch(batch)));
+        }
+        Arc::downgrade(&memory)
+    }
+}
+
+impl Collected {
+    fn push(&mut self, shard: usize, input: Input, routed: &mut Routed, index: &Arc<RoomIndex>) {
+        if self.inputs.is_empty() {
+            routed.begin_batch(shard);
+        }
+        // A join must be recorded after the broadcasts that preceded it, or a recovery would replay them.
+        if self.position < routed.position() {
+            self.position = routed.position();
+            self.inputs.push(Input::Position(self.position));
+        }
+        if input.may_add_members() {
+            self.wildcard.get_or_insert_with(|| index.wildcard(shard));
+        }
+        self.inputs.push(input);
+    }
+}

@@ -1,0 +1,242 @@
+//! Reads and writes the frames of one link.
+//!
+//! Invariant: while the node does not read a link for backpressure, the worker's silence does not count.
+
+use std::{io, sync::Arc, time::Duration};
+
+use bytes::{Buf, BytesMut};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    runtime::Handle,
+    sync::mpsc,
+    task::yield_now,
+    time::{sleep, timeout},
+};
+
+use super::{dispatch::Dispatcher, edits, queries, socket::Stream};
+use crate::{
+    metrics::{Direction, Metrics, WorkerLinkEnd},
+    shard::context::Context,
+    worker::{
+        ProtocolError,
+        command::Hello,
+        decode::{decode, decode_hello},
+        event::Event,
+        link::Link,
+    },
+};
+
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// A worker with revision 2 avoids a node that has missed a few of these pings.
+const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
+/// A worker that has been silent for this long gets new connections only if no other is responsive.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
+/// How long a link that has ended may take to send its last frames.
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size of one read, and so of most batches.
+const READ_BYTES: usize = 64 * 1024;
+/// After this many bytes, the reader lets the shard on its thread take a turn.
+const YIELD_BYTES: usize = 4 * READ_BYTES;
+
+/// Why a link ends, with a message for the log and the worker.
+pub(super) type End = (WorkerLinkEnd, String);
+
+/// A link's connection with its buffers.
+pub(super) struct Transport {
+    stream: Box<dyn Stream>,
+    reader: Reader,
+    writer: Writer,
+}
+
+impl Transport {
+    /// `rest` has been read from the stream already.
+    pub(super) fn new(stream: Box<dyn Stream>, rest: &[u8]) -> Transport {
+        Transport { stream, reader: Reader { buffer: rest.into() }, writer: Writer::default() }
+    }
+
+    pub(super) async fn read_hello(&mut self, context: &Context) -> Result<Hello, End> {
+        loop {
+            match decode_hello(&mut self.reader.buffer)? {
+                Some(hello) => return Ok(hello),
+                None => _ = self.reader.read(context, &mut self.stream, |_| {}).await?,
+            }
+        }
+    }
+
+    /// Prepares the transport to [run](Transport::run) on another thread.
+    pub(super) fn move_to(&mut self, runtime: &Handle) -> Result<(), End> {
+        self.stream.move_to(runtime).map_err(|error| broken(&error))
+    }
+
+    /// Adds a frame before those that the link has queued.
+    pub(super) fn push(&mut self, event: Event<'_>) {
+        event.encode(&mut self.writer.buffer);
+    }
+
+    /// Exchanges frames until the link ends. The frames that remain to be sent stay in the transport.
+    pub(super) async fn run(&mut self, context: &Context, link: &Arc<Link>) {
+        link.set_socket(self.stream.duplicate());
+        let (mut input, mut output) = tokio::io::split(&mut self.stream);
+        let ((edits, edit_queue), (queries, query_queue)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let dispatcher = Dispatcher::new(context, link.clone(), edits, queries);
+        let (reason, message) = tokio::select! {
+            biased;
+            (reason, message) = link.ended() => (reason, message.to_owned()),
+            end = ping(link) => end,
+            end = async {
+                let end = broken(&self.writer.run(link, &mut output, &context.metrics).await);
+                // The last frames of a worker that has just ended may still be unread.
+                sleep(FAREWELL_TIMEOUT).await;
+                end
+            } => end,
+            end = edits::run(context, link, edit_queue) => end,
+            end = queries::run(context, link, query_queue) => end,
+            end = self.reader.run(context, link, &mut input, dispatcher) => end,
+        };
+        link.end(reason, message);
+        link.set_socket(None);
+        let mut last = Vec::new();
+        link.take_output(&mut last);
+        self.writer.buffer.append(&mut last);
+    }
+
+    /// Sends the remaining frames, and closes the connection.
+    pub(super) async fn close(mut self, metrics: &Metrics) {
+        let farewell = async {
+            self.writer.write_buffer(&mut self.stream, metrics).await?;
+            self.stream.shutdown().await?;
+            // Closing a socket that has unread input resets the connection, which can discard the last frames.
+            tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await
+        };
+        let _ = timeout(FAREWELL_TIMEOUT, farewell).await;
+    }
+}
+
+/// Sends `PING`. Never returns.
+async fn ping(link: &Link) -> End {
+    loop {
+        sleep(if link.hello().is_revised() { QUICK_PING_INTERVAL } else { PING_INTERVAL }).await;
+        link.send(Event::Ping);
+    }
+}
+
+fn broken(error: &io::Error) -> End {
+    // TLS reports the end of a connection without its closing message as an error.
+    let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
+    (WorkerLinkEnd::Closed, if is_end { "the worker closed the link".to_owned() } else { error.to_string() })
+}
+
+impl From<ProtocolError> for End {
+    fn from(error: ProtocolError) -> End {
+        (WorkerLinkEnd::Malformed, error.to_string())
+    }
+}
+
+struct Reader {
+    buffer: BytesMut,
+}
+
+impl Reader {
+    async fn run(
+        &mut self,
+        context: &Context,
+        link: &Link,
+        input: &mut (impl AsyncRead + Unpin),
+        mut dispatcher: Dispatcher<'_>,
+    ) -> End {
+        let mut since_yield = 0;
+        loop {
+            let decoded = self.dispatch_buffered(&mut dispatcher).await;
+            // The commands before a malformed frame still take effect.
+            dispatcher.flush().await;
+            if let Err(error) = decoded {
+                return error.into();
+            }
+            // Broadcasts without recipients use no budget, so nothing else would stop a flood of them.
+            if since_yield >= YIELD_BYTES {
+                since_yield = 0;
+                yield_now().await;
+            }
+            match self.read(context, input, |silent| link.set_silent(silent)).await {
+                Ok(bytes) => since_yield += bytes,
+                Err(end) => return end,
+            }
+        }
+    }
+
+    async fn dispatch_buffered(&mut self, dispatcher: &mut Dispatcher<'_>) -> Result<(), ProtocolError> {
+        loop {
+            let before = self.buffer.remaining();
+            let Some(command) = decode(&mut self.buffer)? else { return Ok(()) };
+            dispatcher.dispatch(command, before - self.buffer.remaining()).await?;
+        }
+    }
+
+    /// Reads more bytes, and reports through `set_silent` whether the worker has missed its pings.
+    async fn read(
+        &mut self,
+        context: &Context,
+        input: &mut (impl AsyncRead + Unpin),
+        set_silent: impl Fn(bool),
+    ) -> Result<usize, End> {
+        if self.buffer.is_empty() && self.buffer.capacity() > 4 * READ_BYTES {
+            self.buffer = BytesMut::new();
+        }
+        if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
+            self.buffer.reserve(READ_BYTES);
+        }
+        let limit = context.settings().config.workers.timeout;
+        let mut input = input.take(READ_BYTES as u64);
+        let mut read = timeout(limit.min(UNRESPONSIVE_AFTER), input.read_buf(&mut self.buffer)).await;
+        if read.is_err() {
+            set_silent(true);
+            read = timeout(limit.saturating_sub(UNRESPONSIVE_AFTER), input.read_buf(&mut self.buffer)).await;
+        }
+        match read {
+            Ok(Ok(0)) => Err((WorkerLinkEnd::Closed, "the worker closed the link".to_owned())),
+            Ok(Ok(bytes)) => {
+                set_silent(false);
+                context.metrics.worker_bytes.of(Direction::In).inc_by(bytes as u64);
+                Ok(bytes)
+            }
+            Ok(Err(error)) => Err(broken(&error)),
+            Err(_) => Err((WorkerLinkEnd::Timeout, format!("the worker sent nothing for {limit:?} (workers.timeout)"))),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Writer {
+    buffer: Vec<u8>,
+    /// The bytes of `buffer` that have been sent.
+    written: usize,
+}
+
+impl Writer {
+    /// Sends the link's frames until a write fails. Cancel safe: no byte is lost or repeated.
+    async fn run(&mut self, link: &Link, output: &mut (impl AsyncWrite + Unpin), metrics: &Metrics) -> io::Error {
+        loop {
+            if let Err(error) = self.write_buffer(output, metrics).await {
+                return error;
+            }
+            link.note_written();
+            link.flushed().await;
+            link.take_output(&mut self.buffer);
+        }
+    }
+
+    async fn write_buffer(&mut self, output: &mut (impl AsyncWrite + Unpin), metrics: &Metrics) -> io::Result<()> {
+        while self.written < self.buffer.len() {
+            let bytes = output.write(&self.buffer[self.written..]).await?;
+            if bytes == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            self.written += bytes;
+            metrics.worker_bytes.of(Direction::Out).inc_by(bytes as u64);
+        }
+        self.written = 0;
+        self.buffer.clear();
+        self.buffer.shrink_to(4 * READ_BYTES);
+        output.flush().await
+    }
+}
