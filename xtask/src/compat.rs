@@ -22,6 +22,8 @@ use std::fs;
 use std::path::Path;
 use surface::Surface;
 
+pub(crate) use files::exports;
+
 const RECORD: &str = "xtask/released.txt";
 
 #[derive(Args)]

@@ -38,6 +38,7 @@ pub(crate) fn everything() -> Result<()> {
         chromium().map(drop),
         kubectl().map(drop),
         helm().map(drop),
+        mdbook().map(drop),
         nextest(),
     ];
     let missing: Vec<String> =
@@ -240,6 +241,11 @@ pub(crate) fn kubectl() -> Result<PathBuf> {
 /// The path of `helm`, which is installed if it is missing.
 pub(crate) fn helm() -> Result<PathBuf> {
     conda_program("helm", "kubernetes-helm", "https://helm.sh/docs/intro/install")
+}
+
+/// The path of `mdbook`, which is installed if it is missing.
+pub(crate) fn mdbook() -> Result<PathBuf> {
+    conda_program("mdbook", "mdbook=0.5", "cargo install --locked mdbook@0.5.2")
 }
 
 /// The program on the search path, or else one from this conda-forge package. Without micromamba, the error refers to

@@ -33,14 +33,17 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
             run::build_dist()?.join("starling")
         }
     };
-    let (source, packed) = (run::root().join("worker/js"), tempfile::tempdir()?);
-    install::npm_of(&source)?;
+    let (source, packed) = (install::worker_js()?, tempfile::tempdir()?);
     let mut pack = run::command("npm");
-    run::check(pack.args(["pack", "--loglevel=warn", "--pack-destination"]).arg(packed.path()).current_dir(source))?;
+    pack.args(["pack", "--ignore-scripts", "--loglevel=warn", "--pack-destination"]).arg(packed.path());
+    run::check(pack.current_dir(source))?;
+    // An application that imports the package installs this archive. Its name has no version, so that pages can name it.
+    let archive = lib.join("starling-worker.tgz");
+    fs::copy(run::list(packed.path())?.first().context("npm has packed nothing")?, &archive)?;
     // The application brings its own socket.io.
     let mut add = run::command("npm");
     add.args(["install", "--no-save", "--no-audit", "--no-fund", "--legacy-peer-deps", "--prefix"]).arg(&lib);
-    run::check(add.args(run::list(packed.path())?))?;
+    run::check(add.arg(archive))?;
     // A running program cannot be overwritten, but it can be replaced.
     let staged = bin.join(".starling.new");
     fs::copy(&binary, &staged).with_context(|| format!("cannot copy {}", binary.display()))?;

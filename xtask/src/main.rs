@@ -26,6 +26,7 @@ mod k8s;
 mod kube;
 mod local_install;
 mod macos;
+mod markdown;
 mod model;
 mod notices;
 mod released;
@@ -57,6 +58,8 @@ enum Command {
     Test(steps::Options),
     /// Check the repository conventions.
     Tidy,
+    /// Build the manual as a web site with search and diagrams, in target/site.
+    Docs(docs::Options),
     /// Check that nothing of the latest release is gone: routes, keys, flags, metrics, chart values, exports, Rust items.
     Compat(compat::Options),
     /// Check the Rust, npm and Python dependencies for security advisories; fails if a database is unavailable.
@@ -141,6 +144,7 @@ fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Test(options) => steps::test(&options),
         Command::Tidy => tidy::command(),
+        Command::Docs(options) => docs::command(&options),
         Command::Compat(options) => compat::command(&options),
         Command::Advisories(options) => advisories::command(&options),
         Command::CheckMacos(options) => macos::command(&options),

@@ -6,7 +6,9 @@
 mod circles;
 mod imports;
 mod layers;
+pub(crate) mod links;
 mod manifests;
+mod messages;
 mod portability;
 mod production;
 mod source;
@@ -83,6 +85,8 @@ fn check(files: &[File]) -> Result<Vec<Finding>> {
         findings.extend(original.into_iter().flat_map(|original| portability::check(code, original)));
     }
     findings.extend(source::confined(&sources));
+    findings.extend(links::check(files));
+    findings.extend(messages::check(files));
     findings.extend(manifests::check(files)?);
     findings.extend(versions::check(files)?);
     findings.sort();

@@ -20,13 +20,17 @@ pub(super) fn add(tree: &Path, surface: &mut Surface) -> Result<()> {
         surface.add(&format!("chart {}", top.unwrap_or(&value)), below);
     }
 
+    surface.add_lines(&exports(tree)?);
+    Ok(())
+}
+
+/// The exports of the npm and Python packages of a tree, in the text form of `Surface`.
+pub(crate) fn exports(tree: &Path) -> Result<String> {
     let scripts = run::root().join("xtask/src/compat");
     install::npm_of(&run::root().join("client"))?;
     let mut node = run::command("node");
     node.arg(scripts.join("exports.mjs")).args(["client", "worker/js"].map(|package| tree.join(package)));
-    surface.add_lines(&run::output(&mut node)?);
     let mut python = run::command(install::python()?);
     python.arg("-B").arg(scripts.join("exports.py")).env("PYTHONPATH", tree.join("worker/python/src"));
-    surface.add_lines(&run::output(&mut python)?);
-    Ok(())
+    Ok(run::output(&mut node)? + &run::output(&mut python)?)
 }
