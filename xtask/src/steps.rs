@@ -3,6 +3,7 @@
 //! Invariants: the last line is `N passed, N failed`, summed from the runners' output, even when a step fails; each
 //! step installs its own prerequisites, so it can run alone with `--only`; no test is retried.
 
+mod examples;
 mod files;
 mod lanes;
 mod lint;
@@ -98,7 +99,7 @@ const STEPS: &[Step] = &[
     step("tidy", "the repository conventions hold", Whole(tidied)),
     step("test-files", "each JavaScript and Python test file runs in exactly one part", Whole(files::check)),
     step("ruff", "Python passes Ruff", Whole(lint::ruff)),
-    step("mypy", "the Python package type-checks", Whole(lint::mypy)),
+    step("mypy", "the Python package and the Python examples type-check", Whole(lint::mypy)),
     step("deny", "licences, sources and bans of the dependency tree", Whole(deny)),
     step("eslint", "JavaScript and TypeScript pass ESLint", Whole(lint::eslint)),
     step("packages", "the npm packages type-check and build", Build(packages)),
@@ -125,6 +126,7 @@ const STEPS: &[Step] = &[
     step("chaos", "real nodes scale and are killed; clients see one order and lose nothing", Whole(chaos::short)),
     step("worker-chaos", "workers on three nodes deploy and crash; clients lose nothing", Split(workers::trials)),
     step("apps", "real applications deploy no worse than on a stock server", Whole(apps::short)),
+    step("examples", "the examples type-check, start as their READMEs show, and deploy", Whole(examples::run)),
 ];
 
 /// Starts the last two lines of a run.

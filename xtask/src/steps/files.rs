@@ -33,7 +33,7 @@ const WORKER_JS: Place = ("worker/js/test", "*.test.mjs");
 const WORKER_PY: Place = ("worker/python/tests", "test_*.py");
 
 /// A file of the quick part takes seconds, and starts no Redis, nginx, OpenSSL, browser or other system package.
-const RULES: [Rule; 11] = [
+const RULES: [Rule; 12] = [
     rule(
         "e2e-js",
         Quick,
@@ -55,6 +55,7 @@ const RULES: [Rule; 11] = [
     rule("worker-py", Quick, WORKER_PY, &["core", "moves", "protocol", "revisions", "state"]),
     rule("worker-py", Rest, WORKER_PY, &[]),
     rule("installs", Rest, ("packaging/test", "*.test.mjs"), &["install"]),
+    rule("examples", Rest, ("xtask/examples", "*.test.mjs"), &[]),
 ];
 
 impl Rule {

@@ -3,6 +3,7 @@
 //! Invariants: every JavaScript and Python file is linted unless `xtask/lint/exempt.txt` lists it; a step passes if
 //! there is nothing to lint.
 
+use super::examples;
 use super::workers::python_module;
 use crate::{counts::Count, install, run};
 use anyhow::{Context, Result};
@@ -28,8 +29,17 @@ pub(super) fn ruff() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// Type-checks `worker/python`.
+/// Type-checks `worker/python`, and each Python example with the packages of the examples.
 pub(super) fn mypy() -> Result<Count> {
     run::check(python_module(&["mypy", "--cache-dir"])?.arg(run::target().join("mypy")))?;
+    // Each example has a module `app`, so they cannot be checked together.
+    for example in run::list(&run::root().join("examples"))? {
+        if example.join("requirements.txt").is_file() {
+            let mut mypy = python_module(&["mypy", "--config-file"])?;
+            mypy.arg(examples::folder().join("mypy.ini")).arg("--python-executable").arg(examples::python()?);
+            mypy.arg("--cache-dir").arg(run::target().join("mypy").join(example.file_name().unwrap_or_default()));
+            run::check(mypy.arg(&example))?;
+        }
+    }
     Ok(Count::ONE)
 }

@@ -77,7 +77,7 @@ const REST: &[Stage] = &[
     ],
     // The compiler uses the time that the trials leave idle.
     &[
-        Lane::Normal(&["promises", "browser", "chaos", "worker-chaos", "apps"]),
+        Lane::Normal(&["promises", "browser", "chaos", "worker-chaos", "apps", "examples"]),
         Lane::Background(&["fuzz-check", "rust-api"]),
     ],
 ];
