@@ -11,12 +11,14 @@ mod background;
 mod before;
 mod chart;
 mod cluster;
+mod comparison;
 pub(crate) mod crowd;
 mod http;
 mod peers;
 mod report;
 mod script;
 mod servers;
+mod shares;
 mod single;
 mod slices;
 mod suite;
@@ -28,8 +30,9 @@ use crate::run;
 use anyhow::{Result, bail};
 use clap::Args;
 use peers::Peer;
+use serde_json::Value;
 use std::path::{Path, PathBuf};
-use suite::{Measurement, Scenario, Sharing, Suite};
+use suite::{Measurement, Scenario, Sharing};
 
 /// A measurement is repeated if other programs used more cores than this during it.
 const BACKGROUND_CORES_MAX: f64 = 0.3;
@@ -69,14 +72,14 @@ pub(crate) struct Options {
     /// `socketioxide-peer` if they are there.
     #[arg(long, value_name = "FOLDER")]
     binaries: Option<PathBuf>,
-    /// Also measure the earlier `starling` in this folder, and print what has changed. Its worker is
-    /// `worker/js/bench/server.mjs` in that folder, if that exists.
+    /// Also measure the earlier `starling` in this folder, and print what has changed. Scenarios with workers use the
+    /// packages of that commit: `git archive COMMIT worker | tar -x -C FOLDER`.
     #[arg(long, value_name = "FOLDER")]
     before: Option<PathBuf>,
 }
 
-/// Builds the servers, runs the suite, and prints and writes the results. Returns true if Starling violated no delivery
-/// guarantee.
+/// Builds the servers, runs the suite, and prints and writes the results. Returns true if every measurement
+/// succeeded, and Starling violated no delivery guarantee. A measurement that fails has no values, and the run goes on.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let suite = if options.cluster {
         &cluster::SUITE
@@ -95,22 +98,32 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     }
     let rounds = if options.smoke { 1 } else { options.rounds };
     let binaries = peers::prepare(&peers, options.binaries.as_deref())?;
-    let earlier_build = options.before.as_deref().map(Path::canonicalize).transpose()?.map(|it| &*Box::leak(it.into()));
-    let mut measurements = Vec::new();
+    let earlier_build = options.before.as_deref().map(|folder| before::prepare(folder, &peers)).transpose()?;
+    let (mut measurements, mut failures) = (Vec::new(), Vec::new());
     for round in 1..=rounds {
         for scenario in scenarios.iter().filter(|scenario| round == 1 || scenario.sharing != Sharing::Together) {
             let mut peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
             if let Some(folder) = earlier_build {
                 peers = before::with_earlier(scenario, peers, folder);
             }
-            for group in peers.chunks(if scenario.sharing == Sharing::Alone { 1 } else { peers.len().max(1) }) {
+            let one_by_one = matches!(scenario.sharing, Sharing::Alone | Sharing::Cluster);
+            for group in peers.chunks(if one_by_one { 1 } else { peers.len().max(1) }) {
                 let names: Vec<&str> = group.iter().map(|peer| peer.name).collect();
                 println!("--- round {round} of {rounds}: {}, {}", scenario.name, names.join(" and "));
-                measurements.extend(measure_when_quiet(suite, scenario, group, &binaries, options)?);
+                measurements.extend(measure_when_quiet(scenario, group, &binaries, options).unwrap_or_else(|error| {
+                    println!("{error:#}");
+                    failures.push(format!("{}, {}, round {round}: {error:#}", scenario.name, names.join(" and ")));
+                    group.iter().map(|peer| Measurement::of(scenario, peer, &Value::Null)).collect()
+                }));
             }
         }
     }
-    before::comparison(&scenarios, &measurements).iter().for_each(|line| println!("{line}"));
+    let earlier: Vec<(&str, String)> = peers.iter().map(|peer| (peer.name, before::name(peer))).collect();
+    let pairs = || suite.ratios.iter().copied().chain(earlier.iter().map(|(now, before)| (*now, before.as_str())));
+    for scenario in &scenarios {
+        let lines = pairs().flat_map(|pair| comparison::lines(scenario, &measurements, pair.into()));
+        lines.for_each(|line| println!("{line}"));
+    }
     measurements.retain(|measurement| !before::is_earlier(measurement));
     let file = run::root().join(suite.file);
     let old = std::fs::read_to_string(&file).unwrap_or_default();
@@ -121,11 +134,12 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         std::fs::write(file, report::page(suite, &results, &old))?;
         println!("written to {}", suite.file);
     }
-    let broken: Vec<&Measurement> = measurements.iter().filter(|measurement| measurement.violates_guarantee).collect();
-    broken.iter().for_each(|measurement| {
-        println!("{}, {}: a delivery guarantee was violated; see above", measurement.scenario, measurement.peer);
-    });
-    Ok(broken.is_empty())
+    let broken = measurements.iter().filter(|measurement| measurement.violates_guarantee);
+    failures.extend(broken.map(|it| format!("{}, {}: a delivery guarantee was violated", it.scenario, it.peer)));
+    for failure in &failures {
+        println!("failed: {failure}");
+    }
+    Ok(failures.is_empty())
 }
 
 /// Whether `name` contains one of `parts`; true if `parts` is empty.
@@ -136,7 +150,6 @@ fn is_wanted(name: &str, parts: &[String]) -> bool {
 /// Measures the servers in `peers`. Tries up to [`TRIES`] times while other programs load the machine, and returns the
 /// least disturbed attempt.
 fn measure_when_quiet(
-    suite: &Suite,
     scenario: &'static Scenario,
     peers: &[&'static Peer],
     binaries: &Path,
@@ -150,7 +163,7 @@ fn measure_when_quiet(
             peers.iter().map(|peer| script::measure(scenario, peer, binaries, options.smoke)).collect()
         }
         [http::WRK, ..] => peers.iter().map(|peer| http::measure(scenario, peer, binaries, options.smoke)).collect(),
-        _ => suite::measure(suite, scenario, peers, binaries, options.smoke),
+        _ => suite::measure(scenario, peers, binaries, options.smoke),
     };
     let mut measurements = measure()?;
     let tries = if options.once || options.smoke { 1 } else { TRIES };

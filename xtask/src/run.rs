@@ -114,10 +114,11 @@ pub(crate) fn dist_binaries() -> PathBuf {
     target().join("dist")
 }
 
-/// The short hash of the current commit, followed by "with changes" if tracked files are modified.
+/// The short hash of the current commit, followed by "with changes" if tracked files are modified. The benchmark
+/// pages do not count, because one run of the benchmarks writes them before the next.
 pub(crate) fn commit() -> Result<String> {
     let hash = output(command("git").args(["rev-parse", "--short", "HEAD"]))?;
-    let changes = output(command("git").args(["status", "--porcelain", "--untracked-files=no"]))?;
+    let changes = output(command("git").args(["status", "--porcelain", "--untracked-files=no", ":!docs/benchmarks*"]))?;
     Ok(format!("{}{}", hash.trim(), if changes.is_empty() { "" } else { " with changes" }))
 }
 

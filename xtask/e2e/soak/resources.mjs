@@ -1,7 +1,8 @@
 // Samples the memory, descriptors and disk use of the processes that last, and judges the second half of the samples.
 
-import { appendFileSync, readFileSync, readdirSync, statSync } from "node:fs";
+import { appendFileSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { residentBytes } from "../lib/usage.mjs";
 import { now } from "../workers/clock.mjs";
 import { trend } from "./growth.mjs";
 import { lasting } from "./operations.mjs";
@@ -12,8 +13,6 @@ const WARM_UP_MS = 15 * 60_000;
 const SAMPLES_MIN = 8;
 /** For each quantity, the growth that is noise. Resident memory includes what the allocator has not returned yet. */
 const NOISE = { "heap MiB": 1, "resident MiB": 8, descriptors: 8, "disk MiB": 2 };
-
-const residentBytes = (pid) => 1024 * Number(readFileSync(`/proc/${pid}/status`, "utf8").match(/^VmRSS:\s+(\d+)/m)[1]);
 
 function diskBytes(path) {
   // The store may delete a file at any time.

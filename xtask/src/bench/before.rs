@@ -2,72 +2,79 @@
 //!
 //! Invariant: the earlier build's results are printed, and never written to a page.
 
-use super::peers::{Peer, Program};
-use super::report::{median, short};
+use super::peers::Peer;
 use super::script::SCRIPT;
 use super::suite::{Measurement, Scenario};
-use std::collections::BTreeSet;
+use crate::install;
+use anyhow::{Context, Result, ensure};
 use std::path::Path;
 
 /// Follows the name of a peer in that of its earlier build.
 const SUFFIX: &str = ", before";
 
-/// The peers of a scenario, with the build in `folder` after each one that is Starling. Scenarios with resume are left
-/// out, because the earlier build may lack it.
+/// Checks that `folder` has what the earlier builds of these peers need, and builds its npm package once. Returns its
+/// absolute path.
+pub(super) fn prepare(folder: &Path, peers: &[&Peer]) -> Result<&'static Path> {
+    let folder = folder.canonicalize().with_context(|| format!("cannot find {}", folder.display()))?;
+    ensure!(folder.join("starling").is_file(), "{} lacks `starling`", folder.display());
+    if peers.iter().any(|peer| peer.program.has_workers()) {
+        let has_packages = ["worker/js/src", "worker/python/src"].iter().all(|path| folder.join(path).is_dir());
+        ensure!(has_packages, "{} lacks the `worker` folder of the earlier commit; see --help", folder.display());
+        if !folder.join("worker/js/dist/cjs/package.json").is_file() {
+            install::npm_build(folder.join("worker/js"))?;
+        }
+    }
+    Ok(Box::leak(folder.into()))
+}
+
+/// The peers of a scenario, with the build in `folder` after each one that is Starling. The scenarios for presence are
+/// left out, because no release has it.
 pub(super) fn with_earlier(
     scenario: &Scenario,
     peers: Vec<&'static Peer>,
     folder: &'static Path,
 ) -> Vec<&'static Peer> {
+    let needs_presence = matches!(scenario.load, [SCRIPT, "presence" | "identities", ..]);
     let earlier = |peer: &Peer| -> Option<&'static Peer> {
-        let takes_part = matches!(peer.program, Program::Starling | Program::Worker { resume: false });
-        (takes_part && scenario.load[0] != SCRIPT).then(|| {
-            let name = format!("{}{SUFFIX}", peer.name).leak();
-            &*Box::leak(Box::new(Peer { name, earlier_build: Some(folder), ..*peer }))
-        })
+        (peer.program.is_node() && !needs_presence)
+            .then(|| &*Box::leak(Box::new(Peer { name: name(peer).leak(), earlier_build: Some(folder), ..*peer })))
     };
     peers.into_iter().flat_map(|peer| [Some(peer), earlier(peer)]).flatten().collect()
+}
+
+/// The name of a peer's earlier build.
+pub(super) fn name(peer: &Peer) -> String {
+    format!("{}{SUFFIX}", peer.name)
 }
 
 pub(super) fn is_earlier(measurement: &Measurement) -> bool {
     measurement.peer.ends_with(SUFFIX)
 }
 
-/// A line for each scenario and peer that has an earlier build, with the medians of both builds.
-pub(super) fn comparison(scenarios: &[&Scenario], measurements: &[Measurement]) -> Vec<String> {
-    let mut lines = Vec::new();
-    for scenario in scenarios {
-        let runs = || measurements.iter().filter(|one| one.scenario == scenario.name);
-        let value = |peer: &str, index| {
-            median(runs().filter(|one| one.peer == peer).filter_map(|one| one.value(index)).collect()).map(short)
-        };
-        let peers: BTreeSet<&str> = runs().filter_map(|one| one.peer.strip_suffix(SUFFIX)).collect();
-        for peer in peers {
-            let changes = scenario.metrics.iter().enumerate().filter_map(|(index, metric)| {
-                let (before, now) = (value(&format!("{peer}{SUFFIX}"), index)?, value(peer, index)?);
-                Some(format!("{} {before} -> {now}", metric.heading))
-            });
-            lines.push(format!("{}, {peer}: {}", scenario.name, changes.collect::<Vec<_>>().join("; ")));
-        }
-    }
-    lines
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::single::SUITE;
+    use crate::bench::workers::SUITE;
+
+    fn peers(scenario: &Scenario) -> Vec<&'static Peer> {
+        SUITE.peers.iter().filter(|peer| scenario.is_for(peer)).collect()
+    }
 
     #[test]
-    fn only_starling_is_compared_with_its_earlier_build() {
-        let scenario = &SUITE.scenarios[0];
-        let peers = SUITE.peers.iter().filter(|peer| ["socket.io", "starling"].contains(&peer.name)).collect();
-        let measurements: Vec<Measurement> = with_earlier(scenario, peers, Path::new("old"))
-            .into_iter()
-            .zip([1.0, 2.0, 3.0])
-            .map(|(peer, p50)| Measurement { values: vec![Some(p50)], ..Measurement::of(scenario, peer, &().into()) })
-            .collect();
-        assert_eq!(measurements.iter().map(is_earlier).collect::<Vec<_>>(), [false, false, true]);
-        assert_eq!(comparison(&[scenario], &measurements), ["Steady rate, starling: p50 ms 3.00 -> 2.00"]);
+    fn only_starling_has_an_earlier_build_and_that_has_its_own_worker_packages() {
+        let scenario = SUITE.scenarios.iter().find(|scenario| scenario.name == "Recovery deploy").unwrap();
+        let all = with_earlier(scenario, peers(scenario), Path::new("old"));
+        let earlier = all.iter().map(|peer| is_earlier(&Measurement::of(scenario, peer, &().into())));
+        assert_eq!(earlier.collect::<Vec<_>>(), [false, false, true]);
+        assert_eq!(all[2].worker_packages(), Path::new("old/worker"));
+        assert_eq!(all[1].worker_packages(), crate::run::root().join("worker"));
+    }
+
+    #[test]
+    fn a_folder_without_worker_packages_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("starling"), "").unwrap();
+        let error = prepare(folder.path(), &peers(&SUITE.scenarios[0])).unwrap_err();
+        assert!(error.to_string().contains("lacks the `worker` folder"), "{error}");
     }
 }

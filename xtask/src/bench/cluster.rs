@@ -2,8 +2,7 @@
 //!
 //! The servers, the broker and the generator share the machine.
 
-use super::peers::{EMIT, Peer, Program};
-use super::servers;
+use super::peers::{EMIT, Level, Peer, Program};
 use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite, rooms, small_rooms};
 use super::wire::Wire;
 
@@ -12,13 +11,14 @@ const SOCKETIOXIDE: &str = "socketioxide, Redis";
 const NATS: &str = "nats";
 const JETSTREAM: &str = "nats, JetStream";
 const STARLING: &str = "starling";
+const VOLATILE: &str = "starling, volatile";
 const WORKERS: &str = "workers";
 const FOUR_SHARDS: &str = "starling, four shards";
 const SIZES: [&str; 6] =
     [STARLING, "starling, 6 nodes", "starling, 12 nodes", WORKERS, "workers, 6 nodes", "workers, 12 nodes"];
 const LARGE_ROOM: &[&str] = &[SOCKET_IO, SOCKETIOXIDE, NATS, STARLING];
 const SMALL_ROOMS: &[&str] = &[SOCKET_IO, SOCKETIOXIDE, NATS, JETSTREAM, STARLING, WORKERS];
-const WITH_WORKERS: Program = Program::Worker { resume: false };
+const WITH_WORKERS: Program = Program::Worker(Level::Default);
 
 const LOCAL: Metric = Metric { heading: "p99 ms on the publisher's server", pointer: "/step/latency/local/p99_ms" };
 const REMOTE: Metric = Metric { heading: "on another", pointer: "/step/latency/remote/p99_ms" };
@@ -29,15 +29,14 @@ const STEADY: &[Metric] = &[P50, P99, LOCAL, REMOTE, CPU, LOST, ORDERS, MESH, ID
 
 pub(super) static SUITE: Suite = Suite {
     title: "Cluster benchmarks",
-    summary: "Three nodes with built-in rooms, against three servers with Redis or NATS. In a large room Starling \
-            delivers the most, and is the only one whose members all see one order under load. In small rooms it \
-            needs more CPU time than socketioxide and NATS, because it replicates each message before delivering \
-            it, but less than JetStream, which also replicates. Workers need less than the same application with \
-            Redis.",
+    summary: "Three nodes with built-in rooms, against three servers with Redis or NATS. In a large room Starling is \
+            the only one whose members all see one order under load. In small rooms it replicates each message before \
+            delivering it, so its equal is JetStream. The equal of a server with Redis is its volatile messages.",
     charts: &["Saturated", "Small rooms"],
     method: "Three servers, their Redis if they need one, and the load generator share one machine. The members of \
             each room and the publishers are spread over the servers. `starling` stores and replicates every message, \
-            as does `JetStream` with a stream of three replicas. `workers` is the `socket.io` application with three \
+            as does `JetStream` with a stream of three replicas. `volatile` messages are not stored, like those of \
+            the servers with Redis. `workers` is the `socket.io` application with three \
             worker processes behind the nodes, instead of Redis. `orders` is the number of different message orders \
             that members observed. CPU time includes Redis and the workers. Scenarios with workers \
             follow five seconds of warm-up, in which Node.js compiles its code. The \
@@ -48,9 +47,7 @@ pub(super) static SUITE: Suite = Suite {
     options: " --cluster",
     scenarios: SCENARIOS,
     peers: PEERS,
-    ratios: &[],
-    generator_core: None,
-    start: servers::start,
+    ratios: &[(STARLING, JETSTREAM), (VOLATILE, SOCKETIOXIDE), (WORKERS, SOCKET_IO)],
 };
 
 const PEERS: &[Peer] = &[
@@ -59,6 +56,7 @@ const PEERS: &[Peer] = &[
     Peer::new(NATS, Program::Nats, &["--dialect", "nats"]),
     Peer::new(JETSTREAM, Program::JetStream, &["--dialect", "jetstream"]),
     Peer::new(STARLING, Program::Starling, &[]),
+    Peer::new(VOLATILE, Program::Starling, &["--dialect", "volatile"]),
     Peer { servers: 6, ..Peer::new(SIZES[1], Program::Starling, &[]) },
     Peer { servers: 12, ..Peer::new(SIZES[2], Program::Starling, &[]) },
     Peer { options: &["--shards", "4"], ..Peer::new(FOUR_SHARDS, Program::Starling, &[]) },
@@ -72,7 +70,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "10 a second",
         shows: "one room of 3,000 members and three publishers, 10 messages a second of 128 B",
         peers: LARGE_ROOM,
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "10", "--duration", "8s"],
         metrics: STEADY,
@@ -81,7 +79,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "100 a second",
         shows: "the same room, 100 messages a second",
         peers: LARGE_ROOM,
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "100", "--duration", "8s"],
         metrics: STEADY,
@@ -90,7 +88,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "Saturated",
         shows: "the same room, each publisher with sixteen messages in flight",
         peers: LARGE_ROOM,
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &[
             "run",
@@ -110,7 +108,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "Four in flight",
         shows: "the same room, each publisher with four messages in flight",
         peers: LARGE_ROOM,
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--outstanding", "4", "--duration", "5s"],
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
@@ -120,7 +118,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "1,000 rooms of 10 members; 30 publishers, each to its own room, send 1,000 messages a second of \
                 128 B in total",
         peers: SMALL_ROOMS,
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &rooms(["10000,10000", "1000", "30"], ["--rate", "1000"], "5s"),
         metrics: &[CPU, P50, P99, LOCAL, REMOTE, LOST, ORDERS],
@@ -129,16 +127,25 @@ const SCENARIOS: &[Scenario] = &[
         name: "Small rooms, saturated",
         shows: "the same rooms, 64 of them with a message in flight",
         peers: SMALL_ROOMS,
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &rooms(["10000,10000", "1000", "64"], ["--outstanding", "1"], "5s"),
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
     },
     Scenario {
+        name: "Equal guarantees",
+        shows: "the load of `Small rooms`; `starling` and `JetStream` store each message, and the other two do not",
+        peers: &[SOCKETIOXIDE, JETSTREAM, STARLING, VOLATILE],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: &small_rooms("30", ["--rate", "1000"], "5s"),
+        metrics: &[CPU, P50, P99, LOST, REORDERED],
+    },
+    Scenario {
         name: "Mesh thread",
         shows: "the same load on nodes with four shards",
         peers: &[FOUR_SHARDS],
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &small_rooms("64", ["--outstanding", "1"], "20s"),
         metrics: &[Metric { heading: "% of the CPU time in mesh threads", pointer: "/mesh/percent" }, RATE, LOST],
@@ -147,7 +154,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "Cluster size",
         shows: "120 rooms of one member receive 1,000 messages a second in total",
         peers: &SIZES,
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &rooms(["120,120", "120", "120"], ["--rate", "1000"], "5s"),
         metrics: &[CPU, P50, P99, LOST],
@@ -156,7 +163,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "Hot room",
         shows: "one room of 30 members; three publishers keep 1,000 messages of 1,500 B in flight each",
         peers: &[JETSTREAM, STARLING],
-        sharing: Sharing::Alone,
+        sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &[
             "run",

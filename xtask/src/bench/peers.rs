@@ -12,6 +12,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SERVER_CORE: &str = "0";
+const APPLICATION: &str = "xtask/e2e/workers/bench/server.mjs";
+const PYTHON_APPLICATION: &str = "xtask/e2e/workers/bench/server.py";
+/// The variable that gives the Node.js applications the folder of the worker packages.
+pub(super) const WORKER_PACKAGES: &str = "BENCH_WORKERS";
 /// The shared library that the uWebSockets package needs.
 const UWEBSOCKETS_NEEDS: &str = "libuv1";
 
@@ -27,16 +31,28 @@ pub(super) enum Program {
     Rust(&'static str),
     /// The Socket.IO server for Node.js.
     SocketIo,
-    /// The application of `worker/js/bench`, as a stock Socket.IO server.
-    Application,
+    /// The application `server.mjs` as a stock Socket.IO server. With recovery, a cluster uses Redis Streams.
+    Application { recover: bool },
     /// A Starling node with that application as its worker.
-    Worker { resume: bool },
+    Worker(Level),
+    /// The application `server.py` as a stock python-socketio server.
+    Python,
+    /// A Starling node with that application as its worker, with `recover`.
+    PythonWorker,
     /// uWebSockets, as a Python extension.
     UWebSockets,
     /// Debian's nats-server.
     Nats,
     /// The same, with a replicated stream that stores each message and then republishes it.
     JetStream,
+}
+
+/// What a worker's clients keep in a deploy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Level {
+    Default,
+    Recover,
+    Resume,
 }
 
 /// A server in the comparison: a program and its configuration.
@@ -47,7 +63,7 @@ pub(super) struct Peer {
     pub(super) generator_options: &'static [&'static str],
     /// Additional arguments for the server.
     pub(super) options: &'static [&'static str],
-    /// The number of servers, in the cluster suite.
+    /// The number of servers, in a cluster.
     pub(super) servers: usize,
     /// The folder of an earlier build of Starling, which runs instead of the present one.
     pub(super) earlier_build: Option<&'static Path>,
@@ -57,6 +73,11 @@ impl Peer {
     /// A program with default settings, whose cluster has three servers.
     pub(super) const fn new(name: &'static str, program: Program, generator_options: &'static [&'static str]) -> Peer {
         Peer { name, program, generator_options, options: &[], servers: 3, earlier_build: None }
+    }
+
+    /// The folder with the worker packages of this peer's build.
+    pub(super) fn worker_packages(&self) -> PathBuf {
+        self.earlier_build.map_or_else(run::root, Path::to_path_buf).join("worker")
     }
 }
 
@@ -86,7 +107,11 @@ impl Deployment {
 impl Program {
     /// Whether clients connect to a Starling node.
     pub(super) fn is_node(self) -> bool {
-        matches!(self, Program::Starling | Program::Worker { .. })
+        self == Program::Starling || self.has_workers()
+    }
+
+    pub(super) fn has_workers(self) -> bool {
+        matches!(self, Program::Worker(_) | Program::PythonWorker)
     }
 
     pub(super) fn is_nats(self) -> bool {
@@ -99,17 +124,21 @@ impl Program {
             Ok::<_, anyhow::Error>(run::output(run::command(program).arg("--version"))?.trim().to_owned())
         };
         Ok(match self {
-            Program::Starling | Program::Worker { .. } | Program::Rust("floor") => None,
+            Program::Starling | Program::Worker(_) | Program::PythonWorker | Program::Rust("floor") => None,
             Program::Rust(_) => {
                 let version =
                     pinned(&run::root().join("xtask/peers/Cargo.lock"), "name = \"socketioxide\"\nversion = \"")?;
                 Some(format!("socketioxide {version}"))
             }
-            Program::SocketIo | Program::Application => {
+            Program::SocketIo | Program::Application { .. } => {
                 let folder = if self == Program::SocketIo { install::e2e() } else { run::root().join("worker/js") };
                 let installed = folder.join("node_modules/socket.io/package.json");
                 let version = pinned(&installed, "\"version\": \"")?;
                 Some(format!("socket.io {version} on Node.js {}", version_of("node".as_ref())?))
+            }
+            Program::Python => {
+                let version = pinned(&run::root().join("worker/python/requirements-dev.txt"), "python-socketio==")?;
+                Some(format!("python-socketio {version} on {}", version_of(install::worker_python()?.as_ref())?))
             }
             Program::UWebSockets => {
                 Some(format!("socketify {}", pinned(&uwebsockets_folder().join("requirements.txt"), "socketify==")?))
@@ -121,18 +150,20 @@ impl Program {
     /// The command that serves clients at this port.
     pub(super) fn command(self, core: Option<&str>, binaries: &Path, port: u16) -> Result<Command> {
         let mut command = match self {
-            Program::Starling | Program::Worker { .. } => on_core(core, binaries.join("starling")),
+            Program::Starling | Program::Worker(_) | Program::PythonWorker => on_core(core, binaries.join("starling")),
             Program::Rust(binary) if binaries.join(binary).is_file() => on_core(core, binaries.join(binary)),
             Program::Rust(binary) => on_core(core, target().join("release").join(binary)),
-            Program::SocketIo | Program::Application => on_core(core, "node"),
+            Program::SocketIo | Program::Application { .. } => on_core(core, "node"),
+            Program::Python => on_core(core, install::worker_python()?),
             Program::UWebSockets => on_core(core, uwebsockets()?),
             Program::Nats | Program::JetStream => on_core(core, install::nats()?),
         };
         match self {
             Program::Starling | Program::Rust(_) => {}
             Program::SocketIo => drop(command.arg(install::e2e().join("socketio_peer.mjs"))),
-            Program::Application => drop(command.arg(application(binaries))),
-            Program::Worker { .. } => drop(command.env("STARLING_WORKERS__ENABLED", "true")),
+            Program::Application { recover } => drop(command.arg(APPLICATION).args(recover.then_some("--recover"))),
+            Program::Python => drop(command.args(["-B", PYTHON_APPLICATION])),
+            Program::Worker(_) | Program::PythonWorker => drop(command.env("STARLING_WORKERS__ENABLED", "true")),
             Program::UWebSockets => drop(command.arg(uwebsockets_folder().join("server.py"))),
             Program::Nats | Program::JetStream => {
                 command.args(["--addr", "127.0.0.1", "--port", &port.to_string()]);
@@ -155,10 +186,10 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
         let mut build = run::cargo(&["build", "--release", "--locked", "--manifest-path", "xtask/peers/Cargo.toml"]);
         run::check(build.arg("--target-dir").arg(target()))?;
     }
-    if takes_part(|program| program == Program::SocketIo) {
+    if takes_part(|program| matches!(program, Program::SocketIo | Program::Application { .. })) {
         install::npm()?;
     }
-    if takes_part(|program| matches!(program, Program::Application | Program::Worker { .. })) {
+    if takes_part(|program| matches!(program, Program::Application { .. } | Program::Worker(_))) {
         install::worker_js()?;
     }
     if takes_part(|program| program == Program::UWebSockets) {
@@ -183,8 +214,7 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
     }
     wire.configure_server(peer.program, &mut command, folder)?;
     let server = Server::start(command.args(peer.options), port)?;
-    let worker =
-        matches!(peer.program, Program::Worker { .. }).then(|| start_worker(peer, Some(SERVER_CORE), binaries, admin));
+    let worker = peer.program.has_workers().then(|| start_worker(peer, Some(SERVER_CORE), binaries, admin));
     let backends = worker.into_iter().collect::<Result<_>>()?;
     Ok(Deployment { servers: vec![server], backends, admin_port: peer.program.is_node().then_some(admin) })
 }
@@ -192,8 +222,12 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
 /// Starts the application behind the node with this admin port. It listens only after it has linked.
 pub(super) fn start_worker(peer: &Peer, core: Option<&str>, binaries: &Path, admin: u16) -> Result<Server> {
     let port = free_port()?;
-    let mut command = Program::Application.command(core, binaries, port)?;
-    command.args(matches!(peer.program, Program::Worker { resume: true }).then_some("--resume"));
+    let recover = peer.program == Program::Worker(Level::Recover);
+    let application =
+        if peer.program == Program::PythonWorker { Program::Python } else { Program::Application { recover } };
+    let mut command = application.command(core, binaries, port)?;
+    command.args((peer.program == Program::Worker(Level::Resume)).then_some("--resume"));
+    command.env(WORKER_PACKAGES, peer.worker_packages()).env("PYTHONPATH", peer.worker_packages().join("python/src"));
     Server::start(command.args(["--starling", &format!("http://127.0.0.1:{admin}")]), port)
 }
 
@@ -203,12 +237,6 @@ pub(super) fn on_core(core: Option<&str>, program: impl AsRef<OsStr>) -> Command
     let mut command = run::command("taskset");
     command.args(["-c", core]).arg(program);
     command
-}
-
-/// The workers' application: that of an earlier build in `binaries`, or else that of this tree.
-fn application(binaries: &Path) -> PathBuf {
-    let script = Path::new("worker/js/bench/server.mjs");
-    if binaries.join(script).is_file() { binaries.join(script) } else { script.to_owned() }
 }
 
 /// The version that follows `words` in a file.

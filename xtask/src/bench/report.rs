@@ -1,10 +1,10 @@
 //! Renders the results of a suite as a Markdown page: a summary with charts, then a table of medians for each scenario.
 //!
-//! Invariants: a ratio compares measurements of the same round; a missing value is a dash, never a zero; each table
-//! states when it was measured and how its setup differs from the page's, and is kept until its scenario is measured
-//! again.
+//! Invariants: a missing value is a dash, never a zero; each table states when it was measured and how its setup
+//! differs from the page's, and is kept until its scenario is measured again.
 
 use super::chart;
+use super::comparison::{Comparison, of_peer, spread, with_range};
 use super::suite::{Measurement, Scenario, Sharing, Suite};
 use crate::run;
 use anyhow::Result;
@@ -98,41 +98,29 @@ fn table(suite: &Suite, scenario: &Scenario, measurements: &[Measurement], origi
         }
     }
     // Other runs do not share the machine's speed, which varies too much for a precise ratio.
-    let ratios = if scenario.sharing == Sharing::Sliced { ratios(suite, &all, rounds) } else { String::new() };
+    let ratios = if scenario.sharing == Sharing::Sliced { ratios(suite, &all) } else { String::new() };
     if !ratios.is_empty() {
         writeln!(page, "\nRatios of {}: {ratios}.", scenario.metrics[0].heading)?;
     }
     Ok(page)
 }
 
-fn of_peer<'a>(measurements: &[&'a Measurement], peer: &str) -> Vec<&'a Measurement> {
-    measurements.iter().copied().filter(|one| one.peer == peer).collect()
-}
-
 /// The median of one peer's values of a metric, and their range if they differ.
 fn cell(runs: &[&Measurement], index: usize, rounds: usize) -> String {
-    let Some([low, median, high]) = spread(runs, index).map(|values| values.map(short)) else {
-        return "–".to_owned();
-    };
     let part = part(runs.iter().filter_map(|one| one.value(index)).count(), rounds);
-    if low == high { format!("{median}{part}") } else { format!("{median} ({low}–{high}){part}") }
+    spread(runs, index).map_or_else(|| "–".to_owned(), |spread| format!("{}{part}", with_range(spread)))
 }
 
 /// The ratios of a scenario's first metric. Peers with which the generator fell behind have none, because their values
 /// are only bounds.
-fn ratios(suite: &Suite, all: &[&Measurement], rounds: usize) -> String {
+fn ratios(suite: &Suite, all: &[&Measurement]) -> String {
     let (mut texts, mut previous) = (Vec::new(), "");
     for (one, other) in suite.ratios {
         let (ours, theirs) = (of_peer(all, one), of_peer(all, other));
-        if ours.iter().chain(&theirs).any(|measurement| measurement.generator_late) {
-            continue;
-        }
-        let pairs = ours.iter().zip(&theirs).filter_map(|(ours, theirs)| ours.value(0).zip(theirs.value(0)));
-        let values: Vec<f64> = pairs.filter(|(_, theirs)| *theirs > 0.0).map(|(ours, theirs)| ours / theirs).collect();
-        let part = part(values.len(), rounds);
-        if let Some(ratio) = median(values) {
+        let comparison = Comparison::of(&ours, &theirs, 0);
+        if comparison != Comparison::TooFewRounds && !ours.iter().chain(&theirs).any(|it| it.generator_late) {
             let subject = if std::mem::replace(&mut previous, one) == *one { String::new() } else { format!("{one} ") };
-            texts.push(format!("{subject}to {other} {ratio:.2}×{part}"));
+            texts.push(format!("{subject}to {other}: {comparison}"));
         }
     }
     texts.join("; ")
@@ -141,33 +129,6 @@ fn ratios(suite: &Suite, all: &[&Measurement], rounds: usize) -> String {
 /// A note for a value that only some rounds produced; empty otherwise.
 fn part(some: usize, rounds: usize) -> String {
     if some < rounds { format!(" in {some} of {rounds} rounds") } else { String::new() }
-}
-
-/// The minimum, median and maximum of a metric over the measurements that have it.
-fn spread(measurements: &[&Measurement], index: usize) -> Option<[f64; 3]> {
-    let values: Vec<f64> = measurements.iter().filter_map(|measurement| measurement.value(index)).collect();
-    let (low, high) = (values.iter().copied().reduce(f64::min)?, values.iter().copied().reduce(f64::max)?);
-    Some([low, median(values)?, high])
-}
-
-/// The median.
-pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.sort_by(f64::total_cmp);
-    let half = values.len() / 2;
-    let upper = *values.get(half)?;
-    Some(if values.len() % 2 == 1 { upper } else { f64::midpoint(values[half - 1], upper) })
-}
-
-/// Formats a value with about three significant digits, using the suffixes k and M.
-pub(super) fn short(value: f64) -> String {
-    match value {
-        v if v >= 999_500.0 => format!("{:.2}M", v / 1e6),
-        v if v >= 9_995.0 => format!("{:.0}k", v / 1e3),
-        v if v >= 99.95 => format!("{v:.0}"),
-        v if v >= 9.995 => format!("{v:.1}"),
-        0.0 => "0".to_owned(),
-        v => format!("{v:.2}"),
-    }
 }
 
 #[cfg(test)]
@@ -184,46 +145,31 @@ mod tests {
         Measurement { peer, scenario, values, generator_late: false, violates_guarantee: false, background_cores: 0.0 }
     }
 
-    #[test]
-    fn the_median_of_an_even_number_is_between_the_middle_two() {
-        let measurements: Vec<Measurement> =
-            [4.0, 1.0, 3.0, 2.0].iter().map(|v| measurement("starling", "any", &[*v])).collect();
-        let all: Vec<&Measurement> = measurements.iter().collect();
-        assert_eq!(spread(&all, 0), Some([1.0, 2.5, 4.0]));
-        assert_eq!(spread(&all[..3], 0), Some([1.0, 3.0, 4.0]));
-        assert_eq!(spread(&all, 1), None);
-    }
-
-    #[test]
-    fn values_are_shortened_without_losing_their_magnitude() {
-        let shown = [0.0, 0.456, 12.345, 123.4, 9_994.0, 12_345.0, 2_345_678.0].map(short);
-        assert_eq!(shown, ["0", "0.46", "12.3", "123", "9994", "12k", "2.35M"]);
+    /// The table of a round for each pair of values of the baseline and of Starling.
+    fn table_of(scenario: &Scenario, rounds: &[(f64, f64)], generator_late: bool) -> String {
+        let round = |(floor, ours): &(f64, f64)| {
+            let ours = Measurement { generator_late, ..measurement("starling", scenario.name, &[*ours]) };
+            [measurement("floor-write", scenario.name, &[*floor]), ours]
+        };
+        table(&SUITE, scenario, &rounds.iter().flat_map(round).collect::<Vec<_>>(), "today").unwrap()
     }
 
     #[test]
     fn a_missing_value_is_a_dash_and_a_missing_peer_has_no_ratio() {
-        let scenario = sliced();
-        let measurements =
-            [measurement("floor-write", scenario.name, &[100.0]), measurement("starling", scenario.name, &[250.0])];
-        let page = table(&SUITE, scenario, &measurements, "today").unwrap();
-        assert!(page.contains("| starling | 250 | – |") && page.contains(": starling to floor-write 2.50×."), "{page}");
+        let page = table_of(sliced(), &[(100.0, 250.0); 3], false);
+        assert!(
+            page.contains("| starling | 250 | – |") && page.contains(": starling to floor-write: 2.50×."),
+            "{page}"
+        );
         assert!(!page.contains("socketioxide"), "{page}");
     }
 
     #[test]
-    fn ratios_compare_measurements_of_one_round() {
-        let scenario = sliced();
-        // Each pair is one round, and the machine's speed differs between rounds. The median of the ratios is 2,
-        // whereas the ratio of the medians would be 2.5.
-        let measurements: Vec<Measurement> = [(100.0, 250.0), (30.0, 60.0), (200.0, 400.0)]
-            .iter()
-            .flat_map(|(floor, ours)| {
-                [measurement("floor-write", scenario.name, &[*floor]), measurement("starling", scenario.name, &[*ours])]
-            })
-            .collect();
-        let page = table(&SUITE, scenario, &measurements, "today").unwrap();
-        assert!(page.contains(": starling to floor-write 2.00×."), "{page}");
+    fn overlapping_ranges_and_two_rounds_give_no_ratio() {
+        let page = table_of(sliced(), &[(100.0, 250.0), (30.0, 60.0), (200.0, 400.0)], false);
+        assert!(page.contains(": starling to floor-write: ranges overlap."), "{page}");
         assert!(page.contains("\n3 rounds today; ") && page.contains("| starling | 250 (60.0–400) |"), "{page}");
+        assert!(!table_of(sliced(), &[(100.0, 250.0); 2], false).contains("Ratios"));
     }
 
     #[test]
@@ -233,14 +179,12 @@ mod tests {
         let measurements = rounds.map(|(peer, values)| measurement(peer, scenario.name, values));
         let page = table(&SUITE, scenario, &measurements, "today").unwrap();
         assert!(page.contains("| 10.0 in 1 of 2 rounds |") && page.contains("| 20.0 |"), "{page}");
-        assert!(page.contains(" 2.00× in 1 of 2 rounds."), "{page}");
     }
 
     #[test]
     fn only_a_sliced_run_with_a_timely_generator_has_a_ratio() {
         for (scenario, generator_late) in [(&SUITE.scenarios[1], false), (sliced(), true)] {
-            let ours = Measurement { generator_late, ..measurement("starling", scenario.name, &[250.0]) };
-            let page = table(&SUITE, scenario, &[measurement("socket.io", scenario.name, &[1.0]), ours], "").unwrap();
+            let page = table_of(scenario, &[(1.0, 250.0); 3], generator_late);
             assert!(!page.contains('×') && page.contains("| starling † |") == generator_late, "{page}");
         }
     }

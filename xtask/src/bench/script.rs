@@ -3,7 +3,7 @@
 //! Invariant: as in the other scenarios, the servers share core 0 and the clients run on core 1.
 
 use super::background::BackgroundLoad;
-use super::peers::{Peer, Program, on_core};
+use super::peers::{Level, Peer, Program, WORKER_PACKAGES, on_core};
 use super::suite::{Measurement, SMOKE_DIVISOR, Scenario};
 use crate::{install, run};
 use anyhow::{Context, Result, bail};
@@ -12,6 +12,14 @@ use std::path::Path;
 
 /// The first word of such a scenario's load. The kind of measurement and the number of clients follow.
 pub(super) const SCRIPT: &str = "xtask/e2e/workers/bench/main.mjs";
+/// The script's word for each program that it can start.
+const SERVERS: [(Program, &str); 5] = [
+    (Program::Application { recover: false }, "redis"),
+    (Program::Application { recover: true }, "streams"),
+    (Program::Worker(Level::Default), "worker"),
+    (Program::Worker(Level::Recover), "recover"),
+    (Program::Worker(Level::Resume), "resume"),
+];
 
 pub(super) fn measure(scenario: &Scenario, peer: &Peer, binaries: &Path, smoke: bool) -> Result<Measurement> {
     let [script, kind, clients] = *scenario.load else { bail!("{} needs a kind and a size", scenario.name) };
@@ -20,20 +28,19 @@ pub(super) fn measure(scenario: &Scenario, peer: &Peer, binaries: &Path, smoke: 
     if !peer.program.is_node() {
         install::redis()?;
     }
-    let server = match peer.options {
-        [server] => server,
-        _ if peer.program == (Program::Worker { resume: true }) => "resume",
-        _ if peer.program.is_node() => "worker",
-        _ => "redis",
-    };
+    let server = SERVERS.iter().find(|(program, _)| *program == peer.program).map(|(_, server)| *server);
+    let server = server.with_context(|| format!("{} does not run the application of {}", peer.name, scenario.name))?;
     let background = BackgroundLoad::now()?;
     let mut node = on_core(Some("1"), "node");
-    node.args([script, kind, server, &clients.to_string()]).env("STARLING_BIN", binaries.join("starling"));
+    node.args([script, kind, server, &clients.to_string()]).env(WORKER_PACKAGES, peer.worker_packages());
+    node.env("STARLING_BIN", peer.earlier_build.unwrap_or(binaries).join("starling"));
     let results: Value = serde_json::from_str(&run::output(&mut node)?).context("cannot read the script's results")?;
     println!("{results}");
     let value = |pointer: &str| results.pointer(pointer).and_then(Value::as_f64);
     let is_positive = |pointer| value(pointer).is_some_and(|count| count > 0.0);
-    let has_failed = is_positive("/lost") || (server == "resume" && is_positive("/disconnects"));
+    // A client that reconnects may drop a request before it writes it, which no server can prevent.
+    let has_failed = is_positive("/lostDeliveries")
+        || (server == "resume" && ["/lost", "/disconnects"].into_iter().any(is_positive));
     Ok(Measurement {
         generator_late: results["late"] == true,
         violates_guarantee: peer.program.is_node() && has_failed,

@@ -104,11 +104,7 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
     if wire != Wire::Plain {
         bail!("clusters are measured without TLS and compression");
     }
-    let broker = match peer.program {
-        Program::Starling | Program::Worker { .. } | Program::Nats | Program::JetStream => None,
-        Program::SocketIo | Program::Rust(_) | Program::UWebSockets => Some(redis()?),
-        Program::Application => bail!("{} does not run as a cluster", peer.name),
-    };
+    let broker = if peer.program.is_node() || peer.program.is_nats() { None } else { Some(redis()?) };
     let layout = Layout::new(peer.program, peer.servers, binaries, folder)?;
     let url = broker.as_ref().map(|redis| format!("redis://{}", redis.address()));
     let options: Vec<&str> = url.iter().flat_map(|url| ["--redis", url]).chain(peer.options.iter().copied()).collect();
@@ -116,7 +112,7 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
     if broker.is_none() {
         layout.wait_until_formed()?;
     }
-    let workers = layout.admin_ports().take(if matches!(peer.program, Program::Worker { .. }) { WORKERS } else { 0 });
+    let workers = layout.admin_ports().take(if peer.program.has_workers() { WORKERS } else { 0 });
     let workers = workers.map(|admin| peers::start_worker(peer, None, binaries, admin));
     let backends = broker.into_iter().map(Ok).chain(workers).collect::<Result<_>>()?;
     Ok(Deployment { servers, backends, admin_port: None })

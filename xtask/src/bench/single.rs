@@ -4,7 +4,7 @@
 //! these durations, and results vary between rounds rather than within one.
 
 use super::http::WRK;
-use super::peers::{self, EMIT, Peer, Program};
+use super::peers::{EMIT, Peer, Program};
 use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite, small_rooms};
 use super::wire::Wire;
 
@@ -42,7 +42,8 @@ pub(super) static SUITE: Suite = Suite {
             `nats` uses its own protocol over TCP. In a *time-sliced* run all servers are under load together and \
             alternate on the core within each second, which cancels changes in the machine's speed.\n\n\
             Each round runs every peer on fresh servers. Values are medians, with the range in brackets. \
-            Time-sliced runs also have the median of their per-round ratios. **Compare within a table only:** \
+            A difference counts only if it has three rounds, and the ranges do not overlap. Time-sliced runs then also \
+            have the median of their per-round ratios. **Compare within a table only:** \
             absolute values vary with the machine, even between rounds. † marks a run in which the load \
             generator fell behind, so the server may be faster. Background load is the peak CPU use of other \
             programs.",
@@ -61,8 +62,6 @@ pub(super) static SUITE: Suite = Suite {
         (BARE, FLOOR),
         (CONTROL, FLOOR),
     ],
-    generator_core: Some("1"),
-    start: peers::start,
 };
 
 const ACKS_OFF: &[&str] = &["--dialect", "unacked"];

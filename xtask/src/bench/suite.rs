@@ -1,11 +1,13 @@
 //! The definition of a benchmark suite, and one measurement: start the servers, run the generator, collect the results.
 //!
 //! Invariants: servers run for one measurement and are always stopped; all results come from the generator's report,
-//! except the CPU time of mesh threads, the traffic of a worker's link and the shares of time slices.
+//! except the CPU time of single threads, the traffic of a worker's link and the shares of time slices.
 
 use super::{
     background::BackgroundLoad,
-    peers::{Deployment, Peer, Program, on_core},
+    peers::{self, Deployment, Peer, Program, on_core},
+    servers,
+    shares::Shares,
     slices,
     threads::Mesh,
     wire::Wire,
@@ -40,12 +42,8 @@ pub(super) struct Suite {
     pub(super) options: &'static str,
     pub(super) scenarios: &'static [Scenario],
     pub(super) peers: &'static [Peer],
-    /// The pairs of peers whose first metric is also shown as a ratio in sliced scenarios.
+    /// The pairs of peers whose comparison is printed. The page has the ratio of the first metric in sliced scenarios.
     pub(super) ratios: &'static [(&'static str, &'static str)],
-    /// The core to which the generator is pinned; `None` leaves it unpinned.
-    pub(super) generator_core: Option<&'static str>,
-    /// Starts a peer's servers, given the folder of the binaries and a working directory.
-    pub(super) start: fn(&Peer, Wire, &Path, &Path) -> Result<Deployment>,
 }
 
 /// A load, and the metrics that are reported for it.
@@ -86,11 +84,14 @@ pub(super) const fn rooms<'a>(sizes: [&'a str; 3], pace: [&'a str; 2], duration:
     ]
 }
 
-/// How the benchmarked servers share the machine.
+/// How the benchmarked servers share the machine. Except in a cluster, each peer is one server on core 0, and the
+/// generator runs on core 1.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sharing {
     /// Peers are measured one after another.
     Alone,
+    /// Peers are measured one after another, each as a cluster. No process is pinned to a core.
+    Cluster,
     /// All peers are measured at once, in the first round only. For long scenarios with almost no load.
     Together,
     /// Each peer runs for a slice of every second, and [`RATE`] is scaled to its share of the time. Suitable for
@@ -99,8 +100,8 @@ pub(super) enum Sharing {
 }
 
 /// A table column: its heading and a JSON pointer to its value. `/step` is the last step of the generator's report,
-/// `/first` its first step, `/found` the result of a rate search, `/mesh` the CPU time of mesh threads, and `/message`
-/// the rate and cost of published messages.
+/// `/first` its first step, `/found` the result of a rate search, `/mesh` the CPU time of mesh threads, `/threads`
+/// the shares of single threads, and `/message` the rate and cost of published messages.
 pub(super) struct Metric {
     pub(super) heading: &'static str,
     pub(super) pointer: &'static str,
@@ -181,7 +182,6 @@ impl Scenario {
 
 /// Starts the peers, drives each with its own generator, and stops them.
 pub(super) fn measure(
-    suite: &Suite,
     scenario: &'static Scenario,
     peers: &[&'static Peer],
     binaries: &Path,
@@ -190,19 +190,21 @@ pub(super) fn measure(
     let folder = run::target().join("bench");
     run::empty_folder(&folder)?;
     let background = BackgroundLoad::now()?;
+    let is_cluster = scenario.sharing == Sharing::Cluster;
+    let start = if is_cluster { servers::start } else { peers::start };
     // Start all servers before any client, whose ephemeral port could be one that a later server needs.
     let mut deployments = Vec::new();
     for (number, peer) in peers.iter().enumerate() {
         let folder = folder.join(number.to_string());
         std::fs::create_dir_all(&folder)?;
-        let servers = (suite.start)(peer, scenario.wire, peer.earlier_build.unwrap_or(binaries), &folder)
+        let servers = start(peer, scenario.wire, peer.earlier_build.unwrap_or(binaries), &folder)
             .with_context(|| format!("cannot start {}", peer.name))?;
         deployments.push((*peer, servers, folder));
     }
     let measurements: Result<Vec<Measurement>> = std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for (peer, servers, folder) in &deployments {
-            let mut load = on_core(suite.generator_core, binaries.join("loadtest"));
+            let mut load = on_core((!is_cluster).then_some("1"), binaries.join("loadtest"));
             load.args(scenario.arguments(smoke));
             threads.push(scope.spawn(move || measure_peer(scenario, peer, servers, load, folder)));
         }
@@ -230,8 +232,8 @@ fn measure_peer(
     mut load: Command,
     folder: &Path,
 ) -> Result<Measurement> {
-    let needs_mesh = scenario.metrics.iter().any(|metric| metric.pointer.starts_with("/mesh"));
-    let mesh = if needs_mesh && peer.program == Program::Starling { Some(Mesh::watch(servers)?) } else { None };
+    let needs = |pointer: &str| scenario.metrics.iter().any(|metric| metric.pointer.starts_with(pointer));
+    let mesh = if needs("/mesh") && peer.program == Program::Starling { Some(Mesh::watch(servers)?) } else { None };
     let report = folder.join("report.json");
     load.args(peer.generator_options).arg("--json").arg(&report);
     let addresses: Vec<String> = servers.servers.iter().map(Server::address).collect();
@@ -239,7 +241,12 @@ fn measure_peer(
     for pid in servers.pids() {
         load.args(["--server-pid", &pid]);
     }
-    let code = load.status().context("cannot start loadtest")?.code();
+    let (status, shares) = if needs("/threads") {
+        Shares::sample(servers, &mut load).map(|(status, shares)| (status, Some(shares)))?
+    } else {
+        (load.status().context("cannot start loadtest")?, None)
+    };
+    let code = status.code();
     if !matches!(code, Some(0 | EXIT_INVALID | EXIT_EXPECTATION)) {
         bail!("loadtest ended with {code:?}");
     }
@@ -249,12 +256,14 @@ fn measure_peer(
     let step = steps.last().context("the report has no step")?;
     let mesh = mesh.map(|mesh| mesh.results(servers, step)).transpose()?;
     let message = per_message(step, servers.link_bytes()?);
+    let threads = shares.map(|shares| shares.results(step)).transpose()?;
+    let (first, found) = (&steps[0], &report["found"]);
     let measured =
-        json!({ "step": step, "first": steps[0], "found": report["found"], "mesh": mesh, "message": message });
+        json!({ "step": step, "first": first, "found": found, "mesh": mesh, "threads": threads, "message": message });
     Ok(Measurement {
-        generator_late: code == Some(EXIT_INVALID) || is_search_ended_by_generator(&report["found"], steps),
+        generator_late: code == Some(EXIT_INVALID) || is_search_ended_by_generator(found, steps),
         // Rate searches are exempt: they fail by reaching the machine's limit, which violates no guarantee.
-        violates_guarantee: peer.program.is_node() && code == Some(EXIT_EXPECTATION) && report["found"].is_null(),
+        violates_guarantee: peer.program.is_node() && code == Some(EXIT_EXPECTATION) && found.is_null(),
         ..Measurement::of(scenario, peer, &measured)
     })
 }

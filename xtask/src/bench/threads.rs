@@ -4,7 +4,7 @@
 
 use super::peers::Deployment;
 use crate::clock;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -48,17 +48,32 @@ pub(super) fn used_ns(deployment: &Deployment, name: Option<&str>) -> Result<u64
 }
 
 fn thread_ns(pid: &str, name: Option<&str>) -> Result<u64> {
-    let mut sum = 0;
+    Ok(list(pid)?.iter().filter(|thread| name.is_none_or(|name| thread.name == name)).map(|it| it.used_ns).sum())
+}
+
+/// A thread of a process, and its CPU time so far.
+pub(super) struct Thread {
+    pub(super) id: String,
+    /// The first thread of a process is `main`. The kernel gives it the program's name, which unnamed threads inherit.
+    pub(super) name: String,
+    pub(super) used_ns: u64,
+}
+
+/// The threads of a process, without any that ends while they are read.
+pub(super) fn list(pid: &str) -> Result<Vec<Thread>> {
+    let mut threads = Vec::new();
     for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
-        let task = task?.path();
-        let comm = std::fs::read_to_string(task.join("comm"))?;
-        if name.is_none_or(|name| comm.trim() == name) {
-            let text = std::fs::read_to_string(task.join("schedstat"))?;
-            let first = text.split_whitespace().next().context("/proc/…/schedstat is empty")?;
-            sum += first.parse::<u64>().context("/proc/…/schedstat holds no number")?;
-        }
+        let task = task?;
+        let read = |file: &str| std::fs::read_to_string(task.path().join(file));
+        let (Ok(name), Ok(times)) = (read("comm"), read("schedstat")) else { continue };
+        let first = times.split_whitespace().next().context("/proc/…/schedstat is empty")?;
+        let used_ns = first.parse().context("/proc/…/schedstat holds no number")?;
+        let id = task.file_name().to_string_lossy().into_owned();
+        let name = if id == pid { "main" } else { name.trim() }.to_owned();
+        threads.push(Thread { id, name, used_ns });
     }
-    Ok(sum)
+    ensure!(!threads.is_empty(), "cannot read /proc/{pid}/task/…/schedstat");
+    Ok(threads)
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! The benchmark scenarios for one Socket.IO application, as a stock server and as a worker behind one node.
+//! The benchmark scenarios for one Socket.IO application, as a stock server and as a worker.
 //!
-//! Invariant: the node and its worker share the one core that the stock server gets, and both processes are measured.
+//! Invariant: nodes and workers share the cores that the stock servers and their Redis get, and all are measured.
 
-use super::peers::{self, EMIT, Peer, Program};
+use super::peers::{EMIT, Level, Peer, Program};
 use super::script::SCRIPT;
 use super::suite::{CORES, CPU, LOST, Metric, RATE, REORDERED, Scenario, Sharing, Suite};
 use super::wire::Wire;
@@ -13,12 +13,16 @@ const REDIS: &str = "stock with Redis";
 const STREAMS: &str = "stock with Redis Streams and recovery";
 const RECOVER: &str = "with recover";
 const RESUME: &str = "with resume";
+const FOUR_SHARDS: &str = "nodes with four shards";
+const PYTHON: &str = "python-socketio with Redis";
+const PYTHON_WORKERS: &str = "Python workers with recover";
 
 const LINK: Metric = Metric { heading: "link B per broadcast", pointer: "/message/link_bytes" };
 const REQUEST_RATE: Metric = Metric { heading: "requests/s", pointer: "/message/per_second" };
 const REQUEST_CPU: Metric = Metric { heading: "CPU µs per request", pointer: "/message/cpu_us" };
 const ACK_P50: Metric = Metric { heading: "p50 ms", pointer: "/step/latency/publish/p50_ms" };
 const ACK_P99: Metric = Metric { heading: "p99 ms", pointer: "/step/latency/publish/p99_ms" };
+const SATURATED: &[Metric] = &[RATE, CPU, CORES, LOST, REORDERED];
 
 pub(super) static SUITE: Suite = Suite {
     title: "Worker benchmarks",
@@ -28,7 +32,7 @@ pub(super) static SUITE: Suite = Suite {
             socket.io's objects for each client. Resume costs little CPU time. With it a deploy disconnects no \
             client, but pauses some for half a second on a busy core.",
     charts: &["Broadcast", "Ack latency"],
-    method: "[One Socket.IO application](../worker/js/bench/server.mjs) runs as a stock server and as a \
+    method: "[One Socket.IO application](../xtask/e2e/workers/bench/server.mjs) runs as a stock server and as a \
             [worker](how-to/workers.md) behind one node. The stock server gets core 0, node and worker share that \
             core, and the load generator runs on core 1, with WebSocket clients over loopback. CPU time and resident \
             memory are the sum of node and worker. Payloads have 128 B, and no room has history. `link B per \
@@ -42,26 +46,63 @@ pub(super) static SUITE: Suite = Suite {
             that never arrived. `pause` is a client's longest time between two acks; it is sampled on a hundredth of \
             the clients, which send a request 50 ms after each ack, and includes those 50 ms. `handover` covers all \
             clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.\n\n\
-            `Recovery cost` and `Presence` use that application too, with all servers on core 0. The memory is \
-            resident memory, 12 s after a garbage collection. The stock servers get their users from \
-            `fetchSockets()`. Each socket has a different user, and each time is the median of the calls in \
-            3 s.\n\n\
+            `Recovery deploy` is the same deploy with three nodes, and without the requests for `pause`. Each client \
+            has received an event before it starts, because a stock server recovers no other client. `away` is a \
+            client's longest time from its `disconnect` to its next `connect`. It includes the client's first \
+            reconnection delay of 0.5 to 1.5 s.\n\n\
+            `Recovery cost`, `Broadcast to one user` and `Presence` use that application too, with all servers on core \
+            0. The memory is resident memory after a garbage collection, and for nodes 12 s later. The first 10,000 \
+            connections include fixed costs: V8 compiles code and grows its young generation, and the nodes open their \
+            slots. The next 8,000 show the cost of one more connection. In `Broadcast to one user`, each of four nodes \
+            has 300 users, and the first has all recipients. The result is a node's CPU time during 3 s of \
+            broadcasts, less its idle cost. In `Presence`, the stock servers get their users from `fetchSockets()`. \
+            Each socket has a different user, and each time is the median of the calls in 3 s.\n\n\
+            `Single threads`, `Recovery rate` and the Python scenarios run three nodes with three workers, or three \
+            stock servers with Redis. They share all cores with the load generator. The first two follow 3 s of warm-up. \
+            `Single threads` divides the CPU time of a thread by that of the nodes alone. [The Python \
+            application](../xtask/e2e/workers/bench/server.py) runs on aiohttp, and has no recovery as a stock \
+            server.\n\n\
             [The notation](benchmarks.md#method) is that of the other benchmarks.",
     file: "docs/benchmarks-workers.md",
     options: " --workers",
     scenarios: SCENARIOS,
     peers: &[
-        Peer::new(STOCK, Program::Application, &[]),
-        Peer::new(WORKER, Program::Worker { resume: false }, &[]),
-        Peer::new(REDIS, Program::Application, &[]),
-        Peer { options: &["streams"], ..Peer::new(STREAMS, Program::Application, &[]) },
-        Peer { options: &["recover"], ..Peer::new(RECOVER, Program::Worker { resume: false }, &[]) },
-        Peer::new(RESUME, Program::Worker { resume: true }, &[]),
+        Peer::new(STOCK, Program::Application { recover: false }, &[]),
+        Peer::new(WORKER, Program::Worker(Level::Default), &[]),
+        Peer { options: &["--shards", "4"], ..Peer::new(FOUR_SHARDS, Program::Worker(Level::Default), &[]) },
+        Peer::new(REDIS, Program::Application { recover: false }, &[]),
+        Peer::new(STREAMS, Program::Application { recover: true }, &[]),
+        Peer::new(RECOVER, Program::Worker(Level::Recover), &[]),
+        Peer::new(RESUME, Program::Worker(Level::Resume), &[]),
+        Peer::new(PYTHON, Program::Python, &[]),
+        Peer::new(PYTHON_WORKERS, Program::PythonWorker, &[]),
     ],
-    ratios: &[],
-    generator_core: Some("1"),
-    start: peers::start,
+    ratios: &[(WORKER, STOCK), (WORKER, REDIS), (RESUME, REDIS), (RECOVER, STREAMS), (PYTHON_WORKERS, PYTHON)],
 };
+
+/// The load of that many members, rooms and publishers, each of which keeps `outstanding` messages in flight. The
+/// clients arrive at a rate that three stock servers can accept.
+const fn saturated(sizes: [&'static str; 3], outstanding: &'static str, duration: &'static str) -> [&'static str; 16] {
+    let [members, rooms, publishers] = sizes;
+    [
+        "run",
+        "broadcast",
+        EMIT[0],
+        EMIT[1],
+        "--members",
+        members,
+        "--rooms",
+        rooms,
+        "--publishers",
+        publishers,
+        "--outstanding",
+        outstanding,
+        "--arrivals",
+        "2000",
+        "--duration",
+        duration,
+    ]
+}
 
 const fn broadcasts(members: &'static str, outstanding: &'static str) -> [&'static str; 10] {
     ["run", "broadcast", EMIT[0], EMIT[1], "--members", members, "--outstanding", outstanding, "--duration", "5s"]
@@ -103,7 +144,7 @@ const SCENARIOS: &[Scenario] = &[
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &broadcasts("3000", "1"),
-        metrics: &[RATE, CPU, CORES, LOST, REORDERED],
+        metrics: SATURATED,
     },
     Scenario {
         name: "Ack latency",
@@ -190,7 +231,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Recovery cost",
         shows: "10,000 clients connect and join a room, on three nodes with three workers or on three stock servers",
-        peers: &[STREAMS, WORKER, RECOVER],
+        peers: &[STREAMS, RECOVER],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &[SCRIPT, "connects", "10000"],
@@ -199,7 +240,91 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "in the application, B", pointer: "/applications" },
             Metric { heading: "in the nodes or Redis, B", pointer: "/others" },
             Metric { heading: "CPU ms per connect", pointer: "/cpuMs" },
+            Metric { heading: "next 8,000: memory, B", pointer: "/next/bytes" },
+            Metric { heading: "next 8,000: CPU ms", pointer: "/next/cpuMs" },
         ],
+    },
+    Scenario {
+        name: "Recovery rate",
+        shows: "1,000 rooms of 10 members on a cluster, 64 of them with a message in flight",
+        peers: &[STREAMS, RECOVER],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: &saturated(["10000,10000", "1000", "64"], "1", "3s"),
+        metrics: SATURATED,
+    },
+    Scenario {
+        name: "Recovery deploy",
+        shows: "a rolling deploy of three processes with 10,000 clients, which reconnect and recover",
+        peers: &[STREAMS, RECOVER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[SCRIPT, "reconnects", "10000"],
+        metrics: &[
+            Metric { heading: "away p99 ms", pointer: "/away/p99" },
+            Metric { heading: "longest away ms", pointer: "/away/max" },
+            Metric { heading: "disconnects", pointer: "/disconnects" },
+            Metric { heading: "not recovered", pointer: "/newSessions" },
+            Metric { heading: "lost from clients", pointer: "/lostRequests" },
+            Metric { heading: "lost to clients", pointer: "/lostDeliveries" },
+        ],
+    },
+    Scenario {
+        name: "Single threads",
+        shows: "the share of threads of which a node has only one, under the load of `Recovery rate` without recovery",
+        peers: &[FOUR_SHARDS],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: &saturated(["10000,10000", "1000", "64"], "1", "3s"),
+        metrics: &[
+            Metric { heading: "% in the busiest", pointer: "/threads/largest" },
+            Metric { heading: "% in `main`", pointer: "/threads/by_name/main" },
+            Metric { heading: "% in `mesh`", pointer: "/threads/by_name/mesh" },
+            RATE,
+            LOST,
+        ],
+    },
+    Scenario {
+        name: "Broadcast to one user",
+        shows: "a node's CPU time for each of 5,000 such broadcasts a second, from three workers",
+        peers: &[WORKER, RECOVER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[SCRIPT, "bystanders", "1200"],
+        metrics: &[
+            Metric { heading: "µs without recipients, 1 shard", pointer: "/shards/1" },
+            Metric { heading: "4 shards", pointer: "/shards/4" },
+            Metric { heading: "8 shards", pointer: "/shards/8" },
+            Metric { heading: "µs with the recipient, 1 shard", pointer: "/recipients" },
+            Metric { heading: "broadcasts/s", pointer: "/perSecond" },
+        ],
+    },
+    Scenario {
+        name: "Python broadcast",
+        shows: "one room of 1,000 members on a cluster, saturated with sixteen messages in flight",
+        peers: &[PYTHON, PYTHON_WORKERS],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: &saturated(["1000", "1", "1"], "16", "3s"),
+        metrics: SATURATED,
+    },
+    Scenario {
+        name: "Python single broadcast",
+        shows: "the same with one message in flight",
+        peers: &[PYTHON, PYTHON_WORKERS],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: &saturated(["1000", "1", "1"], "1", "3s"),
+        metrics: SATURATED,
+    },
+    Scenario {
+        name: "Python small rooms",
+        shows: "1,000 rooms of 10 members on a cluster, 64 of them with a message in flight",
+        peers: &[PYTHON, PYTHON_WORKERS],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: &saturated(["10000", "1000", "64"], "1", "3s"),
+        metrics: SATURATED,
     },
     Scenario {
         name: "Presence",

@@ -3,16 +3,20 @@
 
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { createRequire } from "node:module";
+import { Session } from "node:inspector/promises";
+import { pause } from "../../lib/wait.mjs";
 import { now } from "../clock.mjs";
 import { ROOM, timeQueries } from "./presence.mjs";
+import { createIo } from "./setup.mjs";
 
-const require = createRequire(new URL("../../../../worker/js/", import.meta.url));
+const PAYLOAD = "x".repeat(128);
+
 const { server, backend, port, rooms } = JSON.parse(process.argv[2]);
 const http = createServer();
-const io = new (require("socket.io").Server)(http, server === "streams" ? { connectionStateRecovery: { skipMiddlewares: false } } : {});
+const level = { recover: ["streams", "recover"].includes(server), resume: server === "resume" };
+const { io, starling, close } = await createIo(http, { [backend.startsWith("redis:") ? "redis" : "starling"]: backend, ...level });
 const report = { handled: [], broadcasts: [], connections: [], disconnects: [], sizes: undefined };
-let close, timer, starling;
+let timer;
 const online = new Set();
 
 function sizesOf({ handshake: { url, headers, auth }, data }) {
@@ -33,41 +37,48 @@ io.on("connection", (socket) => {
     socket.data.requests += 1;
     ack();
   });
+  socket.on("sync", (ack) => ack());
   socket.on("disconnect", () => report.disconnects.push({ client, at: now() }));
 });
 
-if (backend.startsWith("redis:")) {
-  const { createClient } = await import("redis");
-  const { createAdapter } = await import(server === "streams" ? "@socket.io/redis-streams-adapter" : "@socket.io/redis-adapter");
-  const [publisher, subscriber] = await Promise.all([0, 1].map(() => createClient({ url: backend }).connect()));
-  io.adapter(server === "streams" ? createAdapter(publisher) : createAdapter(publisher, subscriber));
-  await subscriber.ping();
-  await once(http.listen({ host: "127.0.0.1", port, backlog: 4096 }), "listening");
-  close = () => Promise.all([io.close(), publisher.ping()]);
-} else {
-  starling = await require("starling-worker").useStarling(io, { url: backend, resume: server === "resume", recover: server === "recover" });
-  close = () => starling.close();
-}
+if (!starling) await once(http.listen({ host: "127.0.0.1", port, backlog: 4096 }), "listening");
 
 function broadcast() {
   const count = report.broadcasts.length;
   const [id, room] = [`${port} ${count}`, (port * 37 + count) % rooms];
   report.broadcasts.push({ id, room });
-  io.to(`room:${room}`).emit("event", id, "x".repeat(128));
+  io.to(`room:${room}`).emit("event", id, PAYLOAD);
+}
+
+/** Broadcasts to each of these users in turn, at a steady rate. Returns the number of broadcasts. */
+async function notify({ users, perSecond, ms }) {
+  const [start, total] = [now(), Math.round((perSecond * ms) / 1000)];
+  for (let sent = 0; sent < total; await pause(1)) {
+    const due = Math.min(total, (perSecond * (now() - start)) / 1000);
+    for (; sent < due; sent += 1) io.to(`user-${users[sent % users.length]}`).emit("notice", PAYLOAD);
+  }
+  return total;
 }
 
 const commands = {
   broadcast: () => void (timer = setInterval(broadcast, 200)),
   quiet() {},
+  greet: () => void io.emit("notice", PAYLOAD),
+  joinUsers: () => io.sockets.sockets.forEach((socket) => socket.join(socket.data.user)),
+  notify,
   close: async () => void (await close()),
   report: () => report,
   gather: () => io.sockets.sockets.forEach((socket) => socket.join(ROOM)),
   listen: () => void starling?.on("online", ({ user }) => online.add(user)),
   identify: () => io.sockets.sockets.forEach((socket) => starling?.identify(socket, socket.data.user, { name: "Ada Lovelace" })),
   online: () => online.size,
-  heap() {
+  async heap() {
     online.clear();
-    globalThis.gc();
+    // Unlike `gc()`, this also returns the free pages to the system, which V8 otherwise does some seconds later.
+    const inspector = new Session();
+    inspector.connect();
+    await inspector.post("HeapProfiler.collectGarbage");
+    inspector.disconnect();
     return process.memoryUsage().heapUsed;
   },
   time: (size) => timeQueries(io, starling, size),

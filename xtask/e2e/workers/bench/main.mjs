@@ -10,13 +10,16 @@ import { now } from "../clock.mjs";
 import { ROOMS, Servers, WAIT_MS, sum } from "./servers.mjs";
 
 const PROCESSES = 3;
+/** The shards of each node. A node that is pinned to one core has one by default. */
+const THREE_NODES = [1, 1, 1];
 const PROBE_MS = 50;
 const REQUEST_MS = 10_000;
 const CONNECTING_AT_ONCE = 100;
-/** Longer than a worker takes to save `data`, and than an event takes to arrive. */
+/** Longer than a worker takes to save `data`. */
 const SETTLE_MS = 2000;
 /** Longer than a node keeps freed memory. */
 const RELEASE_MS = 12_000;
+const BROADCASTS_PER_SECOND = 5000;
 
 const [kind, server, size] = process.argv.slice(2);
 const servers = new Servers();
@@ -26,11 +29,17 @@ async function connectUpTo(count) {
   const connectInTurn = async () => {
     while (clients.length < count) {
       const socket = io(servers.nextUrl(), { forceNew: true, transports: ["websocket"], auth: { client: clients.length } });
-      const client = { socket, received: new Set(), disconnects: 0 };
+      const client = { socket, received: new Set(), notices: 0, disconnects: 0, newSessions: 0, leftAt: undefined, longestAway: 0 };
       clients.push(client);
       socket.io.on("reconnect_attempt", () => (socket.io.uri = servers.nextUrl()));
       socket.on("event", (id) => client.received.add(id));
-      socket.on("disconnect", () => (client.disconnects += 1));
+      socket.on("notice", () => (client.notices += 1));
+      socket.on("disconnect", () => Object.assign(client, { disconnects: client.disconnects + 1, leftAt: now() }));
+      socket.on("connect", () => {
+        if (client.leftAt === undefined) return;
+        client.longestAway = Math.max(client.longestAway, now() - client.leftAt);
+        if (!socket.recovered) client.newSessions += 1;
+      });
       await until(() => socket.connected, WAIT_MS, () => "a client to connect");
     }
   };
@@ -50,24 +59,58 @@ async function memory(count) {
   return { heap, ...(await servers.stop())[0].sizes };
 }
 
-/** The memory and the CPU time of all servers for each client that connects and joins a room. */
-async function connects(count) {
-  await servers.start(server, PROCESSES, PROCESSES);
-  await connectUpTo(ROOMS);
-  await servers.commandAll("heap");
+/** The memory and the CPU time of all servers for each of `count` more clients that connect and join a room. */
+async function costOfConnects(count) {
   const before = servers.usage();
-  await connectUpTo(ROOMS + count);
+  await connectUpTo(clients.length + count);
   const connected = servers.usage();
   await servers.commandAll("heap");
-  await pause(RELEASE_MS);
+  if (server !== "streams") await pause(RELEASE_MS);
   const [applications, others] = ["applications", "others"].map((side) => (servers.usage()[side].bytes - before[side].bytes) / count);
   const cpuMs = sum(["applications", "others"].map((side) => connected[side].ms - before[side].ms)) / count;
   return { bytes: applications + others, applications, others, cpuMs };
 }
 
+/** The first clients also pay for fixed costs. Fewer follow, so that 10,000 fit a limit of 20,000 open files. */
+async function connects(count) {
+  await servers.start(server, PROCESSES, THREE_NODES);
+  await connectUpTo(ROOMS);
+  await servers.commandAll("heap");
+  return { ...(await costOfConnects(count)), next: await costOfConnects(0.8 * count) };
+}
+
+/** The CPU time that a broadcast to one user takes on nodes that have only other users. The first node has the recipients. */
+async function bystanders(count) {
+  const shards = [1, 1, 4, 8];
+  await servers.start(server, PROCESSES, shards);
+  await connectUpTo(count);
+  await servers.commandAll("joinUsers");
+  const users = [...clients.keys()].filter((client) => client % shards.length === 0);
+  let sent = 0;
+  const broadcastFor = async (ms) => {
+    const broadcasts = sum(await servers.commandAll("notify", { users, perSecond: BROADCASTS_PER_SECOND / PROCESSES, ms }));
+    sent += broadcasts;
+    await until(() => sum(users.map((user) => clients[user].notices)) === sent, WAIT_MS, () => "each broadcast to arrive once");
+    return broadcasts;
+  };
+  const timed = async (work) => {
+    const [start, before] = [now(), servers.nodesCpuMs()];
+    const result = await work();
+    return { result, ms: now() - start, cpuMs: servers.nodesCpuMs().map((ms, node) => ms - before[node]) };
+  };
+  await pause(SETTLE_MS / 2);
+  const idle = await timed(() => pause(2000));
+  // Node.js compiles its code during the first broadcasts.
+  await broadcastFor(1000);
+  const load = await timed(() => broadcastFor(3000));
+  const costUs = (node) => (1000 * (load.cpuMs[node] - (idle.cpuMs[node] * load.ms) / idle.ms)) / load.result;
+  const withoutRecipients = [...shards.entries()].slice(1).map(([node, own]) => [own, costUs(node)]);
+  return { shards: Object.fromEntries(withoutRecipients), recipients: costUs(0), perSecond: (1000 * load.result) / load.ms };
+}
+
 /** Connects clients to three nodes or servers, and gathers them in one room. */
 async function gather(count) {
-  await servers.start(server, PROCESSES, PROCESSES);
+  await servers.start(server, PROCESSES, THREE_NODES);
   await servers.commandAll("listen");
   await connectUpTo(count);
   await servers.commandAll("gather");
@@ -103,7 +146,7 @@ function spread(values) {
 }
 
 /** Starts the clients' requests. The returned function stops them, and resolves to their number and the probes' pauses. */
-function sendRequests() {
+function sendRequests(probes) {
   let [running, sent, turn] = [true, 0, 0];
   const start = now();
   const timer = setInterval(() => {
@@ -119,7 +162,7 @@ function sendRequests() {
     }
     return longest;
   };
-  const pauses = Promise.all(clients.filter((_, index) => index % 100 === 0).map(probe));
+  const pauses = Promise.all(probes.map(probe));
   return async () => {
     running = false;
     clearInterval(timer);
@@ -127,13 +170,19 @@ function sendRequests() {
   };
 }
 
-async function deploy(count) {
-  await servers.start(server, PROCESSES);
-  await connectUpTo(count);
+/** Each process emits an event to all clients. It arrives after the earlier events of that process, unless those are lost. */
+async function greet() {
+  clients.forEach((client) => (client.notices = 0));
+  await servers.commandAll("greet");
+  await until(() => clients.every(({ notices }) => notices >= PROCESSES), WAIT_MS, () => "every client to receive an event from each process");
+}
+
+/** Replaces each application process while the clients send requests, and the `probes` among them many more. */
+async function replaceAll(probes) {
   await servers.commandAll("broadcast");
   const delay = monitorEventLoopDelay();
   delay.enable();
-  const stopRequests = sendRequests();
+  const stopRequests = sendRequests(probes);
   for (let replaced = 0; replaced < PROCESSES; replaced += 1) {
     await servers.replaceOldest();
     await pause(500);
@@ -142,20 +191,38 @@ async function deploy(count) {
   const { pauses, sent } = await stopRequests();
   delay.disable();
   await servers.commandAll("quiet");
-  await pause(SETTLE_MS);
+  await greet();
+  await Promise.all(clients.map(({ socket }) => socket.timeout(WAIT_MS).emitWithAck("sync")));
   const disconnects = clients.reduce((sum, client) => sum + client.disconnects, 0);
   const reports = await servers.stop();
   const all = (list) => reports.flatMap((report) => report[list]);
   const broadcastsTo = indexBy(all("broadcasts"), ({ room }) => room);
   const deliveries = clients.flatMap(({ received }, index) => broadcastsTo(index % ROOMS).map(({ id }) => received.has(id)));
-  const lost = sent - new Set(all("handled")).size + deliveries.filter((arrived) => !arrived).length;
+  const [lostRequests, lostDeliveries] = [sent - new Set(all("handled")).size, deliveries.filter((arrived) => !arrived).length];
   const [starts, ends] = ["connections", "disconnects"].map((list) => indexBy(all(list).sort((a, b) => a.at - b.at), ({ client }) => client));
   const handovers = clients.map((_, client) => Math.max(0, ...ends(client).map(({ at }, index) => (starts(client)[index + 1]?.at ?? now()) - at)));
   const late = delay.percentile(99) / 1e6 > PROBE_MS;
-  return { disconnects, lost, events: sent + deliveries.length, pause: spread(pauses), handover: spread(handovers), late };
+  const losses = { lost: lostRequests + lostDeliveries, lostRequests, lostDeliveries, requests: sent, deliveries: deliveries.length };
+  return { disconnects, ...losses, pause: spread(pauses), handover: spread(handovers), late };
 }
 
-const results = await { memory, deploy, presence, identities, connects }[kind](Number(size));
+async function deploy(count) {
+  await servers.start(server, PROCESSES);
+  await connectUpTo(count);
+  return replaceAll(clients.filter((_, index) => index % 100 === 0));
+}
+
+/** A deploy in which the clients reconnect and recover their sessions. */
+async function reconnects(count) {
+  await servers.start(server, PROCESSES, THREE_NODES);
+  await connectUpTo(count);
+  // A stock server recovers only a client that has received an event, and with it an offset.
+  await greet();
+  const results = await replaceAll([]);
+  return { ...results, away: spread(clients.map(({ longestAway }) => longestAway)), newSessions: sum(clients.map(({ newSessions }) => newSessions)) };
+}
+
+const results = await { memory, deploy, reconnects, presence, identities, connects, bystanders }[kind](Number(size));
 // The CPU time of a process that ends after this one would count as background load.
 await servers.kill();
 process.stdout.write(`${JSON.stringify(results)}\n`, () => process.exit(0));

@@ -3,13 +3,14 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Node, formed, freePorts, starling } from "../../lib/cluster.mjs";
 import { freePort } from "../../lib/ports.mjs";
+import { cpuMs, residentBytes } from "../../lib/usage.mjs";
 import { until } from "../../lib/wait.mjs";
 
 export const ROOMS = 100;
@@ -17,16 +18,18 @@ export const WAIT_MS = 60_000;
 
 export const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
 const at = (port) => `127.0.0.1:${port}`;
-const replyOf = async (child) => (await once(child, "message", { signal: AbortSignal.timeout(WAIT_MS) }))[0];
+
+async function replyOf(child, what) {
+  const [reply] = await once(child, "message", { signal: AbortSignal.timeout(WAIT_MS) }).catch((cause) => {
+    throw new Error(`an application did not finish ${what} in ${WAIT_MS} ms`, { cause });
+  });
+  return reply;
+}
 
 function command({ child }, name, argument) {
   child.send([name, argument]);
-  return replyOf(child);
+  return replyOf(child, name);
 }
-
-const residentBytes = ({ pid }) => 1024 * readFileSync(`/proc/${pid}/status`, "utf8").match(/VmRSS:\s*(\d+)/)[1];
-const threadNs = (pid, thread) => Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "utf8").split(" ")[0]);
-const cpuMs = ({ pid }) => sum(readdirSync(`/proc/${pid}/task`).map((thread) => threadNs(pid, thread))) / 1e6;
 
 function isListening(port) {
   const socket = connect(port, "127.0.0.1");
@@ -42,15 +45,19 @@ export class Servers {
   #reports = [];
   #turn = 0;
 
-  /** `server` is `redis` or `streams` for stock servers, or `worker`, `resume` or `recover`. */
-  async start(server, count, nodes = 1) {
+  /**
+   * @param {"redis" | "streams" | "worker" | "resume" | "recover"} server the first two are stock servers
+   * @param {number} count of application processes
+   * @param {number[]} shards of each node
+   */
+  async start(server, count, shards = [1]) {
     this.#server = server;
     const folder = mkdtempSync(join(tmpdir(), "starling-bench-"));
     process.once("exit", () => {
       this.#children.forEach((child) => child.kill("SIGKILL"));
       rmSync(folder, { recursive: true, force: true });
     });
-    this.#backend = await (["redis", "streams"].includes(server) ? this.#startRedis(folder) : this.#startNodes(folder, nodes));
+    this.#backend = await (["redis", "streams"].includes(server) ? this.#startRedis(folder) : this.#startNodes(folder, shards));
     await Promise.all(Array.from({ length: count }, () => this.#add()));
     await Promise.all(this.#nodes.map((node) => node.waitUntilReady()));
   }
@@ -62,16 +69,16 @@ export class Servers {
     return `redis://${at(port)}`;
   }
 
-  async #startNodes(folder, count) {
-    const [all, key] = [await freePorts(count), join(folder, "cluster.key")];
+  async #startNodes(folder, shards) {
+    const [all, key] = [await freePorts(shards.length), join(folder, "cluster.key")];
     writeFileSync(key, randomBytes(32).toString("hex"), { mode: 0o600 });
     const env = { ...process.env, STARLING_WORKERS__ENABLED: "true", STARLING_LOG__FILTER: "warn" };
     this.#nodes = all.map((ports, index) => {
       const [name, others] = [`bench-${index}`, all.filter((other) => other !== ports)];
       const flags = ["--listen", at(ports.client), "--admin-listen", at(ports.admin), "--mesh-listen", at(ports.mesh)];
-      if (count > 1) flags.push("--cluster-key-file", key, ...others.flatMap(({ mesh }) => ["--seed", at(mesh)]));
-      this.#spawn([starling(), "--node", name, "--data-dir", join(folder, name), ...flags], { env });
-      return new Node(name, flags, ports);
+      if (all.length > 1) flags.push("--cluster-key-file", key, ...others.flatMap(({ mesh }) => ["--seed", at(mesh)]));
+      const child = this.#spawn([starling(), "--node", name, "--data-dir", join(folder, name), "--shards", shards[index], ...flags], { env });
+      return Object.assign(new Node(name, flags, ports), { child });
     });
     await Promise.all(all.map(({ client }) => until(() => isListening(client), WAIT_MS, () => "a node to listen")));
     await formed(this.#nodes);
@@ -96,8 +103,8 @@ export class Servers {
     const port = await freePort();
     const settings = JSON.stringify({ server: this.#server, backend: this.#backend, port, rooms: ROOMS });
     const script = fileURLToPath(new URL("application.mjs", import.meta.url));
-    const child = this.#spawn([process.execPath, "--expose-gc", script, settings], { stdio: ["ignore", "ignore", "inherit", "ipc"] });
-    await replyOf(child);
+    const child = this.#spawn([process.execPath, script, settings], { stdio: ["ignore", "ignore", "inherit", "ipc"] });
+    await replyOf(child, "its start");
     this.#applications.push({ child, url: `http://${at(port)}` });
     return this.#applications.at(-1);
   }
@@ -116,16 +123,21 @@ export class Servers {
   /** The resident bytes and the CPU milliseconds of the application processes, and of the nodes or Redis. */
   usage() {
     const applications = this.#applications.map(({ child }) => child);
-    const total = (children) => ({ bytes: sum(children.map(residentBytes)), ms: sum(children.map(cpuMs)) });
+    const total = (children) => ({ bytes: sum(children.map(({ pid }) => residentBytes(pid))), ms: sum(children.map(({ pid }) => cpuMs(pid))) });
     return { applications: total(applications), others: total([...this.#children].filter((child) => !applications.includes(child))) };
+  }
+
+  /** The CPU milliseconds of each node. */
+  nodesCpuMs() {
+    return this.#nodes.map(({ pid }) => cpuMs(pid));
   }
 
   commandOne(name, argument) {
     return command(this.#applications[0], name, argument);
   }
 
-  commandAll(name) {
-    return Promise.all(this.#applications.map((application) => command(application, name)));
+  commandAll(name, argument) {
+    return Promise.all(this.#applications.map((application) => command(application, name, argument)));
   }
 
   /** Starts an application process, and then stops the oldest gracefully. */

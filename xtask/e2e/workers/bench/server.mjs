@@ -1,18 +1,13 @@
-// The application that `cargo xtask bench --workers` measures: a stock server, or a worker if `--starling` is given.
+// The application that the load generator drives: a stock server, or a worker if `--starling` is given.
 
 import { createServer } from "node:http";
 import { parseArgs } from "node:util";
-import { Server } from "socket.io";
+import { createIo } from "./setup.mjs";
 
-const options = { listen: { type: "string" }, starling: { type: "string" }, resume: { type: "boolean" } };
-const { listen, starling, resume } = parseArgs({ options }).values;
+const [text, flag] = [{ type: "string" }, { type: "boolean" }];
+const { listen, ...settings } = parseArgs({ options: { listen: text, redis: text, starling: text, recover: flag, resume: flag } }).values;
 const http = createServer();
-const io = new Server(http);
-if (starling) {
-  // Imported here, so that the stock server's memory does not include the package.
-  const { useStarling } = await import("../dist/index.js");
-  await useStarling(io, { url: starling, resume });
-}
+const { io } = await createIo(http, settings);
 
 io.on("connection", (socket) => {
   socket.on("join", (room, ack) => {
