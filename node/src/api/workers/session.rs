@@ -46,7 +46,8 @@ pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }
     tracing::info!(worker = hello.id, name = hello.name, %remote, standby = hello.standby, "worker linked");
     let assignment = context.workers.placement().assign(&hello.id);
     let runtime = context.threads.runtime(assignment.shard());
-    let link = match transport.move_to(&runtime).and_then(|()| open(context, hello, &mut transport)) {
+    transport.move_to(&runtime);
+    let link = match open(context, hello, &mut transport) {
         Ok(link) => link,
         Err(end) => return close(context, Some(transport), end, remote).await,
     };

@@ -15,6 +15,7 @@ use tokio::{
 
 use super::{dispatch::Dispatcher, edits, queries, socket::Stream};
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::{Direction, Metrics, WorkerLinkEnd},
     shard::context::Context,
     worker::{
@@ -64,8 +65,10 @@ impl Transport {
     }
 
     /// Prepares the transport to [run](Transport::run) on another thread.
-    pub(super) fn move_to(&mut self, runtime: &Handle) -> Result<(), End> {
-        self.stream.move_to(runtime).map_err(|error| broken(&error))
+    pub(super) fn move_to(&mut self, runtime: &Handle) {
+        if let Err(error) = self.stream.move_to(runtime) {
+            warn_limited!(%error, "a worker's link is slower than usual: its socket could not be moved to a shard");
+        }
     }
 
     /// Adds a frame before those that the link has queued.
