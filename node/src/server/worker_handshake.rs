@@ -20,7 +20,7 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::WorkerHandshake,
     runtime::clock,
-    shard::Shard,
+    shard::{Shard, workers::host::MoveHost as _},
     state::admission::NewSession,
     worker::{ConnId, command::Verdict, route::RouteKey},
 };
@@ -55,7 +55,7 @@ pub(super) struct Offer {
 
 impl Drop for Offer {
     fn drop(&mut self) {
-        self.shard.with(|gateway| gateway.workers_mut().end_handshake(self.conn));
+        self.shard.with(|gateway| gateway.handshakes().withdraw(self.conn));
     }
 }
 
@@ -125,7 +125,8 @@ async fn begin(
             warn_limited!("refusing a client with 503: some running workers have not linked to this node");
             return Err(unavailable("some workers have not linked to this node\n"));
         }
-        if let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&describe, route)) {
+        if let Some((conn, verdict)) = shard.with(|gateway| gateway.handshakes().begin(&describe, route, clock::now()))
+        {
             return Ok((Offer { shard: shard.clone(), conn }, verdict));
         }
         waiting = waiting.or_else(|| Waiting::begin(&context.metrics.worker_handshakes_waiting));
@@ -135,7 +136,7 @@ async fn begin(
             );
             return Err(unavailable("no worker is linked to this node\n"));
         }
-        let changed = shard.with(|gateway| gateway.workers_mut().peers_changed());
+        let changed = shard.with(|gateway| gateway.handshakes().workers_changed());
         let _ = timeout_at(deadline.min(Instant::now() + RECHECK_INTERVAL), changed.notified()).await;
     }
 }

@@ -74,7 +74,7 @@ use crate::{
         recovery::RecordSchedule,
         room::Rooms,
         transport::deflate::Deflater,
-        workers::{Workers, driver::Driver, tracker::Tracker},
+        workers::{driver::Driver, state::Workers, tracker::Tracker},
     },
 };
 
@@ -185,7 +185,9 @@ impl Gateway {
         let mut allowance = self.quota.take(now);
         for _ in 0..ROUNDS_MAX {
             self.poll_slots();
-            Driver::new(self, now).run_ready();
+            if self.workers.is_enabled() {
+                Driver::new(self, now).run_ready();
+            }
             self.users(now).run();
             // Before the local members, so that other shards and nodes serve theirs meanwhile.
             self.flush_outgoing(now);
@@ -245,7 +247,9 @@ impl Gateway {
     fn handle_timeouts(&mut self, now: Instant) {
         self.slots.handle_timeout(now);
         self.rooms.release_notices(now);
-        Driver::new(self, now).handle_timeout();
+        if self.workers.begin_tick(&self.clients, &self.rooms, now) {
+            Driver::new(self, now).handle_tick();
+        }
         while let Some(key) = self.clients.pop_due(now) {
             self.handle_connection_timer(key, now);
         }
@@ -378,10 +382,6 @@ impl Gateway {
 
     pub(crate) fn overload_mut(&mut self) -> &mut Overload {
         &mut self.overload
-    }
-
-    pub(crate) fn workers_mut(&mut self) -> &mut Workers {
-        &mut self.workers
     }
 
     fn members(&self) -> Members<'_> {

@@ -129,7 +129,7 @@ impl Gateway {
                 if !cancelled {
                     self.add_member(&socket_ref, id, options);
                     if let Some(room) = self.rooms.get(id).filter(|_| self.workers.is_enabled()) {
-                        self.workers.connections().notify_joined(&socket_ref, &[room.key.room().into()]);
+                        self.workers.connections.notify_joined(&socket_ref, &[room.key.room().into()]);
                     }
                     let fence = Fence { lineage: history.lineage, n: history.head };
                     self.records().record_join(&socket_ref, id, Some(fence), clock::now());
@@ -241,7 +241,7 @@ impl Gateway {
         if member.is_some() {
             self.remove_member(socket_ref, id, now);
             if self.workers.is_enabled() {
-                self.workers.connections().notify_left(socket_ref, &[room.into()]);
+                self.workers.connections.notify_left(socket_ref, &[room.into()]);
             }
         }
     }

@@ -118,7 +118,7 @@ impl Gateway {
             handled
         });
         if has_pong && let Some(key) = self.clients.find_session(sid) {
-            self.workers.connections().notify_pong(key);
+            self.workers.connections.notify_pong(key);
         }
         if handled == Some(Err(Refusal::BAD_REQUEST)) {
             self.tally.rejected.push(RejectReason::Packets);
@@ -160,7 +160,7 @@ impl Gateway {
         connection.session.handle_websocket_packet(message, now);
         if let (Some(at), None) = (pinged_at, connection.session.pinged_at()) {
             self.env.context.metrics.ping_seconds.observe(now.saturating_duration_since(at));
-            self.workers.connections().notify_pong(key);
+            self.workers.connections.notify_pong(key);
         }
         self.tally.bytes_received += bytes;
         self.drive(key, now);
@@ -216,7 +216,7 @@ impl Gateway {
                 }
                 Output::Upgraded => {
                     lifecycle::upgrade(connection, &self.env);
-                    self.workers.connections().notify_upgraded(key);
+                    self.workers.connections.notify_upgraded(key);
                     upgraded = true;
                 }
                 Output::CloseWebSocket(code) => {
@@ -250,7 +250,7 @@ impl Gateway {
                 return self.close(key, reason, now);
             }
         };
-        let (connections, many_reads) = (self.workers.connections(), self.pending.has_many_reads(key));
+        let (connections, many_reads) = (&self.workers.connections, self.pending.has_many_reads(key));
         if connections.is_moving(key) {
             connection.limiter.excuse_backlog();
             // The move may be waiting for a handler that waits for this ack.
@@ -280,7 +280,7 @@ impl Gateway {
             && let Some(input) = connection.limiter.dequeue()
         {
             let many_reads = self.pending.has_many_reads(key);
-            let charged = if let Some(resume_at) = self.workers.connections().delays_input(key, now) {
+            let charged = if let Some(resume_at) = self.workers.connections.delays_input(key, now) {
                 Err(resume_at)
             } else {
                 input_limits::charge(connection, &input, many_reads, |id| self.queues.is_full(id), &self.env, now)

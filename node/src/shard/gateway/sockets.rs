@@ -257,7 +257,7 @@ impl Gateway {
             DisconnectScope::Namespace if self.clients.socket(socket_ref).is_some() => {
                 self.unicast().send(socket_ref, &Packet::Disconnect { nsp: socket_ref.namespace.clone() });
                 self.remove_socket(socket_ref, DisconnectReason::Dismissed, now);
-                self.workers.connections().notify_disconnected(socket_ref);
+                self.workers.connections.notify_disconnected(socket_ref);
             }
             DisconnectScope::Namespace => {}
         }
@@ -285,7 +285,7 @@ impl Gateway {
         }
         Tracker::new(self, now).note_end(socket_ref);
         let Some(socket) = self.clients.remove_socket(socket_ref) else { return };
-        self.workers.connections_mut().forget_socket(socket_ref);
+        self.workers.connections.forget_socket(socket_ref);
         self.queues.remove_socket(&socket.id);
         self.users(now).release(socket.identity.as_deref());
         self.tally.sockets -= 1;

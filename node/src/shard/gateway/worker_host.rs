@@ -23,7 +23,8 @@ use crate::{
     runtime::clock,
     shard::{
         connection::clients::Clients,
-        delivery::epochs,
+        counters::Tally,
+        delivery::{epochs, fanout::Fanout},
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
         handler::{Identity, Outcome},
@@ -32,11 +33,21 @@ use crate::{
         room::{JoinOptions, JoinParams, RoomId, Rooms},
         socket_ref::{Requester, SocketRef},
         workers::{
-            Workers,
-            host::{Host, Parts, RoomHost, ShardState},
+            acks::GroupAcks,
+            connections::Connections,
+            delivery::Delivery,
+            handshakes::Handshaker,
+            host::{Host, LinkHost, MoveHost, RoomHost, ShardState},
+            interest::Interest,
             membership::Membership,
+            operation::Recipients,
+            order::Order,
+            peers::Peers,
+            recovery::Sessions,
+            resume::{Balance, Evacuations, Stickiness},
+            state::Workers,
             storage::Request,
-            subscription::Subscription,
+            subscription::{Retries, Subscription},
         },
     },
 };
@@ -54,21 +65,69 @@ impl ShardState for Gateway {
         &self.rooms
     }
 
-    fn workers(&self) -> &Workers {
-        &self.workers
+    fn clients_mut(&mut self) -> &mut Clients {
+        &mut self.clients
     }
 
-    fn parts(&mut self) -> Parts<'_> {
+    fn rooms_mut(&mut self) -> &mut Rooms {
+        &mut self.rooms
+    }
+
+    fn tally(&mut self) -> &mut Tally {
+        &mut self.tally
+    }
+
+    fn fanout(&mut self) -> Fanout<'_> {
+        Gateway::fanout(self)
+    }
+
+    fn delivery(&mut self) -> Delivery<'_> {
         let Gateway { env, clients, rooms, tally, workers, .. } = self;
-        Parts { env, clients, rooms, tally, workers }
+        Delivery::new(Fanout { env, clients, rooms, tally }, &workers.connections, &mut workers.output)
     }
 
-    fn online(&mut self) -> (&Env, &mut Online) {
-        (&self.env, &mut self.online)
+    fn peers(&self) -> &Peers {
+        &self.workers.peers
+    }
+
+    fn connections(&self) -> &Connections {
+        &self.workers.connections
+    }
+
+    fn connections_mut(&mut self) -> &mut Connections {
+        &mut self.workers.connections
     }
 }
 
 impl RoomHost for Gateway {
+    fn order(&self) -> &Order {
+        &self.workers.order
+    }
+
+    fn order_mut(&mut self) -> &mut Order {
+        &mut self.workers.order
+    }
+
+    fn sessions(&self) -> &Sessions {
+        &self.workers.sessions
+    }
+
+    fn sessions_mut(&mut self) -> &mut Sessions {
+        &mut self.workers.sessions
+    }
+
+    fn retries(&mut self) -> &mut Retries {
+        &mut self.workers.retries
+    }
+
+    fn interest(&mut self) -> &mut Interest {
+        &mut self.workers.interest
+    }
+
+    fn note_member(&mut self, room: &RoomKey, member: ConnKey) {
+        self.workers.note_member(room, member);
+    }
+
     fn add_member(&mut self, socket: &SocketRef, room: RoomId, options: JoinOptions) {
         Gateway::add_member(self, socket, room, options);
     }
@@ -127,7 +186,53 @@ impl RoomHost for Gateway {
     }
 }
 
+impl MoveHost for Gateway {
+    fn handshakes(&mut self) -> Handshaker<'_> {
+        let Workers { handshakes, connections, peers, .. } = &mut self.workers;
+        Handshaker::new(handshakes, connections, peers, &self.env)
+    }
+
+    fn balance(&mut self) -> &mut Balance {
+        &mut self.workers.balance
+    }
+
+    fn stickiness(&self) -> &Stickiness {
+        &self.workers.stickiness
+    }
+
+    fn stickiness_mut(&mut self) -> &mut Stickiness {
+        &mut self.workers.stickiness
+    }
+
+    fn evacuations(&mut self) -> &mut Evacuations {
+        &mut self.workers.evacuations
+    }
+}
+
+impl LinkHost for Gateway {
+    fn peers_mut(&mut self) -> &mut Peers {
+        &mut self.workers.peers
+    }
+
+    fn scheduling(&mut self) -> (&mut Order, Recipients<'_>) {
+        let Gateway { env, clients, rooms, workers: Workers { order, connections, sessions, .. }, .. } = self;
+        (order, Recipients::new(env, clients, rooms, connections, sessions))
+    }
+
+    fn acks(&mut self) -> (&Env, &mut GroupAcks) {
+        (&self.env, &mut self.workers.acks)
+    }
+
+    fn online(&mut self) -> (&Env, &mut Online) {
+        (&self.env, &mut self.online)
+    }
+}
+
 impl Host for Gateway {
+    fn arm_timer(&mut self, key: ConnKey) {
+        self.clients.arm_timer(&self.env, key);
+    }
+
     fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant) {
         Gateway::handle_packet(self, key, packet, now);
     }

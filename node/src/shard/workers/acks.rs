@@ -31,7 +31,7 @@ pub(super) struct Group {
 
 /// The broadcasts that wait for acks, by ack id.
 #[derive(Default)]
-pub(super) struct GroupAcks {
+pub(crate) struct GroupAcks {
     groups: OwnMap<u64, Group>,
     serial: u64,
     expected: usize,

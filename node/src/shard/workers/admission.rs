@@ -1,4 +1,4 @@
-//! Handles a worker's `ADMIT`, for a socket that is new, resumed or recovered.
+//! Creates the sockets that a worker admits.
 //!
 //! Invariant: afterwards the worker and the node list the same rooms for the socket, once the worker has read its link.
 
@@ -10,14 +10,12 @@ use protocol::engine::session::CloseReason;
 use super::{
     closing::close,
     delivery::Message,
-    host::{Host, Parts, ShardState},
+    host::{Host, ShardState},
     membership::Membership,
-    restorer::Restorer,
     tracker::Tracker,
 };
 use crate::{
     config::Recovery,
-    formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::RejectReason,
     policy::credentials::Credentials,
@@ -47,54 +45,33 @@ impl<'a, G: Host> Admission<'a, G> {
         Admission { gateway, now }
     }
 
-    pub(super) fn admit(&mut self, key: ConnKey, link: &Link, admit: Admit) {
-        let Parts { workers, clients, .. } = self.gateway.parts();
-        let (connections, namespace) = (&mut workers.connections, &admit.namespace);
-        if let Some(offered) = connections.moves_mut().take_offer(key, namespace) {
-            let Some(socket) = clients.socket_in(key, namespace) else {
-                return connections.notify(key, |conn| Event::Disconnected { conn, namespace });
-            };
-            Tracker::new(self.gateway, self.now).note_owner(&socket, link.hello().source());
-            return self.reconcile(&socket, &offered, &admit.rooms);
-        }
-        let reserved = connections.get_mut(key).and_then(|owned| owned.take_reserved(namespace, admit.packet.body()));
-        let Some(socket) = reserved else { return };
-        let credentials = self.gateway.parts().workers.sessions.connects.admit(&socket);
-        let mut restorer = Restorer::new(self.gateway, self.now);
-        if restorer.check(&socket).is_ok() {
-            restorer.admit(&socket, admit);
-        } else if self.create(&socket, &admit) {
-            self.start(&socket, link, admit, credentials);
-        }
-    }
-
     /// Creates a socket without rooms, and writes its CONNECT packet. Returns false if the connection is closed instead.
     pub(super) fn create(&mut self, socket: &SocketRef, admit: &Admit) -> bool {
         let (gateway, key) = (&mut *self.gateway, socket.key);
-        let Some(owned) = gateway.parts().workers.connections.get_mut(key) else { return false };
+        let Some(owned) = gateway.connections_mut().get_mut(key) else { return false };
         owned.recoverable |= !admit.session && admit.packet.body().contains(r#""pid""#);
         if let Some(earlier) = gateway.clients().socket_in(key, &socket.namespace) {
             gateway.remove_socket(&earlier, DisconnectReason::Dismissed, self.now);
         }
         if !gateway.env().settings.policy.enter_namespace(&socket.namespace) {
-            gateway.parts().tally.rejected.push(RejectReason::Namespaces);
+            gateway.tally().rejected.push(RejectReason::Namespaces);
             warn_limited!("closing a connection: too many namespaces of one pattern are in use (max_names)");
             close(gateway, key, CloseReason::Overloaded, self.now);
             return false;
         }
-        gateway.parts().clients.insert_socket(socket);
-        gateway.parts().tally.sockets += 1;
-        gateway.parts().workers.interest.add(&socket.socket);
-        if let Some(since) = gateway.parts().clients.get_mut(key).and_then(|connection| connection.mark_connected()) {
+        gateway.clients_mut().insert_socket(socket);
+        gateway.tally().sockets += 1;
+        gateway.interest().add(&socket.socket);
+        if let Some(since) = gateway.clients_mut().get_mut(key).and_then(|connection| connection.mark_connected()) {
             gateway.env().context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
         }
         gateway.report_connected(socket);
-        gateway.parts().delivery().send_packet(key, &admit.packet, Message::of(admit.packet.frames()));
+        gateway.delivery().send_packet(key, &admit.packet, Message::of(admit.packet.frames()));
         true
     }
 
     /// Gives a new socket its session and its rooms.
-    fn start(&mut self, socket: &SocketRef, link: &Link, admit: Admit, credentials: Option<Credentials>) {
+    pub(super) fn start(&mut self, socket: &SocketRef, link: &Link, admit: Admit, credentials: Option<Credentials>) {
         let intent = admit.session.then(|| RecoveryIntent::of(Recovery::Always, Some(admit.packet.body()))).flatten();
         if let Some(RecoveryIntent::Recover { pid, .. }) = intent {
             let id = SessionId::new(&self.gateway.env().context, &pid);
@@ -108,10 +85,10 @@ impl<'a, G: Host> Admission<'a, G> {
         membership.enter_namespace(socket);
         membership.apply(socket, &Change::Join(admit.rooms));
         if admit.replay {
-            let Parts { workers, env, .. } = self.gateway.parts();
-            workers.output.hold(socket.clone(), self.now + env.settings.config.workers.timeout);
-            let (namespace, token) = (&socket.namespace, &workers.token(link.id()));
-            workers.connections.notify(socket.key, |conn| Event::Admitted { conn, namespace, token });
+            let deadline = self.now + self.gateway.env().settings.config.workers.timeout;
+            self.gateway.delivery().hold(socket.clone(), deadline);
+            let (namespace, token) = (&socket.namespace, &self.gateway.peers().token(link.id()));
+            self.gateway.connections().notify(socket.key, |conn| Event::Admitted { conn, namespace, token });
         }
     }
 
@@ -120,7 +97,7 @@ impl<'a, G: Host> Admission<'a, G> {
         if !is_workers_pid(pid) || self.gateway.clients().socket(socket).is_none_or(|it| it.recovery.is_some()) {
             return;
         }
-        self.gateway.parts().delivery().take_from_rooms(socket.key);
+        self.gateway.delivery().take_from_rooms(socket.key);
         let mut session = Session::new(SessionId::new(&self.gateway.env().context, pid), None, Phase::Live);
         let mut tracker = Tracker::new(self.gateway, self.now);
         session.trail = Some(Box::new(Trail::adopted(clock::wall_us(), &mut session.positions)));
@@ -135,7 +112,7 @@ impl<'a, G: Host> Admission<'a, G> {
         let mut membership = Membership::new(self.gateway, self.now);
         membership.apply(socket, &Change::Join(without(listed, offered)));
         membership.apply(socket, &Change::Leave(without(offered, listed)));
-        let (actual, connections) = (rooms_of(self.gateway, socket), &self.gateway.workers().connections);
+        let (actual, connections) = (rooms_of(self.gateway, socket), self.gateway.connections());
         let (joined, mut left) = (without(&actual, listed), without(listed, &actual));
         left.retain(|room| *room != socket.socket);
         if connections.get(socket.key).is_some_and(|owned| owned.outside_own_room.contains(&socket.namespace)) {

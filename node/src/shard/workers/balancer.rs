@@ -8,9 +8,8 @@ use std::{
 };
 
 use super::{
-    Workers,
     admission::rooms_of,
-    host::{Host, Parts},
+    host::MoveHost,
     resume::{
         Trial,
         placement::{self, Surplus},
@@ -19,6 +18,7 @@ use super::{
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
+    shard::connection::Connection,
     worker::{
         ConnId,
         command::Verdict,
@@ -39,59 +39,58 @@ pub(super) struct Balancer<'a, G> {
     now: Instant,
 }
 
-impl<'a, G: Host> Balancer<'a, G> {
+impl<'a, G: MoveHost> Balancer<'a, G> {
     pub(super) fn new(gateway: &'a mut G, now: Instant) -> Balancer<'a, G> {
         Balancer { gateway, now }
     }
 
     /// Schedules a comparison of the workers' loads, because one has come or gone.
     pub(super) fn note_workers_changed(&mut self) {
-        let Workers { balance, peers, .. } = self.gateway.parts().workers;
-        balance.note_workers_changed(|link| peers.contains_key(&link), self.now);
+        let links: Vec<LinkId> = self.gateway.peers().links().map(|link| link.id()).collect();
+        self.gateway.balance().note_workers_changed(|link| links.contains(&link), self.now);
     }
 
     pub(super) fn handle_timeout(&mut self) {
-        for conn in self.gateway.workers().balance.overdue(self.now) {
+        for conn in self.gateway.balance().overdue(self.now) {
             self.end_trial(conn, false);
         }
-        let (Parts { workers, env, .. }, now) = (self.gateway.parts(), self.now);
-        if workers.connections.moves().len() > 0 || !workers.balance.is_due(now) {
+        if self.gateway.connections().moves().len() > 0 || !self.gateway.balance().is_due(self.now) {
             return;
         }
-        let links = workers.links();
-        let may_receive = |link: &Link| link.hello().knows_handovers() && workers.balance.may_try(link.id(), now);
+        let (links, balance, now) = (self.gateway.peers().running(), self.gateway.balance(), self.now);
+        let may_receive = |link: &Link| link.hello().knows_handovers() && balance.may_try(link.id(), now);
         let Some(Surplus { from, to, connections }) = placement::surplus(&links, may_receive) else {
             // A worker that is not ready yet, or is silent, may need its share later.
             let is_settled =
                 |it: &Link| it.can_resume() || !it.hello().resume || !(it.is_serving() || it.is_starting());
             if links.iter().all(|link| is_settled(link)) {
-                workers.balance.finish(now);
+                balance.finish(now);
             }
             return;
         };
-        let mut keys: Vec<ConnKey> = workers.connections.of_link(from.id()).collect();
-        keys.retain(|key| workers.may_move_for_balance(*key, from.id()));
+        let mut keys: Vec<ConnKey> = self.gateway.connections().of_link(from.id()).collect();
+        keys.retain(|key| self.may_move(*key, from.id()));
         // A connection may be refused or kept, so each round starts elsewhere.
         let first = getrandom::u32().unwrap_or(0) as usize % keys.len().max(1);
         keys.rotate_left(first);
-        keys.truncate((connections / env.context.shards.len()).clamp(1, BATCH));
-        workers.balance.begin_round(to.id(), now);
+        keys.truncate((connections / self.gateway.env().context.shards.len()).clamp(1, BATCH));
+        self.gateway.balance().begin_round(to.id(), now);
         keys.into_iter().for_each(|key| self.begin_trial(key, from.id(), to));
     }
 
     fn begin_trial(&mut self, key: ConnKey, from: LinkId, to: &Arc<Link>) {
-        let Parts { workers, clients, .. } = self.gateway.parts();
-        let Some((saved, client)) = workers.connections.saved_mut(key).zip(clients.get(key)) else { return };
-        let mut request = saved.handshake(client.polls(), true);
+        let Some(polls) = self.gateway.clients().get(key).map(Connection::polls) else { return };
+        let Some(saved) = self.gateway.connections_mut().saved_mut(key) else { return };
+        let mut request = saved.handshake(polls, true);
         request["trial"] = true.into();
-        let (conn, deadline) = (workers.connections.next_id(), self.now + TRIAL_TIME);
+        let (conn, deadline) = (self.gateway.connections_mut().next_id(), self.now + TRIAL_TIME);
         to.queue(Event::Open(conn, &request));
-        workers.balance.insert(conn, Trial { key, from, to: to.clone(), undecided: None, deadline });
+        self.gateway.balance().insert(conn, Trial { key, from, to: to.clone(), undecided: None, deadline });
     }
 
     /// Handles the decision about a trial's handshake. Returns false if `conn` is no trial.
     pub(super) fn handle_verdict(&mut self, link: &Link, conn: ConnId, verdict: &Verdict) -> bool {
-        let Some(trial) = self.gateway.parts().workers.balance.trial_mut(link.id(), conn) else { return false };
+        let Some(trial) = self.gateway.balance().trial_mut(link.id(), conn) else { return false };
         let (key, is_first) = (trial.key, trial.undecided.is_none());
         match verdict {
             Verdict::Refuse { .. } => self.end_trial(conn, false),
@@ -104,23 +103,23 @@ impl<'a, G: Host> Balancer<'a, G> {
     fn send_copies(&mut self, link: &Link, conn: ConnId, key: ConnKey) {
         let sockets = self.gateway.clients().sockets_of(key);
         for socket in &sockets {
-            let saved = self.gateway.workers().connections.get(key).and_then(|it| it.saved.as_ref()?.copy(socket));
+            let saved = self.gateway.connections().get(key).and_then(|it| it.saved.as_ref()?.copy(socket));
             let Some((connect, state)) = saved.filter(|(_, state)| !state.is_empty()) else {
-                self.gateway.parts().workers.balance.remove(conn);
+                self.gateway.balance().remove(conn);
                 return link.queue(Event::Closed(conn, "transport close"));
             };
             let (namespace, rooms, connect) = (&socket.namespace, &rooms_of(self.gateway, socket), &connect.encode());
             let restore = Restore { namespace, socket: &socket.socket, claim: 0, rooms, state: &state, connect };
             link.queue(Event::Restore(conn, &restore));
         }
-        match self.gateway.parts().workers.balance.trial_mut(link.id(), conn) {
+        match self.gateway.balance().trial_mut(link.id(), conn) {
             Some(trial) if !sockets.is_empty() => trial.undecided = Some(sockets.len()),
             _ => self.end_trial(conn, true),
         }
     }
 
     pub(super) fn handle_tried(&mut self, link: LinkId, conn: ConnId, accepted: bool) {
-        let trial = self.gateway.parts().workers.balance.trial_mut(link, conn);
+        let trial = self.gateway.balance().trial_mut(link, conn);
         let Some(undecided) = trial.and_then(|trial| trial.undecided.as_mut()) else { return };
         *undecided -= 1;
         if *undecided == 0 || !accepted {
@@ -129,24 +128,23 @@ impl<'a, G: Host> Balancer<'a, G> {
     }
 
     fn end_trial(&mut self, conn: ConnId, accepted: bool) {
-        let Parts { workers, env, .. } = self.gateway.parts();
-        let Some(Trial { key, from, to, .. }) = workers.balance.remove(conn) else { return };
+        let Some(Trial { key, from, to, .. }) = self.gateway.balance().remove(conn) else { return };
         to.queue(Event::Closed(conn, "transport close"));
-        if accepted && to.can_resume() && workers.may_move_for_balance(key, from) {
-            workers.connections.release(key, RELEASE_TIME, true, self.now);
-            if let Some(plan) = workers.connections.moves_mut().plan_mut(key) {
+        if accepted && to.can_resume() && self.may_move(key, from) {
+            let connections = self.gateway.connections_mut();
+            connections.release(key, RELEASE_TIME, true, self.now);
+            if let Some(plan) = connections.moves_mut().plan_mut(key) {
                 plan.balance = Some((from, to.id()));
             }
         } else if !accepted && to.is_open() {
-            env.context.metrics.worker_trials_refused.inc();
+            self.gateway.env().context.metrics.worker_trials_refused.inc();
             warn_limited!(worker = to.hello().name, "a connection stays with its worker: a new one has refused it");
         }
     }
-}
 
-impl Workers {
-    fn may_move_for_balance(&self, key: ConnKey, from: LinkId) -> bool {
-        let owned = self.connections.get(key).filter(|owned| owned.link.id() == from && owned.link.can_resume());
-        owned.is_some_and(|owned| owned.route.is_none() && owned.ending.is_none()) && !self.connections.is_moving(key)
+    fn may_move(&self, key: ConnKey, from: LinkId) -> bool {
+        let connections = self.gateway.connections();
+        let owned = connections.get(key).filter(|owned| owned.link.id() == from && owned.link.can_resume());
+        owned.is_some_and(|owned| owned.route.is_none() && owned.ending.is_none()) && !connections.is_moving(key)
     }
 }

@@ -126,6 +126,11 @@ impl<T> Claims<T> {
         self.waits.is_empty()
     }
 
+    /// Whether [`Claims::next_ended`] has anything to examine.
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
     pub(super) fn is_waiting(&self, conn: ConnId) -> bool {
         !self.is_empty() && self.waits.contains_key(&conn)
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use protocol::engine::session::CloseReason;
 
-use super::{connections::Ending, host::Host, restorer::Restorer};
+use super::{cancellation::cancel_all, connections::Ending, host::Host};
 use crate::{formats::conn_key::ConnKey, shard::disconnect::DisconnectReason};
 
 /// How long a worker may take to park a session. It first lets the handlers of the client's last events finish.
@@ -12,8 +12,8 @@ const PARK_WAIT: Duration = Duration::from_secs(2);
 
 /// Ends everything that worker mode has for a connection.
 pub(crate) fn detach(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) {
-    Restorer::new(gateway, now).cancel_all(key);
-    gateway.parts().workers.connections.detach(key, reason);
+    cancel_all(gateway, key, now);
+    gateway.connections_mut().detach(key, reason);
 }
 
 /// Closes a connection's transport after all earlier output.
@@ -29,16 +29,16 @@ pub(crate) fn close(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, 
 ///
 /// Output that follows is dropped. A recoverable session replays it, because the client's token does not show it.
 pub(crate) fn close_gracefully(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) {
-    let connections = &gateway.workers().connections;
+    let connections = gateway.connections();
     let has_receiver = connections.get(key).is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended());
     // A client writes no event before it has a socket.
     if !has_receiver || gateway.clients().get(key).is_none_or(|connection| connection.sockets.is_empty()) {
         return close(gateway, key, reason, now);
     }
     queue_output(gateway, key);
-    gateway.parts().workers.connections.get_mut(key).map(|owned| owned.ending.get_or_insert(Ending::Reading));
-    if !gateway.workers().connections.is_moving(key) {
-        gateway.parts().workers.connections.cancel_claims(key);
+    gateway.connections_mut().get_mut(key).map(|owned| owned.ending.get_or_insert(Ending::Reading));
+    if !gateway.connections().is_moving(key) {
+        gateway.connections_mut().cancel_claims(key);
     }
     gateway.close_gracefully(key, reason, now);
 }
@@ -46,20 +46,20 @@ pub(crate) fn close_gracefully(gateway: &mut impl Host, key: ConnKey, reason: Cl
 /// Returns whether a connection whose input has ended must stay until its worker has parked its sessions. The handler
 /// of a last event may join a room, and a session that lacks a join of its worker cannot be recovered.
 pub(crate) fn await_park(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) -> bool {
-    let connections = &gateway.workers().connections;
+    let connections = gateway.connections();
     let waits = connections.get(key).is_some_and(|it| it.ending == Some(Ending::Reading) && !it.link.has_ended())
         && !connections.is_moving(key)
         && has_sessions(gateway, key);
     if waits {
-        Restorer::new(gateway, now).cancel_all(key);
-        gateway.parts().workers.connections.await_park(key, reason, now + PARK_WAIT);
+        cancel_all(gateway, key, now);
+        gateway.connections_mut().await_park(key, reason, now + PARK_WAIT);
     }
     waits
 }
 
 /// Removes a socket that has waited for its `PARK`, and the connection after the last one.
 pub(super) fn handle_parked(gateway: &mut impl Host, key: ConnKey, namespace: &str, now: Instant) {
-    let reason = gateway.workers().connections.parks_after(key);
+    let reason = gateway.connections().parks_after(key);
     if let Some((reason, socket)) = reason.zip(gateway.clients().socket_in(key, namespace)) {
         gateway.remove_socket(&socket, DisconnectReason::Closed(reason), now);
         if !has_sessions(gateway, key) {
@@ -75,7 +75,7 @@ fn has_sessions(gateway: &impl Host, key: ConnKey) -> bool {
 /// Moves everything that waits for the connection into its own output.
 fn queue_output(gateway: &mut impl Host, key: ConnKey) {
     let sockets = gateway.clients().sockets_of(key);
-    let mut delivery = gateway.parts().delivery();
+    let mut delivery = gateway.delivery();
     sockets.iter().for_each(|socket| delivery.release(socket, std::iter::empty()));
     delivery.take_from_rooms(key);
 }

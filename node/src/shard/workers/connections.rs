@@ -4,8 +4,6 @@
 //! - A connection belongs to one link at a time, or is held between two. Each link knows it by an id of its own.
 //! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse or release, and nothing after it.
 
-mod handshakes;
-
 use std::{
     collections::VecDeque,
     sync::Arc,
@@ -16,7 +14,6 @@ use bytestring::ByteString;
 use protocol::{engine::session::CloseReason, socketio::Packet};
 use serde_json::Value;
 
-use self::handshakes::Handshake;
 use super::{
     claims::Claims,
     resume::{Moves, Origins, Phase, Saved},
@@ -100,7 +97,6 @@ impl Owned {
 pub(crate) struct Connections {
     shard: u8,
     next_serial: u64,
-    handshakes: OwnMap<ConnId, Handshake>,
     keys: OwnMap<ConnId, ConnKey>,
     owned: OwnMap<ConnKey, Owned>,
     moves: Moves,
@@ -118,6 +114,26 @@ impl Connections {
     pub(super) fn next_id(&mut self) -> ConnId {
         self.next_serial += 1;
         ConnId::new(self.shard, self.next_serial)
+    }
+
+    /// Adds a connection whose worker has accepted its handshake.
+    pub(super) fn insert(
+        &mut self,
+        key: ConnKey,
+        id: ConnId,
+        link: Arc<Link>,
+        saved: Option<Box<Saved>>,
+        route: Option<RouteKey>,
+    ) {
+        self.keys.insert(id, key);
+        let (reserved, outside_own_room, recoverable, claimed, ending) = Default::default();
+        self.owned
+            .insert(key, Owned { id, link, reserved, outside_own_room, recoverable, saved, route, claimed, ending });
+    }
+
+    /// Whether no connection waits for a worker.
+    pub(super) fn is_idle(&self) -> bool {
+        self.moves.len() == 0 && self.parking.is_empty() && self.claims.is_empty()
     }
 
     pub(super) fn claims(&self) -> &Claims<Deferred> {
@@ -369,7 +385,7 @@ fn is_caused_by_node(reason: CloseReason) -> bool {
 }
 
 /// The reason that Socket.IO passes to `disconnect` handlers.
-fn reason_text(reason: CloseReason) -> &'static str {
+pub(super) fn reason_text(reason: CloseReason) -> &'static str {
     match reason {
         CloseReason::TransportClose | CloseReason::ClientClose | CloseReason::Draining | CloseReason::Rebalanced => {
             "transport close"

@@ -85,7 +85,7 @@ struct Hold {
 
 /// What delivery remembers between operations.
 #[derive(Default)]
-pub(super) struct Output {
+pub(crate) struct Output {
     /// The room of the last append. No member of it has undelivered packets in another room.
     last_room: Option<RoomId>,
     /// By socket id.
@@ -97,31 +97,17 @@ impl Output {
     pub(super) fn is_idle(&self) -> bool {
         self.holds.is_empty() && self.backlogs.is_empty()
     }
-
-    pub(super) fn backlogs(&mut self) -> &mut Backlogs {
-        &mut self.backlogs
-    }
-
-    /// Holds a socket's further output until [`Delivery::release`].
-    pub(super) fn hold(&mut self, socket: SocketRef, deadline: Instant) {
-        self.holds.insert(socket.socket.clone(), Hold { socket, frames: Vec::new(), bytes: 0, deadline });
-    }
-
-    /// Ends the holds that have timed out, and returns their sockets.
-    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<SocketRef> {
-        self.holds.extract_if(|_, hold| hold.deadline <= now).map(|(_, hold)| hold.socket).collect()
-    }
 }
 
 /// A view for writing to the workers' clients.
-pub(super) struct Delivery<'a> {
+pub(crate) struct Delivery<'a> {
     fanout: Fanout<'a>,
     connections: &'a Connections,
     output: &'a mut Output,
 }
 
 impl<'a> Delivery<'a> {
-    pub(super) fn new(fanout: Fanout<'a>, connections: &'a Connections, output: &'a mut Output) -> Delivery<'a> {
+    pub(crate) fn new(fanout: Fanout<'a>, connections: &'a Connections, output: &'a mut Output) -> Delivery<'a> {
         Delivery { fanout, connections, output }
     }
 
@@ -204,6 +190,26 @@ impl<'a> Delivery<'a> {
         let stored = message.stored.map(|(room, at)| (room_hash(room, at.lineage), at.n));
         stored.into_iter().chain(message.source).for_each(|(key, n)| positions.advance(key, n));
         Some(OpenEvent::of(message.frames)?.with(&positions.to_token()))
+    }
+
+    /// Holds a socket's further output until [`Delivery::release`].
+    pub(super) fn hold(&mut self, socket: SocketRef, deadline: Instant) {
+        self.output.holds.insert(socket.socket.clone(), Hold { socket, frames: Vec::new(), bytes: 0, deadline });
+    }
+
+    /// Ends the holds that have timed out, and returns their sockets.
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<SocketRef> {
+        self.output.holds.extract_if(|_, hold| hold.deadline <= now).map(|(_, hold)| hold.socket).collect()
+    }
+
+    /// Notifies the connection's worker once the client has received most of the output up to here.
+    pub(super) fn await_drain(&mut self, key: ConnKey) {
+        self.take_from_rooms(key);
+        self.output.backlogs.await_drain(key);
+    }
+
+    pub(super) fn check_backlogs(&mut self) {
+        self.output.backlogs.check(self.fanout.clients, self.connections, self.fanout.env);
     }
 
     /// Ends a socket's hold, if it has one, and sends `replay` before the held output.

@@ -9,19 +9,20 @@ use mesh::{room::RoomKey, wire::message::Frame};
 use protocol::{engine::session::CloseReason, socketio::OpenEvent};
 
 use super::{
-    Workers,
     acks::Group,
     admission::Admission,
+    admit,
+    cancellation::cancel,
     closing::{self, close},
     delivery::{Message, unordered_source},
-    host::{Host, Parts, ShardState},
+    host::{LinkHost, RoomHost},
     identity,
     membership::Membership,
     mover::Mover,
-    operation::{self, Step},
+    operation::Step,
     restorer::Restorer,
     resume::{Departures, Phase},
-    selection::{Selector, room_key},
+    selection::room_key,
     sequencer::Release,
     subscription::HistoryJoin,
     tracker::Tracker,
@@ -36,7 +37,7 @@ use crate::{
     },
     worker::{
         batch::{JointReply, Share, Shared},
-        command::{Action, Admit, Broadcast, Bulk, BulkAction, Change, Publish},
+        command::{Action, Broadcast, Bulk, BulkAction, Change, Publish},
         link::Link,
         packet::{Kind, Packet},
     },
@@ -49,7 +50,7 @@ pub(super) struct Executor<'a, G> {
     pub(super) now: Instant,
 }
 
-impl<G: Host> Executor<'_, G> {
+impl<G: LinkHost> Executor<'_, G> {
     pub(super) fn run(&mut self, step: Step) {
         match step {
             Step::Connection(key, action, share) => self.act(key, action, share),
@@ -67,7 +68,7 @@ impl<G: Host> Executor<'_, G> {
 
     fn act(&mut self, key: ConnKey, action: Action, share: Option<Share>) {
         // A worker may send frames for a connection after it has released it.
-        if !self.gateway.workers().connections.belongs_to(key, self.link.id()) {
+        if !self.gateway.connections().belongs_to(key, self.link.id()) {
             if let Action::JoinHistory { request, .. } = action {
                 self.link.send_error(request, "not_found", "the socket has disconnected");
             }
@@ -76,18 +77,18 @@ impl<G: Host> Executor<'_, G> {
         let socket_in = |namespace: &str| self.gateway.clients().socket_in(key, namespace);
         match action {
             Action::Write { volatile, packet } => self.write(key, &packet, volatile),
-            Action::Admit(admit) => self.admit(key, admit),
+            Action::Admit(admit) => admit::handle(self.gateway, key, self.link, admit, self.now),
             Action::Emit { socket: id, position, previous, packet } => {
                 if let Some(socket) = socket_in(packet.namespace()).filter(|socket| socket.socket == id) {
                     let source = self.link.hello().source();
                     Tracker::new(self.gateway, self.now).note_emit(&socket, source, previous, position);
                     let message = Message { source: Some((source, position)), ..Message::of(packet.frames()) };
-                    self.gateway.parts().delivery().send_packet(key, &packet, message);
+                    self.gateway.delivery().send_packet(key, &packet, message);
                 }
             }
             Action::Save { namespace, state } => {
                 let Some(socket) = socket_in(&namespace) else { return };
-                if let Some(saved) = self.gateway.parts().workers.connections.saved_mut(key) {
+                if let Some(saved) = self.gateway.connections_mut().saved_mut(key) {
                     saved.save(&socket.socket, state.clone());
                 }
                 Tracker::new(self.gateway, self.now).note_state(&socket, state);
@@ -106,10 +107,7 @@ impl<G: Host> Executor<'_, G> {
                 Restorer::new(self.gateway, self.now).handle_verified(&SocketRef { key, namespace, socket }, user);
             }
             Action::Decline { namespace } => Restorer::new(self.gateway, self.now).decline(key, &namespace),
-            Action::Drain => {
-                self.gateway.parts().delivery().take_from_rooms(key);
-                self.gateway.parts().workers.output.backlogs().await_drain(key);
-            }
+            Action::Drain => self.gateway.delivery().await_drain(key),
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
             Action::Parked { namespace } => closing::handle_parked(self.gateway, key, &namespace, self.now),
@@ -128,76 +126,59 @@ impl<G: Host> Executor<'_, G> {
             },
             Action::Replay { namespace, packets } => {
                 if let Some(socket) = socket_in(&namespace) {
-                    self.gateway.parts().delivery().release(&socket, packets.iter().map(Packet::frames));
+                    self.gateway.delivery().release(&socket, packets.iter().map(Packet::frames));
                 }
             }
             // The client has to reconnect, which some do not after Engine.IO's close packet.
-            Action::Close if self.gateway.workers().connections.moves().phase(key) == Some(Phase::Restoring) => {
+            Action::Close if self.gateway.connections().moves().phase(key) == Some(Phase::Restoring) => {
                 Mover::new(self.gateway, self.now).fail(key, WorkerMove::Refused);
             }
             Action::Close => close(self.gateway, key, CloseReason::ServerClose, self.now),
         }
     }
 
-    fn admit(&mut self, key: ConnKey, admit: Admit) {
-        let Parts { workers: Workers { connections, .. }, env, .. } = self.gateway.parts();
-        self.link.admissions().note_admitted(env.context.workers.admissions());
-        if connections.moves().is_offered(key, &admit.namespace) {
-            connections.origins_mut().note_admitted(key, &admit.namespace, self.link);
-        }
-        Admission::new(self.gateway, self.now).admit(key, self.link, admit);
-    }
-
     fn write(&mut self, key: ConnKey, packet: &Packet, volatile: bool) {
         let (gateway, namespace) = (&mut *self.gateway, packet.namespace());
-        let Parts { clients, tally, workers, .. } = gateway.parts();
-        let Some(connection) = clients.get_mut(key) else { return };
+        let Some(connection) = gateway.clients_mut().get_mut(key) else { return };
         if volatile && connection.is_busy() {
-            tally.missed += 1;
+            gateway.tally().missed += 1;
             return;
         }
         // The client is connected, and would not reconnect with fresh credentials after an error packet.
-        if packet.kind() == Kind::ConnectError && !workers.connections.is_at_worker(key, namespace) {
+        if packet.kind() == Kind::ConnectError && !gateway.connections().is_at_worker(key, namespace) {
             return Mover::new(gateway, self.now).handle_refused_socket(key, namespace);
         }
         if packet.kind() == Kind::ConnectError && Restorer::new(gateway, self.now).abandon_verified(key, namespace) {
             return;
         }
-        let Parts { clients, workers: Workers { connections, .. }, .. } = gateway.parts();
         let translated = packet.requested_ack().and_then(|id| {
-            let acks = connections.saved_mut(key)?.acks(&clients.get(key)?.socket(namespace)?.id)?;
+            let socket = gateway.clients().get(key)?.socket(namespace)?.id.clone();
+            let acks = gateway.connections_mut().saved_mut(key)?.acks(&socket)?;
             Some(acks.for_client(id)).filter(|for_client| *for_client != id).map(|id| packet.frames_with_ack_id(id))
         });
-        gateway.parts().delivery().send_packet(
-            key,
-            packet,
-            Message::of(translated.as_ref().unwrap_or(packet.frames())),
-        );
+        gateway.delivery().send_packet(key, packet, Message::of(translated.as_ref().unwrap_or(packet.frames())));
         if packet.kind() == Kind::ConnectError
-            && let Some(socket) =
-                gateway.parts().workers.connections.get_mut(key).and_then(|it| it.take_reserved(namespace, ""))
+            && let Some(socket) = gateway.connections_mut().get_mut(key).and_then(|it| it.take_reserved(namespace, ""))
         {
-            let route = gateway.workers().connections.get(key).and_then(|owned| owned.route);
+            let route = gateway.connections().get(key).and_then(|owned| owned.route);
             self.link.admissions().note_refused(gateway.env().context.workers.admissions(), route, self.now);
-            gateway.parts().workers.connections.forget_socket(&socket);
-            Restorer::new(gateway, self.now).cancel(&socket);
+            gateway.connections_mut().forget_socket(&socket);
+            cancel(gateway, &socket, self.now);
         } else if packet.kind() == Kind::Disconnect
             && let Some(socket) = gateway.clients().socket_in(key, namespace)
         {
-            gateway.parts().delivery().release(&socket, std::iter::empty());
+            gateway.delivery().release(&socket, std::iter::empty());
             gateway.remove_socket(&socket, DisconnectReason::Dismissed, self.now);
         }
     }
 
     fn broadcast(&mut self, broadcast: &Broadcast, stored: Option<&Frame>, skip: &[ConnKey]) {
         let Broadcast { target, volatile, position, seq, packet } = broadcast;
-        let (workers, link) = (self.gateway.parts().workers, self.link.id());
+        let (peers, link) = (self.gateway.peers_mut(), self.link.id());
         let mut with_token = None;
-        if *seq > 0
-            && let Some(peer) = workers.peers.get_mut(&link)
-        {
-            peer.seq = *seq;
-            with_token = OpenEvent::of(packet.frames()).map(|event| event.with(&workers.token(link)));
+        if *seq > 0 {
+            peers.set_seq(link, *seq);
+            with_token = OpenEvent::of(packet.frames()).map(|event| event.with(&peers.token(link)));
         }
         let message = Message {
             frames: packet.frames(),
@@ -206,21 +187,21 @@ impl<G: Host> Executor<'_, G> {
             stored: stored.and_then(|frame| Message::of_frame(frame).stored),
             source: (*position > 0).then(|| (self.link.hello().source(), *position)),
         };
-        self.gateway.parts().delivery().broadcast(target, link, message, skip);
+        self.gateway.delivery().broadcast(target, link, message, skip);
     }
 
     fn broadcast_with_ack(&mut self, broadcast: &Broadcast, timeout: Duration, reply: &JointReply) {
         let Broadcast { target, volatile, packet, .. } = broadcast;
-        let recipients = selector(self.gateway).select(target, self.link.id());
+        let recipients = self.gateway.selector().select(target, self.link.id());
         if recipients.is_empty() {
             return;
         }
         reply.add(recipients.len());
         let waiting = recipients.iter().copied().collect();
         let group = Group { link: self.link.clone(), request: reply.request(), waiting, deadline: self.now + timeout };
-        let Parts { workers, env, .. } = self.gateway.parts();
-        let frames = packet.frames_with_ack_id(workers.acks.expect(group, env));
-        self.gateway.parts().delivery().multicast(
+        let (env, acks) = self.gateway.acks();
+        let frames = packet.frames_with_ack_id(acks.expect(group, env));
+        self.gateway.delivery().multicast(
             recipients.into_iter(),
             &target.namespace,
             Message { volatile: *volatile, ..Message::of(&frames) },
@@ -230,32 +211,26 @@ impl<G: Host> Executor<'_, G> {
     fn deliver_marker(&mut self, publish: &Publish) {
         let (gateway, link) = (&mut *self.gateway, self.link.id());
         let room = room_key(&publish.broadcast.target.namespace, &publish.room);
-        let timed_out = !gateway.workers().sequencer.is_due(link, publish.number, &room)
-            && operation::awaits_frame(
-                gateway.env(),
-                selector(gateway),
-                &gateway.workers().sessions.attempts,
-                &room,
-                publish,
-            );
+        let (order, recipients) = gateway.scheduling();
+        let timed_out =
+            !order.sequencer().is_due(link, publish.number, &room) && recipients.awaits_frame(&room, publish);
         if timed_out {
             gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Commit).inc();
             warn_limited!("delivering a worker's message to a history room without the order of the room's owner");
         }
-        let (frame, skip) = gateway.parts().workers.sequencer.close_marker(link, publish.number, &room).unzip();
+        let (frame, skip) = gateway.order_mut().sequencer_mut().close_marker(link, publish.number, &room).unzip();
         if let Some(frame) = &frame {
-            gateway.parts().fanout().notify_listeners(frame);
+            gateway.fanout().notify_listeners(frame);
         }
         self.broadcast(&publish.broadcast, frame.as_deref(), &skip.unwrap_or_default());
         release_frames(self.gateway, &room, self.now);
-        // The room's next frame may be the one that another worker's marker waits for.
-        self.gateway.parts().workers.stale |= self.gateway.workers().sequencer.has_frames(&room);
+        self.gateway.order_mut().note_marker_delivered(&room);
     }
 
     fn bulk(&mut self, Bulk { target, action, .. }: &Bulk) {
-        for key in selector(self.gateway).select(target, self.link.id()) {
+        for key in self.gateway.selector().select(target, self.link.id()) {
             let Some(socket) = self.gateway.clients().socket_in(key, &target.namespace) else { continue };
-            let connections = &self.gateway.workers().connections;
+            let connections = self.gateway.connections();
             let is_own =
                 connections.belongs_to(key, self.link.id()) && connections.is_at_worker(key, &target.namespace);
             match action {
@@ -280,7 +255,7 @@ impl<G: Host> Executor<'_, G> {
 
     /// Disconnects another worker's socket.
     fn disconnect(&mut self, socket: &SocketRef) {
-        let mut delivery = self.gateway.parts().delivery();
+        let mut delivery = self.gateway.delivery();
         delivery.release(socket, std::iter::empty());
         delivery.take_from_rooms(socket.key);
         self.gateway.disconnect(socket, DisconnectScope::Namespace, self.now);
@@ -288,44 +263,39 @@ impl<G: Host> Executor<'_, G> {
 
     /// Schedules all connections of the link to be moved or closed over `window`.
     fn begin_closing(&mut self, window: Duration) {
-        let workers = self.gateway.parts().workers;
-        let Some(peer) = workers.peers.get_mut(&self.link.id()) else { return };
-        peer.stop_by = Some(self.now + window);
+        let link = self.link.id();
+        self.gateway.peers_mut().set_stop_by(link, self.now + window);
+        let (connections, is_linked) = (self.gateway.connections(), self.gateway.peers().is_linked(link));
         // The connections of one routing key must not be divided between two workers.
         let is_urgent = |key: &ConnKey| {
-            (self.link.hello().resume && peer.unlinked_at.is_some())
-                || workers.connections.get(*key).is_some_and(|owned| owned.route.is_some())
+            (self.link.hello().resume && !is_linked) || connections.get(*key).is_some_and(|owned| owned.route.is_some())
         };
-        let (urgent, keys): (Vec<_>, Vec<_>) = workers.connections.of_link(self.link.id()).partition(is_urgent);
+        let (urgent, keys): (Vec<_>, Vec<_>) = connections.of_link(link).partition(is_urgent);
         let start = if self.link.hello().resume { Departures::moving } else { Departures::closing };
-        peer.closing = Some(start(keys, window, self.now));
+        self.gateway.evacuations().insert(link, start(keys, window, self.now));
         urgent.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
     }
 }
 
 /// Delivers the oldest frames of a room, up to the first that waits for a marker.
-pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Instant) {
-    while let Some(Release { frame, only, timed_out }) = gateway.parts().workers.sequencer.release(room, now) {
+pub(super) fn release_frames(gateway: &mut impl RoomHost, room: &RoomKey, now: Instant) {
+    while let Some(Release { frame, only, timed_out }) = gateway.order_mut().sequencer_mut().release(room, now) {
         if timed_out {
             gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Marker).inc();
             warn_limited!("delivering a message of a history room before its worker's link has brought the marker");
         }
         let Some(mut keys) = only else {
-            gateway.parts().fanout().append_frame(&frame, unordered_source(&frame));
+            gateway.fanout().append_frame(&frame, unordered_source(&frame));
             continue;
         };
-        gateway.parts().fanout().notify_listeners(&frame);
+        gateway.fanout().notify_listeners(&frame);
         let Some(id) = gateway.rooms().find(room) else { continue };
         keys.retain(|key| gateway.rooms().get(id).is_some_and(|room| room.contains(key)));
-        gateway.parts().delivery().multicast(keys.iter().copied(), room.namespace(), Message::of_frame(&frame));
+        gateway.delivery().multicast(keys.iter().copied(), room.namespace(), Message::of_frame(&frame));
         for key in keys {
             if let Some(socket) = gateway.clients().socket_in(key, room.namespace()) {
                 Tracker::new(gateway, now).note_history(&socket, id, 1, false);
             }
         }
     }
-}
-
-fn selector(gateway: &impl ShardState) -> Selector<'_> {
-    Selector { clients: gateway.clients(), rooms: gateway.rooms(), connections: &gateway.workers().connections }
 }

@@ -1,6 +1,6 @@
 //! Everything that worker mode may use of its shard. The gateway implements these traits.
 //!
-//! A view names the narrowest one that it needs. None of them exposes the slots, the pending requests or the handler.
+//! Each trait extends the one before it, and a view names the first that has what it needs. None of them exposes the slots, the pending requests or the handler.
 //! They are traits because the calls go both ways: closing a connection also ends its state in worker mode.
 
 use std::time::Instant;
@@ -15,7 +15,21 @@ use protocol::{
     socketio::{Args, Packet},
 };
 
-use super::{Workers, delivery::Delivery, storage::Request, subscription::Subscription};
+use super::{
+    acks::GroupAcks,
+    connections::Connections,
+    delivery::Delivery,
+    handshakes::Handshaker,
+    interest::Interest,
+    operation::Recipients,
+    order::Order,
+    peers::Peers,
+    recovery::Sessions,
+    resume::{Balance, Evacuations, Stickiness},
+    selection::Selector,
+    storage::Request,
+    subscription::{Retries, Subscription},
+};
 use crate::{
     auth::identity::Identity,
     formats::conn_key::ConnKey,
@@ -33,43 +47,40 @@ use crate::{
     },
 };
 
-/// The parts of a shard that worker mode changes itself, borrowed together.
-pub(crate) struct Parts<'a> {
-    pub(crate) env: &'a Env,
-    pub(crate) clients: &'a mut Clients,
-    pub(crate) rooms: &'a mut Rooms,
-    pub(crate) tally: &'a mut Tally,
-    pub(crate) workers: &'a mut Workers,
-}
-
-impl<'a> Parts<'a> {
-    pub(super) fn fanout(self) -> Fanout<'a> {
-        let Parts { env, clients, rooms, tally, .. } = self;
-        Fanout { env, clients, rooms, tally }
-    }
-
-    pub(super) fn delivery(self) -> Delivery<'a> {
-        let Parts { env, clients, rooms, tally, workers } = self;
-        Delivery::new(Fanout { env, clients, rooms, tally }, &workers.connections, &mut workers.output)
-    }
-}
-
-/// Access to the [`Parts`].
+/// The clients, their rooms and their workers.
 pub(crate) trait ShardState {
     fn env(&self) -> &Env;
     fn clients(&self) -> &Clients;
+    fn clients_mut(&mut self) -> &mut Clients;
     fn rooms(&self) -> &Rooms;
-    fn workers(&self) -> &Workers;
-    fn parts(&mut self) -> Parts<'_>;
-    fn online(&mut self) -> (&Env, &mut Online);
+    fn rooms_mut(&mut self) -> &mut Rooms;
+    fn tally(&mut self) -> &mut Tally;
+    fn fanout(&mut self) -> Fanout<'_>;
+    fn delivery(&mut self) -> Delivery<'_>;
+    fn peers(&self) -> &Peers;
+    fn connections(&self) -> &Connections;
+    fn connections_mut(&mut self) -> &mut Connections;
 
     fn members(&self) -> Members<'_> {
         Members::new(self.clients(), self.rooms())
     }
+
+    fn selector(&self) -> Selector<'_> {
+        Selector { clients: self.clients(), rooms: self.rooms(), connections: self.connections() }
+    }
 }
 
-/// Memberships, and requests to the owners of rooms and session records. No method ends a socket or a connection.
+/// Memberships with their order and sessions, and requests to the owners of rooms and session records. No method ends a
+/// socket or a connection.
 pub(crate) trait RoomHost: ShardState {
+    fn order(&self) -> &Order;
+    fn order_mut(&mut self) -> &mut Order;
+    fn sessions(&self) -> &Sessions;
+    fn sessions_mut(&mut self) -> &mut Sessions;
+    fn retries(&mut self) -> &mut Retries;
+    fn interest(&mut self) -> &mut Interest;
+    /// Registers a client that counts as a member of a room for the order of the workers' operations.
+    fn note_member(&mut self, room: &RoomKey, member: ConnKey);
     /// Makes a socket a member of a room at once.
     fn add_member(&mut self, socket: &SocketRef, room: RoomId, options: JoinOptions);
     /// Removes a member from a room, after delivering the room's earlier frames to it.
@@ -94,6 +105,8 @@ pub(crate) trait RoomHost: ShardState {
 
 /// The life of connections and sockets. These methods may call back into worker mode before they return.
 pub(crate) trait Host: RoomHost {
+    /// Schedules the connection's next timeout.
+    fn arm_timer(&mut self, key: ConnKey);
     /// Handles a packet as if the client had just sent it.
     fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant);
     /// Processes the connection's queued input.
@@ -118,4 +131,22 @@ pub(crate) trait Host: RoomHost {
     fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant);
     /// Closes a connection's transport. Its session ends after the input that the client has already written.
     fn close_gracefully(&mut self, key: ConnKey, reason: CloseReason, now: Instant);
+}
+
+/// The state that decides which worker has a connection.
+pub(crate) trait MoveHost: Host {
+    fn handshakes(&mut self) -> Handshaker<'_>;
+    fn balance(&mut self) -> &mut Balance;
+    fn stickiness(&self) -> &Stickiness;
+    fn stickiness_mut(&mut self) -> &mut Stickiness;
+    fn evacuations(&mut self) -> &mut Evacuations;
+}
+
+/// The state that only a link's commands and a client's packets change.
+pub(crate) trait LinkHost: MoveHost {
+    fn peers_mut(&mut self) -> &mut Peers;
+    /// The order, with what it examines operations against.
+    fn scheduling(&mut self) -> (&mut Order, Recipients<'_>);
+    fn acks(&mut self) -> (&Env, &mut GroupAcks);
+    fn online(&mut self) -> (&Env, &mut Online);
 }

@@ -21,7 +21,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 const SWEEP_JOINS_MIN: usize = 1_024;
 
 #[derive(Default)]
-pub(super) struct Interest {
+pub(crate) struct Interest {
     index: Arc<RoomIndex>,
     shard: u8,
     /// What every linked worker has received.
@@ -59,7 +59,11 @@ impl Interest {
         self.removed = &self.reported - &used;
     }
 
-    pub(super) fn has_changes(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
+        !self.has_changes() && !self.needs_sweep()
+    }
+
+    fn has_changes(&self) -> bool {
         !(self.added.is_empty() && self.removed.is_empty())
     }
 

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use super::{
     delivery::Message,
-    host::{Parts, RoomHost},
+    host::RoomHost,
     selection::room_key,
     subscription::{HistoryJoin, Purpose, Subscription},
     tracker::Tracker,
@@ -91,7 +91,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
     /// Records a socket's present rooms in the session that it has just got.
     pub(super) fn make_recoverable(&mut self, socket: &SocketRef) {
         for id in self.gateway.clients().socket(socket).map(|it| it.rooms.to_vec()).unwrap_or_default() {
-            let Some(room) = self.gateway.parts().rooms.get_mut(id) else { continue };
+            let Some(room) = self.gateway.rooms_mut().get_mut(id) else { continue };
             let Some(encoding) = room.encoding_of(&socket.key) else { continue };
             room.remove(&socket.key);
             room.insert_recoverable(socket.key, encoding);
@@ -99,15 +99,10 @@ impl<'a, G: RoomHost> Membership<'a, G> {
             tracker.note_join(socket, id);
             tracker.note_history(socket, id, 0, encoding.positions);
         }
-        let owned = self.gateway.workers().connections.get(socket.key);
+        let owned = self.gateway.connections().get(socket.key);
         if owned.is_some_and(|owned| !owned.outside_own_room.contains(&socket.namespace)) {
             self.join(socket, &RoomKey::new(&socket.namespace, &socket.socket));
         }
-    }
-
-    /// Requests the current position of a room that has members.
-    pub(super) fn refresh(&mut self, room: RoomKey) {
-        self.subscribe(room, Want::Settled, Purpose::Members);
     }
 
     fn has_session(&self, socket: &SocketRef) -> bool {
@@ -129,7 +124,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
 
     /// Records whether a socket is in the room of its id.
     pub(super) fn mark_own_room(&mut self, socket: &SocketRef, is_in: bool) {
-        if let Some(owned) = self.gateway.parts().workers.connections.get_mut(socket.key) {
+        if let Some(owned) = self.gateway.connections_mut().get_mut(socket.key) {
             owned.outside_own_room.retain(|namespace| *namespace != socket.namespace);
             owned.outside_own_room.extend((!is_in).then(|| socket.namespace.clone()));
         }
@@ -151,8 +146,8 @@ impl<'a, G: RoomHost> Membership<'a, G> {
     }
 
     fn add_member(&mut self, socket: &SocketRef, room: &RoomKey, positions: bool) -> RoomId {
-        self.gateway.parts().delivery().take_from_rooms(socket.key);
-        let id = self.gateway.parts().rooms.find_or_create(room);
+        self.gateway.delivery().take_from_rooms(socket.key);
+        let id = self.gateway.rooms_mut().find_or_create(room);
         self.gateway.add_member(socket, id, JoinOptions { positions, ..JoinOptions::default() });
         id
     }
@@ -161,11 +156,11 @@ impl<'a, G: RoomHost> Membership<'a, G> {
         let Some(id) = self.gateway.rooms().find(room) else { return };
         let Some(rooms) = self.gateway.clients().socket(socket).map(|socket| &socket.rooms) else { return };
         let Some(at) = rooms.iter().position(|room| *room == id) else { return };
-        self.gateway.parts().delivery().take_from_rooms(socket.key);
-        if let Some(socket) = self.gateway.parts().clients.socket_mut(socket) {
+        self.gateway.delivery().take_from_rooms(socket.key);
+        if let Some(socket) = self.gateway.clients_mut().socket_mut(socket) {
             socket.rooms.swap_remove(at);
         }
-        self.gateway.parts().workers.sequencer.remove_joiner(room, socket.key);
+        self.gateway.order_mut().sequencer_mut().remove_joiner(room, socket.key);
         self.gateway.remove_member(socket, id, self.now);
     }
 
@@ -174,7 +169,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
         if let Err(why) = self.check_name(&room) {
             return self.fail(&room, &join, &why);
         }
-        if self.gateway.workers().sequencer.is_unconfirmed(join.link.id(), &room, self.now) {
+        if self.gateway.order().sequencer().is_unconfirmed(join.link.id(), &room, self.now) {
             return self.subscribe(room, Want::Last(LOOK_BACK), Purpose::Probe(join));
         }
         let want = match &join.range {
@@ -188,10 +183,10 @@ impl<'a, G: RoomHost> Membership<'a, G> {
 
     /// Repeats the subscriptions that have failed, and the joins that wait for a commit.
     pub(super) fn retry(&mut self) {
-        for (room, join) in std::mem::take(&mut self.gateway.parts().workers.postponed) {
+        for (room, join) in self.gateway.retries().take_postponed() {
             self.join_with_history(room, join);
         }
-        for room in std::mem::take(&mut self.gateway.parts().workers.unsubscribed) {
+        for room in self.gateway.retries().take_failed() {
             let rooms = self.gateway.rooms();
             if rooms.find(&room).and_then(|id| rooms.get(id)).is_some_and(|room| !room.is_empty()) {
                 self.subscribe(room, Want::Nothing, Purpose::Members);
@@ -215,29 +210,28 @@ impl<'a, G: RoomHost> Membership<'a, G> {
     /// Handles the reply to a subscription.
     pub(crate) fn complete(&mut self, subscription: Subscription, outcome: Result<History, Refused>) {
         let Subscription { room, purpose } = subscription;
-        let Parts { workers, clients, .. } = self.gateway.parts();
         if matches!(purpose, Purpose::Probe(_) | Purpose::Join(_)) {
-            workers.unsettle(&room);
+            self.gateway.order_mut().unsettle(&room);
         }
         let history = match outcome {
             Ok(history) => history,
             Err(why) => {
                 warn_limited!(reason = %why.message, "subscribing to a room of a worker failed; trying again");
                 if let Purpose::OwnRoom(socket) = &purpose
-                    && clients.socket(socket).is_some()
+                    && self.gateway.clients().socket(socket).is_some()
                 {
                     return self.subscribe(room, Want::Last(MISSED_MAX), purpose);
                 }
-                workers.unsubscribed.insert(room.clone());
+                self.gateway.retries().note_failed(room.clone());
                 if let Purpose::Probe(join) | Purpose::Join(join) = purpose {
                     self.fail(&room, &join, &why);
                 }
                 return;
             }
         };
-        let past = workers.sequencer.subscribed(&room, &history.frames, self.now);
+        let past = self.gateway.order_mut().sequencer_mut().subscribed(&room, &history.frames, self.now);
         if past < history.frames.len() {
-            workers.unsettle(&room);
+            self.gateway.order_mut().unsettle(&room);
         }
         match purpose {
             Purpose::Members => {}
@@ -252,7 +246,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
             }
             Purpose::OwnRoom(_) => {}
             Purpose::Recovery(socket, to) => {
-                self.gateway.parts().workers.sessions.attempts.add_history(&socket, &history.frames);
+                self.gateway.sessions_mut().attempts.add_history(&socket, &history.frames);
                 // The recovery may have stopped waiting.
                 let _ = to.send(history);
             }
@@ -262,12 +256,12 @@ impl<'a, G: RoomHost> Membership<'a, G> {
     }
 
     fn complete_probe(&mut self, room: RoomKey, join: HistoryJoin, history: &History) {
-        let Parts { workers, env, .. } = self.gateway.parts();
-        let most = env.settings.policy.history(room.namespace(), room.room()).size.min(LOOK_BACK as usize);
-        workers.sequencer.confirm(join.link.id(), &room, &history.frames, history.frames.len() >= most);
-        if workers.sequencer.is_unconfirmed(join.link.id(), &room, self.now) {
-            workers.postponed.push((room, join));
-            workers.next_tick = workers.next_tick.into_iter().chain([self.now + PROBE_INTERVAL]).min();
+        let most =
+            self.gateway.env().settings.policy.history(room.namespace(), room.room()).size.min(LOOK_BACK as usize);
+        let sequencer = self.gateway.order_mut().sequencer_mut();
+        sequencer.confirm(join.link.id(), &room, &history.frames, history.frames.len() >= most);
+        if sequencer.is_unconfirmed(join.link.id(), &room, self.now) {
+            self.gateway.retries().postpone(room, join, self.now + PROBE_INTERVAL);
         } else {
             self.join_with_history(room, join);
         }
@@ -285,15 +279,14 @@ impl<'a, G: RoomHost> Membership<'a, G> {
     /// Makes a socket a member, and sends it old messages of the room.
     fn send_history(&mut self, socket: &SocketRef, room: &RoomKey, frames: &[Arc<Frame>], positions: bool) {
         let id = self.add_member(socket, room, positions);
-        let workers = self.gateway.workers();
-        let token =
-            workers.connections.get(socket.key).filter(|it| it.recoverable).map(|it| workers.token(it.link.id()));
+        let owned = self.gateway.connections().get(socket.key).filter(|owned| owned.recoverable);
+        let token = owned.map(|owned| self.gateway.peers().token(owned.link.id()));
         for frame in frames {
             let with_token = token.as_ref().and_then(|token| Some(OpenEvent::of(&frame.payload)?.with(token)));
             let message = Message { with_worker_token: with_token.as_ref(), ..Message::of_frame(frame) };
-            self.gateway.parts().delivery().send(socket.key, &socket.namespace, message);
+            self.gateway.delivery().send(socket.key, &socket.namespace, message);
         }
-        self.gateway.parts().tally.deliveries += frames.len() as u64;
+        self.gateway.tally().deliveries += frames.len() as u64;
         Tracker::new(self.gateway, self.now).note_history(socket, id, frames.len(), positions);
     }
 
@@ -309,7 +302,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
         // A member that requests no history already receives every message.
         if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
             let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
-            self.gateway.parts().workers.sequencer.add_joiner(room, socket.key, seen, self.now);
+            self.gateway.order_mut().sequencer_mut().add_joiner(room, socket.key, seen, self.now);
         }
         self.send_history(socket, room, frames, range.positions);
         Tracker::new(self.gateway, self.now).count_change(socket);

@@ -7,15 +7,15 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     connections::Connections,
-    order::{Footprint, World},
-    recovery::Attempts,
+    recovery::{Attempts, Sessions},
+    scheduler::{Footprint, World},
     selection::{self, Selector, room_key, room_keys},
     sequencer::Sequencer,
     storage,
 };
 use crate::{
     formats::conn_key::ConnKey,
-    shard::{audience::EVERYONE, env::Env},
+    shard::{audience::EVERYONE, connection::clients::Clients, env::Env, room::Rooms},
     worker::{
         batch::{Lease, Share, Shared},
         command::{Action, Admit, Broadcast, BulkAction, Publish, Target},
@@ -41,12 +41,39 @@ pub(super) enum Step {
     Shared(Shared),
 }
 
+/// The clients that an operation can reach: the members of rooms, and those that are recovering.
+#[derive(Clone, Copy)]
+pub(crate) struct Recipients<'a> {
+    env: &'a Env,
+    selector: Selector<'a>,
+    attempts: &'a Attempts,
+}
+
+impl<'a> Recipients<'a> {
+    pub(crate) fn new(
+        env: &'a Env,
+        clients: &'a Clients,
+        rooms: &'a Rooms,
+        connections: &'a Connections,
+        sessions: &'a Sessions,
+    ) -> Recipients<'a> {
+        Recipients { env, selector: Selector { clients, rooms, connections }, attempts: &sessions.attempts }
+    }
+
+    fn of(self, room: &RoomKey) -> impl Iterator<Item = ConnKey> + use<'a> {
+        self.selector.members(room).chain(self.attempts.watchers(room))
+    }
+
+    /// Whether a marker's frame can reach this shard: the message is stored, and the room has recipients here.
+    pub(super) fn awaits_frame(self, room: &RoomKey, publish: &Publish) -> bool {
+        self.of(room).next().is_some() && storage::is_stored(self.env, publish)
+    }
+}
+
 /// The state of a shard against which the operations of one link are examined.
 pub(super) struct Snapshot<'a> {
-    pub(super) env: &'a Env,
-    pub(super) selector: Selector<'a>,
+    pub(super) recipients: Recipients<'a>,
     pub(super) sequencer: &'a Sequencer,
-    pub(super) attempts: &'a Attempts,
     pub(super) link: LinkId,
     pub(super) now: Instant,
 }
@@ -55,28 +82,16 @@ impl Snapshot<'_> {
     fn is_marker_ready(&self, publish: &Publish) -> bool {
         let room = room_key(&publish.broadcast.target.namespace, &publish.room);
         self.sequencer.is_due(self.link, publish.number, &room)
-            || !awaits_frame(self.env, self.selector, self.attempts, &room, publish)
+            || !self.recipients.awaits_frame(&room, publish)
             || self.sequencer.is_overdue(self.link, publish.number, self.now)
     }
-}
-
-/// Whether a marker's frame can reach this shard: the message is stored, and the room has members here, or
-/// clients that are recovering.
-pub(super) fn awaits_frame(
-    env: &Env,
-    selector: Selector<'_>,
-    attempts: &Attempts,
-    room: &RoomKey,
-    publish: &Publish,
-) -> bool {
-    selector.members(room).chain(attempts.watchers(room)).next().is_some() && storage::is_stored(env, publish)
 }
 
 impl World<Operation> for Snapshot<'_> {
     fn footprint(&self, operation: &Operation) -> Footprint {
         match &operation.step {
             Step::Connection(key, action, _) => {
-                let changes = changed_rooms(*key, action, self.selector.connections);
+                let changes = changed_rooms(*key, action, self.recipients.selector.connections);
                 Footprint { connection: Some(*key), changes, ..Footprint::default() }
             }
             Step::AwaitJoin { key, room, .. } => {
@@ -105,7 +120,7 @@ impl World<Operation> for Snapshot<'_> {
     }
 
     fn any_member(&self, room: &RoomKey, test: &mut dyn FnMut(ConnKey) -> bool) -> bool {
-        self.selector.members(room).chain(self.attempts.watchers(room)).any(test)
+        self.recipients.of(room).any(test)
     }
 }
 

@@ -1,159 +1,192 @@
-//! Keeps one worker's operations in order for each client, while some of them wait.
-//!
-//! An operation that waits, such as a publish for its room's owner, must not hold up the whole link. So a later
-//! operation runs at once unless its [`Footprint`] conflicts with that of an earlier one that has not run.
-//!
-//! Invariant: every client observes what it would if all operations had run in the order of [`Scheduler::push`].
+//! The workers' operations that wait on one shard, and the frames of history rooms that wait for them.
 
-#[cfg(test)]
-mod tests;
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Instant,
+};
 
-use std::collections::{HashSet, VecDeque};
+use mesh::{room::RoomKey, wire::message::Frame};
 
-use mesh::room::RoomKey;
+use super::{
+    operation::{Operation, Recipients, Snapshot, Step},
+    scheduler::Scheduler,
+    selection,
+    sequencer::Sequencer,
+};
+use crate::{
+    formats::{conn_key::ConnKey, positions::Positions},
+    worker::{
+        batch::{Share, Shared},
+        link::{Link, LinkId},
+    },
+};
 
-use crate::formats::conn_key::ConnKey;
-
-/// What an operation touches.
-#[derive(Debug, Default)]
-pub(super) struct Footprint {
-    /// It affects this connection.
-    pub(super) connection: Option<ConnKey>,
-    /// It affects the members of these rooms.
-    pub(super) audience: Vec<RoomKey>,
-    /// It depends on which sockets are in these rooms.
-    pub(super) reads: Vec<RoomKey>,
-    /// It adds sockets to these rooms or removes them. Such changes commute for different connections.
-    pub(super) changes: Vec<RoomKey>,
-    /// It has a recovery number. A token has one number for each worker, so such operations keep their order.
-    pub(super) numbered: bool,
-    /// It runs only after all earlier operations.
-    pub(super) barrier: bool,
+struct Queue {
+    link: Arc<Link>,
+    scheduler: Scheduler<Operation>,
 }
 
-/// What the scheduler needs to know about operations of type `T`, and about the rooms.
-pub(super) trait World<T> {
-    fn footprint(&self, operation: &T) -> Footprint;
-
-    /// Whether the operation could run now if no earlier one were waiting.
-    fn is_ready(&self, operation: &T) -> bool;
-
-    /// Calls `test` for the members of a room until it returns true, and returns whether it did.
-    fn any_member(&self, room: &RoomKey, test: &mut dyn FnMut(ConnKey) -> bool) -> bool;
+/// Which of a link's operations may be taken.
+#[derive(Clone, Copy)]
+pub(super) enum Pick {
+    /// The next unexamined one that conflicts with none that waits.
+    Next,
+    /// Only the oldest one, in constant time. [`Order::retry`] must follow before the next [`Pick::Next`].
+    Oldest,
 }
 
-/// The union of the footprints of the waiting operations.
+/// The order of all links on one shard.
 #[derive(Default)]
-struct Blocked {
-    /// Includes the members of the rooms in `audience`.
-    connections: foldhash::HashSet<ConnKey>,
-    audience: HashSet<RoomKey>,
-    reads: HashSet<RoomKey>,
-    changes: HashSet<RoomKey>,
-    numbered: bool,
+pub(crate) struct Order {
+    queues: BTreeMap<LinkId, Queue>,
+    sequencer: Sequencer,
+    /// Rooms whose oldest frame may no longer have to wait.
+    unsettled: HashSet<RoomKey>,
+    /// Waiting operations may have become ready.
+    is_stale: bool,
+    /// The shares of the links' budgets that are returned when this turn ends.
+    turn_shares: Vec<Share>,
 }
 
-impl Blocked {
-    fn conflicts<T>(&self, footprint: &Footprint, world: &impl World<T>) -> bool {
-        let Footprint { connection, audience, reads, changes, numbered, barrier } = footprint;
-        let has_blocked_member = |room| world.any_member(room, &mut |member| self.connections.contains(&member));
-        *barrier
-            || (*numbered && self.numbered)
-            || connection.is_some_and(|connection| self.connections.contains(&connection))
-            || changes.iter().any(|room| self.audience.contains(room) || self.reads.contains(room))
-            || reads.iter().any(|room| self.changes.contains(room))
-            || audience.iter().any(|room| self.changes.contains(room) || self.audience.contains(room))
-            || (!self.connections.is_empty() && audience.iter().any(has_blocked_member))
+/// Links and their operations.
+impl Order {
+    pub(super) fn link(&mut self, link: Arc<Link>) {
+        self.sequencer.link(link.id(), link.hello().id.clone(), link.hello().number);
+        self.queues.insert(link.id(), Queue { link, scheduler: Scheduler::default() });
     }
 
-    fn add<T>(&mut self, footprint: &Footprint, world: &impl World<T>) {
-        self.connections.extend(footprint.connection);
-        self.reads.extend(footprint.reads.iter().cloned());
-        self.changes.extend(footprint.changes.iter().cloned());
-        self.numbered |= footprint.numbered;
-        for room in &footprint.audience {
-            if self.audience.insert(room.clone()) {
-                world.any_member(room, &mut |member| {
-                    self.connections.insert(member);
-                    false
-                });
-            }
-        }
-    }
-}
-
-/// The operations of one worker that have not run on this shard.
-pub(super) struct Scheduler<T> {
-    /// Operations that could not run when they were last examined.
-    waiting: VecDeque<(T, Footprint)>,
-    blocked: Blocked,
-    /// Operations to examine, all later than those in `waiting`. A footprint is computed only if it is needed.
-    unexamined: VecDeque<(T, Option<Footprint>)>,
-}
-
-impl<T> Default for Scheduler<T> {
-    fn default() -> Scheduler<T> {
-        Scheduler { waiting: VecDeque::new(), blocked: Blocked::default(), unexamined: VecDeque::new() }
-    }
-}
-
-impl<T> Scheduler<T> {
-    pub(super) fn push(&mut self, operation: T) {
-        self.unexamined.push_back((operation, None));
+    pub(super) fn forget(&mut self, link: LinkId) {
+        self.queues.remove(&link);
+        self.sequencer.forget(link);
     }
 
-    /// Takes the next unexamined operation that can run. The caller must run it before the next call.
-    pub(super) fn pop(&mut self, world: &impl World<T>) -> Option<T> {
-        while let Some((operation, footprint)) = self.unexamined.pop_front() {
-            let is_ready = world.is_ready(&operation);
-            if is_ready && self.waiting.is_empty() {
-                return Some(operation);
-            }
-            let footprint = footprint.unwrap_or_else(|| world.footprint(&operation));
-            if is_ready && !self.blocked.conflicts(&footprint, world) {
-                return Some(operation);
-            }
-            self.blocked.add(&footprint, world);
-            self.waiting.push_back((operation, footprint));
-        }
-        None
+    pub(super) fn push(&mut self, link: LinkId, operation: Operation) {
+        self.queues.entry(link).and_modify(|queue| queue.scheduler.push(operation));
     }
 
-    /// Takes the oldest waiting operation if it is ready, in constant time. [`Scheduler::retry`] must follow before the
-    /// next [`Scheduler::pop`].
-    pub(super) fn pop_oldest(&mut self, world: &impl World<T>) -> Option<T> {
-        self.waiting.pop_front_if(|(operation, _)| world.is_ready(operation)).map(|(operation, _)| operation)
-    }
-
-    /// Makes [`Scheduler::pop`] examine the waiting operations again.
-    pub(super) fn retry(&mut self) {
-        self.blocked = Blocked::default();
-        while let Some((operation, footprint)) = self.waiting.pop_back() {
-            self.unexamined.push_front((operation, Some(footprint)));
+    /// Takes an operation that can run. The caller must run it before the next call.
+    pub(super) fn pop(
+        &mut self,
+        link: LinkId,
+        pick: Pick,
+        recipients: Recipients<'_>,
+        now: Instant,
+    ) -> Option<Operation> {
+        let scheduler = &mut self.queues.get_mut(&link)?.scheduler;
+        let shard = Snapshot { recipients, sequencer: &self.sequencer, link, now };
+        match pick {
+            Pick::Next => scheduler.pop(&shard),
+            Pick::Oldest => scheduler.pop_oldest(&shard),
         }
     }
 
-    /// Registers a room's new member. A waiting operation on the room will affect it, so later ones on it must wait.
+    /// Has a link's waiting operations examined again.
+    pub(super) fn retry(&mut self, link: LinkId) {
+        self.queues.entry(link).and_modify(|queue| queue.scheduler.retry());
+    }
+
+    pub(super) fn has_waiting(&self, link: LinkId) -> bool {
+        self.queues.get(&link).is_some_and(|queue| !queue.scheduler.is_empty())
+    }
+
+    pub(super) fn waiting_links(&self) -> Vec<Arc<Link>> {
+        self.waiting().map(|queue| queue.link.clone()).collect()
+    }
+
+    fn waiting(&self) -> impl Iterator<Item = &Queue> {
+        self.queues.values().filter(|queue| !queue.scheduler.is_empty())
+    }
+
     pub(super) fn note_member(&mut self, room: &RoomKey, member: ConnKey) {
-        if self.blocked.audience.contains(room) {
-            self.blocked.connections.insert(member);
+        self.queues.values_mut().for_each(|queue| queue.scheduler.note_member(room, member));
+    }
+
+    /// For each worker, the position up to which this shard has applied all operations on the rooms that `concerns`
+    /// selects, given the positions up to which it has `received` them.
+    pub(super) fn applied(&self, received: &Positions, concerns: impl Fn(&RoomKey) -> bool) -> Positions {
+        let applied_of = |(source, received)| {
+            let queues = self.waiting().filter(|queue| queue.link.hello().source() == source);
+            let waiting = queues.flat_map(|queue| queue.scheduler.iter()).find_map(|operation| {
+                let Step::Shared(shared) = &operation.step else { return None };
+                shared.numbered().filter(|(_, target)| selection::audience(target).iter().any(&concerns))
+            });
+            (source, waiting.map_or(received, |(position, _)| position - 1))
+        };
+        received.iter().map(applied_of).collect()
+    }
+
+    pub(super) fn hold_for_turn(&mut self, share: Share) {
+        self.turn_shares.push(share);
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.turn_shares.clear();
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.sequencer.is_idle() && self.waiting().next().is_none()
+    }
+}
+
+/// History rooms, and the ends of waits.
+impl Order {
+    pub(super) fn sequencer(&self) -> &Sequencer {
+        &self.sequencer
+    }
+
+    pub(super) fn sequencer_mut(&mut self) -> &mut Sequencer {
+        &mut self.sequencer
+    }
+
+    /// Queues a committed frame if it has to be ordered with the workers' operations. Returns whether it did.
+    pub(super) fn take_frame(&mut self, frame: &Arc<Frame>, now: impl FnOnce() -> Instant) -> bool {
+        let is_taken = self.sequencer.concerns(frame);
+        if is_taken {
+            self.sequencer.push(frame.clone(), now());
+            self.unsettle(&frame.room);
         }
+        is_taken
     }
 
-    /// The operations that have not run, oldest first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.waiting
-            .iter()
-            .map(|(operation, _)| operation)
-            .chain(self.unexamined.iter().map(|(operation, _)| operation))
+    /// Notes that a room's oldest frame, or any operation, may no longer have to wait.
+    pub(super) fn unsettle(&mut self, room: &RoomKey) {
+        self.unsettled.insert(room.clone());
+        self.is_stale = true;
     }
 
-    /// The oldest waiting operation.
-    pub(super) fn oldest(&self) -> Option<&T> {
-        self.waiting.front().map(|(operation, _)| operation)
+    pub(super) fn take_unsettled(&mut self) -> HashSet<RoomKey> {
+        std::mem::take(&mut self.unsettled)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.unexamined.is_empty()
+    /// Notes that a room's marker was delivered. Its next frame may be the one that another worker's marker waits for.
+    pub(super) fn note_marker_delivered(&mut self, room: &RoomKey) {
+        self.is_stale |= self.sequencer.has_frames(room);
+    }
+
+    /// Whether waiting operations may have become ready since [`Order::begin_review`].
+    pub(super) fn needs_review(&self) -> bool {
+        self.is_stale
+    }
+
+    pub(super) fn begin_review(&mut self) {
+        self.is_stale = false;
+    }
+
+    /// Ends the waits that have timed out.
+    pub(super) fn handle_tick(&mut self, now: Instant) {
+        self.unsettled.extend(self.sequencer.sweep(now));
+        self.is_stale = true;
+    }
+
+    /// Ends one wait if workers wait for each other, and returns whether it did.
+    pub(super) fn break_cycle(&mut self, now: Instant) -> bool {
+        let oldest_marker = |(link, queue): (&LinkId, &Queue)| {
+            let Step::Shared(Shared::Marker(publish)) = &queue.scheduler.oldest()?.step else { return None };
+            Some((*link, publish.number))
+        };
+        let is_broken = self.sequencer.break_cycle(&self.queues.iter().filter_map(oldest_marker).collect(), now);
+        self.is_stale |= is_broken;
+        is_broken
     }
 }

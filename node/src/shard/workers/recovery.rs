@@ -31,7 +31,7 @@ pub(super) struct Waiter {
 
 /// A shard's state for the workers' sessions.
 #[derive(Default)]
-pub(super) struct Sessions {
+pub(crate) struct Sessions {
     pub(super) received: Received,
     pub(super) attempts: Attempts,
     pub(super) connects: Connects,

@@ -14,11 +14,11 @@ use protocol::{engine::session::CloseReason, socketio::Encoded};
 use tokio::sync::oneshot;
 
 use super::{
-    Workers,
     admission::{self, Admission},
+    cancellation::end_attempt,
     closing::close,
     delivery::Message,
-    host::{Host, Parts},
+    host::Host,
     membership::Membership,
     recovery::{Attempt, Taken, Waiter},
     tracker::Tracker,
@@ -60,37 +60,38 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Passes a CONNECT to the connection's worker. If the client requests a session and `may_recover` is set, an
     /// attempt to recover that session comes first.
     pub(crate) fn connect(&mut self, socket: SocketRef, auth: Option<&str>, connect: Encoded, may_recover: bool) {
-        let Parts { env, clients, workers, .. } = self.gateway.parts();
-        let Some(hello) = workers.connections.get(socket.key).map(|owned| owned.link.hello()) else { return };
+        let Some(hello) = self.gateway.connections().get(socket.key).map(|owned| owned.link.hello()) else { return };
         if hello.recovery_ms > 0 {
-            let credentials = clients.credentials(socket.key, auth);
-            workers.sessions.connects.insert(&socket, credentials);
+            let window = self.gateway.env().settings.config.workers.recovery_window_for(hello.recovery_ms);
+            let (credentials, mode) =
+                (self.gateway.clients().credentials(socket.key, auth), Mode::Worker { recover: hello.recover });
+            let sessions = self.gateway.sessions_mut();
+            sessions.connects.insert(&socket, credentials);
             match RecoveryIntent::of_worker_client(auth).filter(|_| may_recover) {
-                Some(RecoveryIntent::Recover { pid, token }) if workers.sessions.connects.may_look_up(socket.key) => {
-                    let window = env.settings.config.workers.recovery_window_for(hello.recovery_ms);
-                    let (credentials, mode) = (credentials.hash_for(&pid), Mode::Worker { recover: hello.recover });
+                Some(RecoveryIntent::Recover { pid, token }) if sessions.connects.may_look_up(socket.key) => {
+                    let credentials = credentials.hash_for(&pid);
                     let claimant = Claimant { socket, pid, token, window, credentials, mode };
-                    workers.sessions.attempts.insert(claimant.clone(), connect);
+                    sessions.attempts.insert(claimant.clone(), connect);
                     return self.gateway.spawn_recovery(claimant);
                 }
                 Some(RecoveryIntent::Recover { .. }) => {
-                    env.context.metrics.recoveries.of(RecoveryResult::Unknown).inc();
+                    self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Unknown).inc();
                     warn_limited!("not looking for a session: its client has requested too many that do not exist");
                 }
                 Some(RecoveryIntent::Begin) | None => {}
             }
         }
         let SocketRef { key, namespace, socket } = &socket;
-        workers.connections.notify(*key, |conn| Event::Enter { conn, namespace, socket, packet: &connect });
+        self.gateway.connections().notify(*key, |conn| Event::Enter { conn, namespace, socket, packet: &connect });
     }
 
     /// Continues the attempts that have waited for this shard to apply the workers' operations.
     pub(crate) fn wake_caught_up(&mut self) {
-        for waiter in self.gateway.parts().workers.sessions.take_waiters() {
-            self.gateway.parts().workers.sessions.received.refresh();
+        for waiter in self.gateway.sessions_mut().take_waiters() {
+            self.gateway.sessions_mut().received.refresh();
             match self.has_applied(&waiter.socket, &waiter.positions) {
                 Ok(true) => _ = waiter.done.send(()),
-                Ok(false) => self.gateway.parts().workers.sessions.add_waiter(waiter),
+                Ok(false) => self.gateway.sessions_mut().add_waiter(waiter),
                 Err(_) => {}
             }
         }
@@ -103,20 +104,18 @@ impl<'a, G: Host> Restorer<'a, G> {
 
     /// Has the worker's middleware find the client's user. The reply fails if the worker cannot do that.
     pub(crate) fn verify(&mut self, socket: &SocketRef) -> oneshot::Receiver<Option<ByteString>> {
-        let (Workers { sessions, connections, .. }, (to, reply)) = (self.gateway.parts().workers, oneshot::channel());
-        let can_verify = connections.get(socket.key).is_some_and(|owned| owned.link.hello().knows_users());
-        if let Some(attempt) = sessions.attempts.get_mut(socket).filter(|_| can_verify) {
+        let (to, reply) = oneshot::channel();
+        let can_verify = self.gateway.connections().get(socket.key).is_some_and(|it| it.link.hello().knows_users());
+        if let Some(attempt) = self.gateway.sessions_mut().attempts.get_mut(socket).filter(|_| can_verify) {
             (attempt.verifying, attempt.was_verified) = (Some(to), true);
-            let (SocketRef { key, namespace, socket }, packet) = (socket, &attempt.connect);
-            connections.notify(*key, |conn| Event::Verify { conn, namespace, socket, packet });
+            let (SocketRef { key, namespace, socket }, packet) = (socket, &attempt.connect.clone());
+            self.gateway.connections().notify(*key, |conn| Event::Verify { conn, namespace, socket, packet });
         }
         reply
     }
 
     pub(super) fn handle_verified(&mut self, socket: &SocketRef, user: Option<ByteString>) {
-        if let Some(to) =
-            self.gateway.parts().workers.sessions.attempts.get_mut(socket).and_then(|it| it.verifying.take())
-        {
+        if let Some(to) = self.gateway.sessions_mut().attempts.get_mut(socket).and_then(|it| it.verifying.take()) {
             reply(to, user);
         }
     }
@@ -130,13 +129,13 @@ impl<'a, G: Host> Restorer<'a, G> {
         self.check(socket)?;
         let gateway = &mut *self.gateway;
         for room in rooms {
-            let id = gateway.parts().rooms.find_or_create(room);
-            gateway.parts().rooms.get_mut(id).into_iter().for_each(|room| room.joining += 1);
-            gateway.parts().workers.sessions.attempts.watch(socket, room);
-            gateway.parts().workers.note_member(room, socket.key);
+            let id = gateway.rooms_mut().find_or_create(room);
+            gateway.rooms_mut().get_mut(id).into_iter().for_each(|room| room.joining += 1);
+            gateway.sessions_mut().attempts.watch(socket, room);
+            gateway.note_member(room, socket.key);
         }
         // Operations on these rooms up to here may have been routed past this shard, so they must be in the replay.
-        Ok(gateway.workers().sessions.received.routed())
+        Ok(gateway.sessions().received.routed())
     }
 
     /// Reads a watched room's history. Returns `None` for a room that can have none.
@@ -152,16 +151,16 @@ impl<'a, G: Host> Restorer<'a, G> {
 
     /// Completes when [`Restorer::has_applied`] holds, and fails when the attempt is cancelled.
     pub(crate) fn catch_up(&mut self, socket: &SocketRef, positions: Positions) -> oneshot::Receiver<()> {
-        let (Parts { workers, env, .. }, (done, reply)) = (self.gateway.parts(), oneshot::channel());
+        let (env, (done, reply)) = (self.gateway.env(), oneshot::channel());
         let _wildcard = env.context.workers.room_index().wildcard(env.shard.into());
-        workers.sessions.add_waiter(Waiter { socket: socket.clone(), positions, done, _wildcard });
+        self.gateway.sessions_mut().add_waiter(Waiter { socket: socket.clone(), positions, done, _wildcard });
         reply
     }
 
     /// Whether this shard has applied the operations on the watched rooms up to `positions`, as far as it ever will.
     fn has_applied(&self, socket: &SocketRef, positions: &Positions) -> Result<bool> {
-        let (attempt, received) = (self.attempt(socket)?, &self.gateway.workers().sessions.received);
-        let (applied, linked) = (self.gateway.workers().applied(|room| attempt.watches(room)), received.linked());
+        let (attempt, received) = (self.attempt(socket)?, &self.gateway.sessions().received);
+        let (applied, linked) = (self.applied(attempt), received.linked());
         let is_final = |source, position| position == received.of(source) && !linked.contains(&source);
         Ok(applied.iter().all(|(source, position)| position >= positions.of(source) || is_final(source, position)))
     }
@@ -174,29 +173,31 @@ impl<'a, G: Host> Restorer<'a, G> {
         entries: &Entries,
         claim: u64,
     ) -> Result<Record> {
-        let Parts { workers, env, .. } = self.gateway.parts();
-        let source = workers.connections.get(socket.key).ok_or(CANCELLED)?.link.hello().source();
-        taken.session.take_over(entries, claim, env.context.node.0, (source, workers.sessions.received.of(source)));
+        let source = self.gateway.connections().get(socket.key).ok_or(CANCELLED)?.link.hello().source();
+        let owner = (source, self.gateway.sessions().received.of(source));
+        taken.session.take_over(entries, claim, self.gateway.env().context.node.0, owner);
         let record = taken.session.to_record(Kind::Live);
-        workers.sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.taken = Some(taken);
+        self.gateway.sessions_mut().attempts.get_mut(socket).ok_or(CANCELLED)?.taken = Some(taken);
         Ok(record)
     }
 
     /// Passes the CONNECT to the worker, with the session if it can be recovered.
     pub(crate) fn conclude(&mut self, socket: &SocketRef, prepared: Result<()>) {
         let result = prepared.and_then(|()| self.replay(self.attempt(socket)?));
-        let workers = self.gateway.parts().workers;
-        let Some(Attempt { connect, taken, offered, .. }) = workers.sessions.attempts.get_mut(socket) else { return };
-        let namespace = &socket.namespace;
+        let Ok(Attempt { connect, taken, .. }) = self.attempt(socket) else { return };
+        let (connections, namespace) = (self.gateway.connections(), &socket.namespace);
         match result.and_then(|replay| Ok((replay, taken.as_ref().ok_or(CANCELLED)?))) {
             Ok((replay, Taken { session: claimed, .. })) => {
                 let (id, claim, state) = (&claimed.query().socket, claimed.claim(), replay.trail.state());
-                *offered = admission::for_worker(replay.rooms.keys().map(String::as_str), id);
-                let restore = Restore { namespace, socket: id, claim, rooms: offered, state, connect };
-                workers.connections.notify(socket.key, |conn| Event::Restore(conn, &restore));
+                let offered = admission::for_worker(replay.rooms.keys().map(String::as_str), id);
+                let restore = Restore { namespace, socket: id, claim, rooms: &offered, state, connect };
+                connections.notify(socket.key, |conn| Event::Restore(conn, &restore));
+                if let Some(attempt) = self.gateway.sessions_mut().attempts.get_mut(socket) {
+                    attempt.offered = offered;
+                }
             }
             Err(why) => {
-                workers.connections.notify(socket.key, |conn| Event::Enter {
+                connections.notify(socket.key, |conn| Event::Enter {
                     conn,
                     namespace,
                     socket: &socket.socket,
@@ -207,23 +208,27 @@ impl<'a, G: Host> Restorer<'a, G> {
         }
     }
 
+    /// The positions up to which this shard has applied the operations on an attempt's rooms.
+    fn applied(&self, attempt: &Attempt) -> Positions {
+        self.gateway.order().applied(&self.gateway.sessions().received.all(), |room| attempt.watches(room))
+    }
+
     fn attempt(&self, socket: &SocketRef) -> Result<&Attempt> {
-        self.gateway.workers().sessions.attempts.get(socket).ok_or(CANCELLED)
+        self.gateway.sessions().attempts.get(socket).ok_or(CANCELLED)
     }
 
     /// What the session has missed up to this moment on this shard.
     fn replay(&self, attempt: &Attempt) -> Result<Replay> {
-        let (workers, env) = (self.gateway.workers(), self.gateway.env());
+        let (sequencer, env) = (self.gateway.order().sequencer(), self.gateway.env());
         let Taken { session: claimed, remote, .. } = attempt.taken.as_ref().ok_or(CANCELLED)?;
         let local = env.context.workers.journal().excerpt(claimed.query()).ok_or(RecoveryResult::TooMuch)?;
         let entries = claimed.prove([&local].into_iter().chain(remote))?;
-        let applied = workers.applied(|room| attempt.watches(room));
+        let applied = self.applied(attempt);
         // The journal is ahead of the shard.
         let unfinished =
             local.spans.iter().filter(|span| span.ended_us.is_none() || applied.of(span.source) < span.upto);
         let limit = unfinished.map(|span| (span.source, applied.of(span.source))).collect();
-        let replay =
-            Replay::of(claimed, &entries, &attempt.frames(|room| workers.sequencer.oldest_offset(room))?, &limit)?;
+        let replay = Replay::of(claimed, &entries, &attempt.frames(|room| sequencer.oldest_offset(room))?, &limit)?;
         let is_watched = |name: &String| attempt.watches(&RoomKey::new(&claimed.query().namespace, name));
         if replay.visited.keys().all(is_watched) { Ok(replay) } else { Err(RecoveryResult::Unfenced) }
     }
@@ -248,7 +253,7 @@ impl<G: Host> Restorer<'_, G> {
         let is_free = self.gateway.clients().connection_of_socket(&socket.socket).is_none();
         match result.and_then(|replay| if is_free { Ok(replay) } else { Err(RecoveryResult::Taken) }) {
             Ok(replay) => {
-                if let Some(saved) = self.gateway.parts().workers.connections.saved_mut(socket.key) {
+                if let Some(saved) = self.gateway.connections_mut().saved_mut(socket.key) {
                     saved.rename(&reserved.socket, socket.socket.clone());
                 }
                 // The worker may not know the private id, which is in no saved state.
@@ -257,7 +262,7 @@ impl<G: Host> Restorer<'_, G> {
                     self.restore(&socket, session, replay);
                     Admission::new(self.gateway, self.now).reconcile(&socket, &offered, &admit.rooms);
                     self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
-                    self.end(reserved, None);
+                    end_attempt(self.gateway, reserved, None, self.now);
                 }
             }
             // The worker already has the socket, so the client must reconnect to get a new one.
@@ -273,7 +278,7 @@ impl<G: Host> Restorer<'_, G> {
         trail.note_recovery(clock::wall_us());
         let (gateway, owner) = (&mut *self.gateway, trail.owner());
         for room in rooms.values() {
-            let id = gateway.parts().rooms.find_or_create(&RoomKey::new(&socket.namespace, &room.name));
+            let id = gateway.rooms_mut().find_or_create(&RoomKey::new(&socket.namespace, &room.name));
             session.rooms.push(JoinedRoom { room: id, fence: room.fence, options: room.manner });
         }
         let joined = session.rooms.clone();
@@ -285,13 +290,13 @@ impl<G: Host> Restorer<'_, G> {
         Tracker::new(gateway, self.now).prune_token(socket);
         for event in &events {
             let stored = event.stored.as_ref().map(|(room, at)| (room, *at));
-            gateway.parts().delivery().send(
+            gateway.delivery().send(
                 socket.key,
                 &socket.namespace,
                 Message { stored, source: event.source, ..Message::of(&event.frames) },
             );
         }
-        gateway.parts().tally.deliveries += events.len() as u64;
+        gateway.tally().deliveries += events.len() as u64;
         Tracker::new(gateway, self.now).note_owner(socket, owner);
     }
 
@@ -299,7 +304,7 @@ impl<G: Host> Restorer<'_, G> {
     /// report ends by itself, and closing it would drop the joins of a handler that still runs.
     pub(crate) fn evict(&mut self, id: &ByteString, claim: u64) {
         if let Some(key) = self.holder_of(id, claim)
-            && self.gateway.workers().connections.parks_after(key).is_none()
+            && self.gateway.connections().parks_after(key).is_none()
         {
             close(self.gateway, key, CloseReason::TransportClose, self.now);
         }
@@ -307,10 +312,10 @@ impl<G: Host> Restorer<'_, G> {
 
     /// The connection that has a socket, or is about to get it, under a claim before `claim`.
     fn holder_of(&mut self, id: &ByteString, claim: u64) -> Option<ConnKey> {
-        let Parts { clients, workers, .. } = self.gateway.parts();
+        let clients = self.gateway.clients_mut();
         let socket =
             clients.find_socket(id).filter(|socket| clients.recovery_mut(socket).is_some_and(|it| it.claim < claim));
-        socket.map(|socket| socket.key).or_else(|| workers.sessions.attempts.holder_of(id, claim))
+        socket.map(|socket| socket.key).or_else(|| self.gateway.sessions().attempts.holder_of(id, claim))
     }
 
     /// Gives a new session to a client whose middleware has named another user than the session's.
@@ -327,51 +332,26 @@ impl<G: Host> Restorer<'_, G> {
         let Some((socket, true)) = self.offered(key, namespace) else { return false };
         self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Ended).inc();
         warn_limited!("ending a session: the middleware accepted its client's new credentials only once");
-        self.end(&socket, Some(Kind::Ended));
+        end_attempt(self.gateway, &socket, Some(Kind::Ended), self.now);
         close(self.gateway, key, CloseReason::Rebalanced, self.now);
         true
     }
 
     /// The attempt that holds its session, and whether its CONNECT was verified.
     fn offered(&self, key: ConnKey, namespace: &str) -> Option<(SocketRef, bool)> {
-        let attempt = self.gateway.workers().sessions.attempts.in_namespace(key, namespace)?;
+        let attempt = self.gateway.sessions().attempts.in_namespace(key, namespace)?;
         attempt.taken.is_some().then(|| (attempt.claimant.socket.clone(), attempt.was_verified))
-    }
-
-    /// Forgets a CONNECT that will not be admitted. Its session is left to the client's next attempt.
-    pub(crate) fn cancel(&mut self, socket: &SocketRef) {
-        self.gateway.parts().workers.sessions.connects.refuse(socket);
-        self.end(socket, Some(Kind::Away));
-    }
-
-    pub(crate) fn cancel_all(&mut self, key: ConnKey) {
-        let sockets: Vec<SocketRef> = self.gateway.workers().sessions.attempts.of_connection(key).cloned().collect();
-        sockets.iter().for_each(|socket| self.cancel(socket));
-        self.gateway.parts().workers.sessions.connects.remove_connection(key);
     }
 
     fn fail(&mut self, socket: &SocketRef, why: RecoveryResult) {
         if why == RecoveryResult::Unknown {
-            self.gateway.parts().workers.sessions.connects.note_unknown(socket);
+            self.gateway.sessions_mut().connects.note_unknown(socket);
         }
         // The workers may still hold this session.
         if why != RecoveryResult::Unknown || !self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
             self.gateway.env().context.metrics.recoveries.of(why).inc();
             warn_limited!(why = why.as_str(), "a worker's session could not be recovered; its client gets a new one");
         }
-        self.end(socket, Some(Kind::Away));
-    }
-
-    /// Removes an attempt. If it holds its session, writes a last record of this kind.
-    fn end(&mut self, socket: &SocketRef, last_record: Option<Kind>) {
-        let Some(attempt) = self.gateway.parts().workers.sessions.attempts.remove(socket) else { return };
-        if let Some((Taken { id, session, .. }, kind)) = attempt.taken.as_ref().zip(last_record) {
-            self.gateway.write_last_record(socket, id, &session.to_record(kind), self.now);
-        }
-        for room in attempt.rooms() {
-            let Some(id) = self.gateway.rooms().find(room) else { continue };
-            self.gateway.parts().rooms.get_mut(id).into_iter().for_each(|room| room.joining -= 1);
-            self.gateway.release_room(id, self.now);
-        }
+        end_attempt(self.gateway, socket, Some(Kind::Away), self.now);
     }
 }

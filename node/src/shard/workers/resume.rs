@@ -7,6 +7,7 @@
 //! | `moves` | The phase of each move |
 //! | `placement` | Which worker takes a connection, and which one has too many |
 //! | `balance` | When the load is evened out, and the trials before that |
+//! | `stickiness` | Whether a key stays with its worker when another is added |
 //! | `origins` | The old workers that wait for the result of a move |
 //!
 //! Invariants:
@@ -20,9 +21,11 @@ mod moves;
 mod origins;
 pub(super) mod placement;
 mod saved;
+mod stickiness;
 
+pub(crate) use self::{balance::Balance, departures::Evacuations, stickiness::Stickiness};
 pub(super) use self::{
-    balance::{Balance, Trial},
+    balance::Trial,
     departures::Departures,
     moves::{Moves, Phase, Plan},
     origins::Origins,

@@ -32,7 +32,7 @@ pub(super) fn audience(target: &Target) -> Vec<RoomKey> {
 
 /// A read-only view for resolving room names.
 #[derive(Clone, Copy)]
-pub(super) struct Selector<'a> {
+pub(crate) struct Selector<'a> {
     pub(super) clients: &'a Clients,
     pub(super) rooms: &'a Rooms,
     pub(super) connections: &'a Connections,

@@ -1,6 +1,6 @@
-//! The subscriptions to rooms that await their replies, each with its purpose.
+//! The subscriptions to rooms that await their replies, each with its purpose, and those that are to be repeated.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc, time::Instant};
 
 use mesh::{room::RoomKey, slot::History};
 use tokio::sync::oneshot;
@@ -47,4 +47,42 @@ pub(super) struct HistoryJoin {
     pub(super) range: Range,
     /// Dropping it lets the worker's later operations run.
     pub(super) _share: Option<Share>,
+}
+
+/// The subscriptions that are repeated at the next tick.
+#[derive(Default)]
+pub(crate) struct Retries {
+    failed: HashSet<RoomKey>,
+    /// Joins with history that wait for their worker's last publish to be committed.
+    postponed: Vec<(RoomKey, HistoryJoin)>,
+    /// When the first of those needs a tick.
+    due: Option<Instant>,
+}
+
+impl Retries {
+    pub(super) fn note_failed(&mut self, room: RoomKey) {
+        self.failed.insert(room);
+    }
+
+    pub(super) fn take_failed(&mut self) -> HashSet<RoomKey> {
+        std::mem::take(&mut self.failed)
+    }
+
+    pub(super) fn postpone(&mut self, room: RoomKey, join: HistoryJoin, until: Instant) {
+        self.postponed.push((room, join));
+        self.due.get_or_insert(until);
+    }
+
+    pub(super) fn take_postponed(&mut self) -> Vec<(RoomKey, HistoryJoin)> {
+        self.due = None;
+        std::mem::take(&mut self.postponed)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.due
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.failed.is_empty() && self.postponed.is_empty()
+    }
 }

@@ -10,11 +10,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use mesh::{room::RoomKey, slot::Position};
+use mesh::{
+    room::RoomKey,
+    slot::{Position, Want},
+};
 
 use super::{
-    host::{Parts, RoomHost},
-    membership::Membership,
+    host::RoomHost,
+    subscription::{Purpose, Subscription},
 };
 use crate::{
     runtime::clock,
@@ -48,7 +51,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
 
     /// Gives a socket its session, before it joins any room.
     pub(crate) fn open(&mut self, socket: &SocketRef, session: Session) {
-        if let Some(state) = self.gateway.parts().clients.socket_mut(socket) {
+        if let Some(state) = self.gateway.clients_mut().socket_mut(socket) {
             state.recovery = Some(Box::new(session));
             self.gateway.activate_session(socket, self.now);
         }
@@ -56,7 +59,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
 
     /// Records that a worker has admitted the socket.
     pub(crate) fn note_owner(&mut self, socket: &SocketRef, source: u64) {
-        let position = self.gateway.workers().sessions.received.of(source);
+        let position = self.gateway.sessions().received.of(source);
         if let Some(trail) = self.trail(socket) {
             trail.set_owner(source, position);
             self.checkpoint(socket, Checkpoint::default());
@@ -133,13 +136,13 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
 
     /// Records a room's position from the reply to a subscription, also for the members that have joined without one.
     pub(crate) fn note_subscribed(&mut self, id: RoomId, position: Position) {
-        let Parts { rooms, env, .. } = self.gateway.parts();
-        let Some(room) = rooms.get_mut(id) else { return };
+        let uptime = self.gateway.env().uptime_seconds(self.now);
+        let Some(room) = self.gateway.rooms_mut().get_mut(id) else { return };
         if room.position.is_some_and(|known| known.lineage == position.lineage && known.n > position.n) {
             return;
         }
         if room.position.replace(position).is_none() {
-            room.position_requested = env.uptime_seconds(self.now);
+            room.position_requested = uptime;
             let fence = self.fence(id);
             self.update_members(id, |session| {
                 if let Some(joined) = session.room_mut(id) {
@@ -151,10 +154,10 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
 
     /// Records that a room's members may have missed messages. A worker's client gets no notice, so it cannot recover.
     pub(crate) fn note_gap(&mut self, id: RoomId, position: Position) {
-        let Parts { rooms, workers, .. } = self.gateway.parts();
-        let Some(room) = rooms.get_mut(id) else { return };
+        let Some(room) = self.gateway.rooms_mut().get_mut(id) else { return };
         room.position = Some(position);
-        workers.sessions.attempts.note_gap(&room.key);
+        let room = room.key.clone();
+        self.gateway.sessions_mut().attempts.note_gap(&room);
         self.update_members(id, |session| session.trail.iter_mut().for_each(|trail| trail.void()));
     }
 
@@ -168,32 +171,31 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     /// Adds a checkpoint, so that the journals need not reach further back, and drops what the token no longer needs.
     pub(crate) fn renew(&mut self, socket: &SocketRef) {
         self.checkpoint_with_rooms(socket);
-        let Parts { workers, env, .. } = self.gateway.parts();
-        workers.sessions.received.expire(env.context.workers.journal().retention(), self.now);
-        let known = workers.sessions.received.all();
+        let retention = self.gateway.env().context.workers.journal().retention();
+        self.gateway.sessions_mut().received.expire(retention, self.now);
+        let known = self.gateway.sessions().received.all();
         self.trail(socket).into_iter().for_each(|trail| trail.retain_workers(|source| known.at(source).is_some()));
         self.prune_token(socket);
     }
 
     /// Drops the positions that belong to no room or worker of the session.
     pub(crate) fn prune_token(&mut self, socket: &SocketRef) {
-        let Parts { clients, rooms, workers, .. } = self.gateway.parts();
-        let Some(Session { trail: Some(trail), positions, rooms: joined, .. }) = clients.recovery_mut(socket) else {
-            return;
-        };
-        let known = workers.sessions.received.all();
+        let Some(joined) = self.rooms(socket) else { return };
+        let known = self.gateway.sessions().received.all();
         let mut keys: HashSet<u64> = known.iter().map(|(source, _)| source).collect();
-        for room in joined.iter().filter_map(|joined| rooms.get(joined.room)) {
+        for room in joined.into_iter().filter_map(|id| self.gateway.rooms().get(id)) {
             keys.extend(room.position.map(|at| room_hash(&room.key, at.lineage)));
             keys.extend(known.iter().map(|(source, _)| unordered_key(&room.key, source)));
         }
-        positions.retain(|key| keys.contains(&key) || trail.names(key));
+        if let Some(Session { trail: Some(trail), positions, .. }) = self.session(socket) {
+            positions.retain(|key| keys.contains(&key) || trail.names(key));
+        }
     }
 
     /// Schedules [`Tracker::renew`] for every session of this shard.
     pub(crate) fn renew_all(&mut self) {
         let gateway = &*self.gateway;
-        let sockets = gateway.workers().connections.keys().flat_map(|key| gateway.clients().sockets_of(key));
+        let sockets = gateway.connections().keys().flat_map(|key| gateway.clients().sockets_of(key));
         let has_session = |socket: &SocketRef| gateway.clients().socket(socket).is_some_and(|it| it.recovery.is_some());
         for (index, socket) in (0..).zip(sockets.filter(has_session).collect::<Vec<_>>()) {
             self.gateway.schedule_checkpoint(self.now + RENEW_STEP * index, &socket);
@@ -202,20 +204,20 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
 
     /// Writes the records that have changed in this turn.
     pub(crate) fn write_records(&mut self) {
-        for socket in self.gateway.parts().workers.sessions.take_unwritten() {
+        for socket in self.gateway.sessions_mut().take_unwritten() {
             self.gateway.write_record(&socket, self.now);
         }
     }
 
     fn refresh_position(&mut self, id: RoomId) {
         let uptime = self.gateway.env().uptime_seconds(self.now);
-        if let Some(room) = self.gateway.parts().rooms.get_mut(id)
+        if let Some(room) = self.gateway.rooms_mut().get_mut(id)
             && room.position.is_some()
             && uptime.saturating_sub(room.position_requested) >= POSITION_AGE_SECONDS
         {
             room.position_requested = uptime;
             let room = room.key.clone();
-            Membership::new(self.gateway, self.now).refresh(room);
+            self.gateway.subscribe(Subscription { room, purpose: Purpose::Members }, Want::Settled, self.now);
         }
     }
 
@@ -243,23 +245,25 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
         if self.trail(socket).is_none() {
             return;
         }
-        self.gateway.parts().fanout().deliver_socket(socket, DisconnectScope::Namespace);
-        let Parts { clients, rooms, workers, env, .. } = self.gateway.parts();
-        let Some(Session { trail: Some(trail), positions, .. }) = clients.recovery_mut(socket) else { return };
-        workers.sessions.received.refresh();
+        self.gateway.fanout().deliver_socket(socket, DisconnectScope::Namespace);
+        self.gateway.sessions_mut().received.refresh();
+        let (rooms, received) = (self.gateway.rooms(), &self.gateway.sessions().received);
+        let (received, linked) = (received.all(), received.linked());
         let is_in = |room: &RoomKey| {
             room.namespace() == &*socket.namespace
                 && rooms.find(room).and_then(|id| rooms.get(id)).is_some_and(|room| room.is_recoverable(&socket.key))
         };
-        (next.time_us, next.owner, next.applied) = (clock::wall_us(), trail.owner(), workers.applied(is_in));
+        (next.time_us, next.applied) = (clock::wall_us(), self.gateway.order().applied(&received, is_in));
+        let received_us = next.time_us.saturating_sub(clock::micros(self.gateway.env().settings.heartbeat()));
+        let Some(Session { trail: Some(trail), positions, .. }) = self.session(socket) else { return };
+        next.owner = trail.owner();
         for (source, applied) in next.applied.iter() {
             // The socket has joined a room in which an earlier operation waits. The token will not show that event.
-            if applied < positions.of(source) && applied < workers.sessions.received.of(source) {
+            if applied < positions.of(source) && applied < received.of(source) {
                 next.required.advance(source, positions.of(source) + 1);
             }
         }
-        let received_us = next.time_us.saturating_sub(clock::micros(env.settings.heartbeat()));
-        trail.push(next, positions, workers.sessions.received.linked(), received_us);
+        trail.push(next, positions, linked, received_us);
         self.mark_changed(socket);
     }
 
@@ -267,7 +271,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     fn fence(&self, id: RoomId) -> Option<Fence> {
         let room = self.gateway.rooms().get(id)?;
         let Position { lineage, n } = room.position?;
-        let oldest = self.gateway.workers().sequencer.oldest_offset(&room.key);
+        let oldest = self.gateway.order().sequencer().oldest_offset(&room.key);
         Some(Fence { lineage, n: oldest.map_or(n, |oldest| n.min(oldest.saturating_sub(1))) })
     }
 
@@ -292,12 +296,12 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     pub(super) fn mark_changed(&mut self, socket: &SocketRef) {
         if let Some(session) = self.session(socket) {
             session.mark_changed();
-            self.gateway.parts().workers.sessions.mark_unwritten(socket.clone());
+            self.gateway.sessions_mut().mark_unwritten(socket.clone());
         }
     }
 
     fn session(&mut self, socket: &SocketRef) -> Option<&mut Session> {
-        self.gateway.parts().clients.recovery_mut(socket).filter(|session| session.trail.is_some())
+        self.gateway.clients_mut().recovery_mut(socket).filter(|session| session.trail.is_some())
     }
 
     fn trail(&mut self, socket: &SocketRef) -> Option<&mut Trail> {

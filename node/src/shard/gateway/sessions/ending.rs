@@ -21,17 +21,17 @@ use crate::{
 impl Gateway {
     /// Reports to the connection's worker, if it has one, the limit for which the connection is about to be closed.
     pub(crate) fn explain_close(&self, key: ConnKey, why: RejectReason) {
-        self.workers.connections().notify_cause(key, why.description());
+        self.workers.connections.notify_cause(key, why.description());
     }
 
     /// Ends a session from the server's side.
     pub(in crate::shard::gateway) fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
         let Some(connection) = self.clients.get_mut(key) else { return };
         let first_reason = connection.limiter.lingers().map(|(reason, _)| reason);
-        if let Some(first_reason) = first_reason.or_else(|| self.workers.connections().parks_after(key)) {
+        if let Some(first_reason) = first_reason.or_else(|| self.workers.connections.parks_after(key)) {
             return self.remove_connection(key, first_reason, now);
         }
-        self.workers.connections_mut().abort_graceful_close(key);
+        self.workers.connections.abort_graceful_close(key);
         // A closed polling session remains until its last poll, so clear its deadlines: an expired one would fire
         // repeatedly until then.
         connection.auth_deadline = None;

@@ -5,9 +5,12 @@
 //!
 //! Invariant: however slow the workers are, every connection is due within the window plus [`OVERRUN_MAX`].
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
-use crate::runtime::pace::Pace;
+use crate::{formats::conn_key::ConnKey, runtime::pace::Pace, worker::link::LinkId};
 
 /// How long moves follow only the workers' speed. The rest is then spread over the window. A worker waits for 5 s
 /// beyond its window, of which the last handlers need one.
@@ -15,6 +18,31 @@ const OVERRUN_MAX: Duration = Duration::from_secs(3);
 /// The bounds of the number of moves in progress.
 const BATCH_MIN: usize = 16;
 const BATCH_MAX: usize = 256;
+
+/// The connections that remain to be moved or closed, for each worker that stops or is gone.
+#[derive(Default)]
+pub(crate) struct Evacuations(BTreeMap<LinkId, Departures<ConnKey>>);
+
+impl Evacuations {
+    pub(crate) fn insert(&mut self, link: LinkId, departures: Departures<ConnKey>) {
+        self.0.insert(link, departures);
+    }
+
+    pub(crate) fn contains(&self, link: LinkId) -> bool {
+        self.0.contains_key(&link)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// As [`Departures::take_due`], for all workers.
+    pub(crate) fn take_due(&mut self, busy: usize, now: Instant) -> Vec<ConnKey> {
+        let due = self.0.values_mut().flat_map(|departures| departures.take_due(busy, now)).collect();
+        self.0.retain(|_, departures| !departures.is_empty());
+        due
+    }
+}
 
 /// The connections that remain with one worker.
 pub(crate) struct Departures<K> {

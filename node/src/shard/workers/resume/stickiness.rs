@@ -12,7 +12,7 @@ const LOST_MAX: usize = 256;
 
 /// One shard's view of that.
 #[derive(Default)]
-pub(super) struct Stickiness {
+pub(crate) struct Stickiness {
     has_old_workers: bool,
     has_old_nodes: bool,
     /// The workers whose link has ended without `STOP`, with that link. They may still have keys through other nodes.
@@ -21,16 +21,16 @@ pub(super) struct Stickiness {
 
 impl Stickiness {
     /// Whether this worker keeps its keys. A standby gives them up to any other worker.
-    pub(super) fn applies_to(&self, link: &Link) -> bool {
+    pub(crate) fn applies_to(&self, link: &Link) -> bool {
         !self.has_old_workers && !self.has_old_nodes && link.takes_clients() && !link.hello().standby
     }
 
     /// Returns whether an old node has appeared.
-    pub(super) fn note_old_nodes(&mut self, any: bool) -> bool {
+    pub(crate) fn note_old_nodes(&mut self, any: bool) -> bool {
         !std::mem::replace(&mut self.has_old_nodes, any) && any
     }
 
-    pub(super) fn note_unlinked(&mut self, link: &Link) {
+    pub(crate) fn note_unlinked(&mut self, link: &Link) {
         if !link.is_stopping() {
             self.lost.truncate(LOST_MAX - 1);
             self.lost.push_front((link.hello().id.clone(), link.id()));
@@ -38,7 +38,7 @@ impl Stickiness {
     }
 
     /// Returns the lost workers that are back. This node has given their keys to others, so those must be placed again.
-    pub(super) fn note_workers(&mut self, links: &[Arc<Link>]) -> Vec<LinkId> {
+    pub(crate) fn note_workers(&mut self, links: &[Arc<Link>]) -> Vec<LinkId> {
         self.has_old_workers = links.iter().any(|link| link.is_serving() && !link.hello().knows_handovers());
         let mut returned = Vec::new();
         self.lost.retain(|(id, lost)| {

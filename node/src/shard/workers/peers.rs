@@ -1,0 +1,126 @@
+//! The workers' links, as one shard has seen them begin and end.
+
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
+
+use crate::{
+    metrics::{Direction, Metrics},
+    worker::{
+        link::{Link, LinkId},
+        route::RouteKey,
+    },
+};
+
+struct Peer {
+    link: Arc<Link>,
+    /// The number of the last broadcast that this shard has applied, for the sessions that workers hold themselves.
+    seq: u64,
+    /// When the closing window ends.
+    stop_by: Option<Instant>,
+    unlinked_at: Option<Instant>,
+}
+
+/// The links of one shard. A link that has ended stays until it is [removed](Peers::remove).
+#[derive(Default)]
+pub(crate) struct Peers {
+    peers: BTreeMap<LinkId, Peer>,
+    routes_by_namespace: bool,
+}
+
+impl Peers {
+    pub(super) fn new(routes_by_namespace: bool) -> Peers {
+        Peers { routes_by_namespace, ..Peers::default() }
+    }
+
+    pub(super) fn insert(&mut self, link: Arc<Link>) {
+        self.peers.insert(link.id(), Peer { seq: link.hello().seq, link, stop_by: None, unlinked_at: None });
+    }
+
+    /// Records that a link has passed on its last command.
+    pub(super) fn unlink(&mut self, id: LinkId, now: Instant) -> Option<Arc<Link>> {
+        let peer = self.peers.get_mut(&id)?;
+        peer.unlinked_at = Some(now);
+        Some(peer.link.clone())
+    }
+
+    pub(super) fn remove(&mut self, id: LinkId) {
+        self.peers.remove(&id);
+    }
+
+    pub(super) fn get(&self, id: LinkId) -> Option<&Arc<Link>> {
+        self.peers.get(&id).map(|peer| &peer.link)
+    }
+
+    /// All links, oldest first.
+    pub(super) fn links(&self) -> impl Iterator<Item = &Arc<Link>> + Clone {
+        self.peers.values().map(|peer| &peer.link)
+    }
+
+    /// The links that have not ended, oldest first.
+    pub(super) fn running(&self) -> Vec<Arc<Link>> {
+        self.links().filter(|link| !link.has_ended()).cloned().collect()
+    }
+
+    /// Whether commands can still arrive from a link.
+    pub(super) fn is_linked(&self, id: LinkId) -> bool {
+        self.peers.get(&id).is_some_and(|peer| peer.unlinked_at.is_none())
+    }
+
+    /// The links that have ended, each with the time of its end.
+    pub(super) fn unlinked(&self) -> impl Iterator<Item = (LinkId, Instant)> {
+        self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.unlinked_at?)))
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.unlinked().next().is_none()
+    }
+
+    pub(super) fn stop_by(&self, id: LinkId) -> Option<Instant> {
+        self.peers.get(&id)?.stop_by
+    }
+
+    pub(super) fn set_stop_by(&mut self, id: LinkId, end: Instant) {
+        self.peers.entry(id).and_modify(|peer| peer.stop_by = Some(end));
+    }
+
+    /// Sends the queued frames. Under load a turn has frames for many links, whose tasks then combine those of all
+    /// shards in one write each.
+    pub(super) fn flush(&self, metrics: &Metrics) {
+        let mut links = self.links().filter(|link| link.queued_bytes() > 0);
+        match (links.next(), links.next()) {
+            (Some(only), None) => {
+                metrics.worker_bytes.of(Direction::Out).inc_by(only.flush_directly() as u64);
+            }
+            (first, second) => first.into_iter().chain(second).chain(links).for_each(|link| link.flush()),
+        }
+    }
+}
+
+/// The keys of `workers.route_by`.
+impl Peers {
+    pub(super) fn routes_by_namespace(&self) -> bool {
+        self.routes_by_namespace
+    }
+
+    pub(super) fn worker_for(&self, route: RouteKey) -> Option<&Arc<Link>> {
+        route.worker(self.links())
+    }
+
+    /// Whether a key belongs to another worker than `link`.
+    pub(super) fn is_elsewhere(&self, route: RouteKey, link: &Link) -> bool {
+        self.worker_for(route).is_some_and(|worker| worker.id() != link.id())
+    }
+}
+
+/// The sessions that workers hold themselves.
+impl Peers {
+    pub(super) fn set_seq(&mut self, id: LinkId, seq: u64) {
+        self.peers.entry(id).and_modify(|peer| peer.seq = seq);
+    }
+
+    /// The token for a session of the worker `link`: the last applied number of each worker that has any.
+    pub(super) fn token(&self, link: LinkId) -> String {
+        let is_listed = |peer: &&Peer| peer.link.id() == link || (peer.seq > 0 && peer.unlinked_at.is_none());
+        let parts = self.peers.values().filter(is_listed).map(|peer| format!("{}-{}", peer.link.hello().id, peer.seq));
+        parts.collect::<Vec<_>>().join(".")
+    }
+}

@@ -1,0 +1,135 @@
+//! The parts of worker mode's state on one shard, and the work that they need in each turn.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
+
+use super::{
+    acks::GroupAcks,
+    connections::Connections,
+    delivery::Output,
+    handshakes::Handshakes,
+    interest::Interest,
+    order::Order,
+    peers::Peers,
+    recovery::Sessions,
+    resume::{Balance, Evacuations, Stickiness},
+    subscription::Retries,
+};
+use crate::{
+    config::route_by::RouteBy,
+    formats::conn_key::ConnKey,
+    runtime::clock,
+    shard::{connection::clients::Clients, env::Env, room::Rooms},
+    worker::rooms::unescape,
+};
+
+/// How often timeouts are checked while anything waits.
+const TICK: Duration = Duration::from_millis(50);
+
+/// The parts stay empty while `workers.enabled` is off. The gateway lends them singly, through the traits in `host`.
+#[derive(Default)]
+pub(crate) struct Workers {
+    pub(crate) peers: Peers,
+    pub(crate) interest: Interest,
+    pub(crate) handshakes: Handshakes,
+    pub(crate) connections: Connections,
+    pub(crate) order: Order,
+    pub(crate) output: Output,
+    pub(crate) acks: GroupAcks,
+    pub(crate) retries: Retries,
+    pub(crate) evacuations: Evacuations,
+    pub(crate) balance: Balance,
+    pub(crate) stickiness: Stickiness,
+    pub(crate) sessions: Sessions,
+    enabled: bool,
+    /// This shard's part of the gauge of held connections.
+    reported_held: i64,
+    next_tick: Option<Instant>,
+}
+
+impl Workers {
+    pub(crate) fn new(env: &Env) -> Workers {
+        Workers {
+            enabled: env.settings.config.workers.enabled,
+            peers: Peers::new(env.settings.config.workers.route_by == Some(RouteBy::Namespace)),
+            interest: Interest::new(env.context.workers.room_index().clone(), env.shard),
+            connections: Connections::new(env.shard),
+            ..Workers::default()
+        }
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    /// Takes a committed frame if it has to be ordered with the workers' operations. Returns whether it did.
+    pub(crate) fn take_frame(&mut self, frame: &Arc<Frame>, rooms: &mut Rooms) -> bool {
+        if self.enabled && frame.n > 0 {
+            self.sessions.attempts.copy_frame(frame);
+            if let Some(position) = rooms.find(&frame.room).and_then(|id| rooms.get_mut(id)?.position.as_mut()) {
+                *position = Position { lineage: frame.lineage, n: frame.n };
+            }
+        }
+        self.enabled && self.order.take_frame(frame, clock::now)
+    }
+
+    /// Registers a room's new member with the order of every worker, and with the links.
+    pub(crate) fn note_member(&mut self, room: &RoomKey, member: ConnKey) {
+        if self.enabled {
+            self.order.note_member(room, member);
+            self.interest.add(unescape(room.room()));
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.next_tick.into_iter().chain(self.retries.poll_timeout()).min()
+    }
+
+    /// Returns whether a tick is due. If so, `Driver::handle_tick` must follow.
+    pub(crate) fn begin_tick(&mut self, clients: &Clients, rooms: &Rooms, now: Instant) -> bool {
+        if self.poll_timeout().is_none_or(|at| now < at) {
+            return false;
+        }
+        self.next_tick = None;
+        self.acks.expire(now);
+        if self.interest.needs_sweep() {
+            let sockets = clients.iter().flat_map(|(_, connection)| &connection.sockets).map(|socket| &*socket.id);
+            self.interest.sweep(rooms.keys().map(|room| unescape(room.room())).chain(sockets));
+        }
+        true
+    }
+
+    /// Sends this turn's frames to the workers, and lets their links be read further.
+    pub(crate) fn end_turn(&mut self, env: &Env, now: Instant) {
+        if !self.enabled {
+            return;
+        }
+        self.interest.report(self.peers.links().map(Arc::as_ref), now);
+        self.peers.flush(&env.context.metrics);
+        self.order.end_turn();
+        let held = i64::try_from(self.connections.moves().len()).unwrap_or(i64::MAX);
+        if held != self.reported_held {
+            env.context.metrics.worker_connections_held.inc_by(held - std::mem::replace(&mut self.reported_held, held));
+        }
+        if !self.is_idle() {
+            self.next_tick.get_or_insert(now + TICK);
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.peers.is_idle()
+            && self.interest.is_idle()
+            && self.connections.is_idle()
+            && self.order.is_idle()
+            && self.output.is_idle()
+            && self.acks.is_empty()
+            && self.retries.is_idle()
+            && self.evacuations.is_empty()
+            && self.balance.is_idle()
+            && !self.sessions.has_unwritten()
+    }
+}
