@@ -55,6 +55,8 @@ impl Environment {
             let names = ["PORT", "STARLING_HTTP_PORT", "UVICORN_PORT", "FLASK_RUN_PORT"];
             command.envs(names.map(|name| (name, port.port().to_string())));
             command.envs(["STARLING_HTTP_HOST", "UVICORN_HOST", "FLASK_RUN_HOST"].map(|name| (name, host.to_string())));
+            let address = SocketAddr::new(host, port.port());
+            command.env("GUNICORN_CMD_ARGS", gunicorn_options(address, env::var_os("GUNICORN_CMD_ARGS")));
             command.env("STARLING_RUN_NODE_PORT", config.server.listen.port().to_string());
         }
         // The output is a pipe, which would otherwise be buffered and lose its colours.
@@ -124,9 +126,25 @@ fn node_options(preload: &Path, existing: Option<OsString>) -> OsString {
     options
 }
 
+/// Gunicorn has no variable for its host, and with `PORT` it would listen on every interface.
+fn gunicorn_options(address: SocketAddr, existing: Option<OsString>) -> OsString {
+    let mut options = existing.unwrap_or_default();
+    if !options.to_string_lossy().split_whitespace().any(|word| word.starts_with("-b") || word.starts_with("--bind")) {
+        options.push(format!(" --bind {address}"));
+    }
+    options
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gunicorn_is_bound_to_the_address_unless_the_user_has_chosen_one() {
+        let options = |existing: &str| gunicorn_options((Ipv6Addr::LOCALHOST, 8).into(), Some(existing.into()));
+        assert_eq!(options("--backlog 9"), "--backlog 9 --bind [::1]:8");
+        assert_eq!([options("-b :7"), options("--bind=:7")], ["-b :7", "--bind=:7"]);
+    }
 
     #[test]
     fn the_preload_is_quoted_and_keeps_the_options_of_the_user() {
