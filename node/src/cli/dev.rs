@@ -99,7 +99,7 @@ fn advance(phase: &watch::Sender<Phase>) {
     phase.send_modify(|phase| *phase = if *phase == Phase::Run { Phase::Stop } else { Phase::Kill });
 }
 
-/// Reports a node's exit unless it was requested and clean. Returns `false` if the exit was a failure.
+/// Reports a node's exit unless this command requested it and it was clean. Returns `false` if the exit was a failure.
 fn report_exit(ended: &NodeExit, phase: Phase) -> bool {
     let (index, status) = ended;
     let name = Plan::name(*index);
@@ -108,7 +108,8 @@ fn report_exit(ended: &NodeExit, phase: Phase) -> bool {
         Some(Ok(status)) if status.success() && phase != Phase::Run => true,
         Some(Ok(status)) => {
             print_error(format_args!("{name} ended: {status}"));
-            false
+            // `starling drain` ends a node on purpose.
+            status.success()
         }
         Some(Err(error)) => {
             print_error(format_args!("{name} was lost: {error}"));
