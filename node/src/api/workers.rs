@@ -7,6 +7,7 @@
 //! | `transport` | Reads and writes a link's frames, on the thread of a shard |
 //! | `dispatch` | Handles each command, or routes it to the shards |
 //! | `batches` | Collects the commands for each shard that they concern |
+//! | `unapplied` | The batches that a shard has not applied yet, and their rooms |
 //! | `budget` | Bounds what a link has in progress |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
 //! | `edits`, `queries` | Run the requests that concern no single shard |
@@ -31,6 +32,7 @@ pub(crate) mod readiness;
 mod session;
 mod socket;
 mod transport;
+mod unapplied;
 pub(crate) mod vetting;
 
 use axum::{

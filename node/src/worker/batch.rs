@@ -133,17 +133,23 @@ pub(crate) enum Shared {
 }
 
 impl Shared {
-    /// The rooms without whose members a shard does not need this command. `None` if every shard needs it.
-    pub(crate) fn rooms(&self) -> Option<&[ByteString]> {
-        let target = match self {
-            // The tokens of sessions that workers hold themselves state each worker's last `seq`, from whatever room.
-            Shared::Broadcast(broadcast) | Shared::BroadcastAck { broadcast, .. } if broadcast.seq > 0 => return None,
-            Shared::Broadcast(broadcast) | Shared::BroadcastAck { broadcast, .. } => &broadcast.target,
-            Shared::Bulk(bulk) => &bulk.target,
+    /// The rooms that its target names.
+    pub(crate) fn rooms(&self) -> &[ByteString] {
+        match self {
+            Shared::Broadcast(broadcast) | Shared::BroadcastAck { broadcast, .. } => &broadcast.target.rooms,
+            Shared::Marker(publish) => &publish.broadcast.target.rooms,
+            Shared::Bulk(bulk) => &bulk.target.rooms,
+            Shared::Sync(_) | Shared::Stop(_) => &[],
+        }
+    }
+
+    /// Whether a shard needs it even without a member of those rooms.
+    pub(crate) fn concerns_every_shard(&self) -> bool {
+        self.rooms().is_empty()
             // A shard that joins a history room later must know which of its messages are past, and which are uncommitted.
-            Shared::Marker(_) | Shared::Sync(_) | Shared::Stop(_) => return None,
-        };
-        (!target.rooms.is_empty()).then_some(&target.rooms)
+            || matches!(self, Shared::Marker(_))
+            // The tokens of sessions that workers hold themselves state each worker's last `seq`, from whatever room.
+            || matches!(self, Shared::Broadcast(broadcast) if broadcast.seq > 0)
     }
 
     /// The position and the target of an operation that has a position.

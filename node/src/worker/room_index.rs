@@ -3,9 +3,12 @@
 //! Invariant: a shard that is left out has no member of the room, and has been passed no command that adds one. A shard
 //! lists a room before the join's [`Wildcard`] is dropped, and a lookup reads the wildcards before the room.
 
-use std::sync::{
-    Arc, Mutex, PoisonError,
-    atomic::{AtomicU64, Ordering::SeqCst},
+use std::{
+    ops::BitOr,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
 };
 
 /// Room names share this many buckets.
@@ -22,12 +25,21 @@ pub(crate) fn bucket(room: &str) -> u32 {
 pub(crate) struct ShardSet(u64);
 
 impl ShardSet {
+    pub(crate) const NONE: ShardSet = ShardSet(0);
     pub(crate) const ALL: ShardSet = ShardSet(u64::MAX);
 
     /// The members whose numbers are below `shards`, in ascending order.
     pub(crate) fn iter(self, shards: usize) -> impl Iterator<Item = usize> {
         let sets = std::iter::successors(Some(self.0), |rest| Some(rest & rest.checked_sub(1)?));
         sets.map(|rest| rest.trailing_zeros() as usize).take_while(move |shard| *shard < shards)
+    }
+}
+
+impl BitOr for ShardSet {
+    type Output = ShardSet;
+
+    fn bitor(self, other: ShardSet) -> ShardSet {
+        ShardSet(self.0 | other.0)
     }
 }
 
@@ -56,16 +68,11 @@ impl RoomIndex {
         self.buckets.get(bucket as usize).inspect(|shards| _ = shards.fetch_and(!(1 << shard), SeqCst));
     }
 
-    /// The shards that may have a member of any of these rooms, as a worker names them.
-    pub(crate) fn shards_of(&self, rooms: &[impl AsRef<str>]) -> ShardSet {
+    /// The shards that may have a member of a room in any of these buckets. Without buckets, those with a wildcard.
+    pub(crate) fn shards_of(&self, buckets: &[u32]) -> ShardSet {
         let wildcards = self.wildcards.load(SeqCst);
-        let buckets = rooms.iter().filter_map(|room| self.buckets.get(bucket(room.as_ref()) as usize));
+        let buckets = buckets.iter().filter_map(|bucket| self.buckets.get(*bucket as usize));
         ShardSet(buckets.fold(wildcards, |set, shards| set | shards.load(SeqCst)))
-    }
-
-    /// The shards that receive every operation at present.
-    pub(crate) fn with_wildcard(&self) -> ShardSet {
-        ShardSet(self.wildcards.load(SeqCst))
     }
 
     pub(crate) fn wildcard(self: &Arc<Self>, shard: usize) -> Wildcard {
@@ -100,7 +107,7 @@ mod tests {
     use super::*;
 
     fn shards_of(index: &RoomIndex, rooms: &[&str]) -> Vec<usize> {
-        index.shards_of(rooms).iter(64).collect()
+        index.shards_of(&Vec::from_iter(rooms.iter().copied().map(bucket))).iter(64).collect()
     }
 
     #[test]

@@ -38,6 +38,28 @@ describe("one bad node", () => {
     assert.deepEqual([calls, received(ann, "n")], [range(2), range(3)]);
   });
 
+  test("a socket that joins a room whose broadcast waits for a failover gets the later broadcasts too", async () => {
+    await harness.healed(nodes);
+    const [one, two] = await startTwoWorkers(nodes);
+    const [[ann, annAtTwo], [bob, bobAtOne]] = [await connectTo(two, nodes[1]), await connectTo(one, nodes[1])];
+    const stored = range(30).map((n) => `chat:${n}`);
+    for (const room of stored) await two.starling.join(annAtTwo, room, { last: 1 });
+    harness.freeze(nodes[0]);
+    for (const room of stored) one.io.to(room).emit("stored");
+    one.io.to([stored[0], "late"]).emit("n", 0);
+    one.io.to("late").emit("n", 1);
+    bobAtOne.emit("routed");
+    await next(bob, "routed");
+    annAtTwo.join("late");
+    annAtTwo.emit("n", "joined");
+    await eventually(() => received(ann, "n").includes("joined"));
+    one.io.to("late").emit("n", 2);
+    await eventually(() => received(ann, "n").includes(2));
+    // On a very slow machine the failover ends before the join.
+    const events = received(ann, "n");
+    assert.deepEqual(events, events[0] === "joined" ? ["joined", 0, 1, 2] : [0, "joined", 2]);
+  });
+
   test("a node whose clients have missed a worker's broadcasts closes their transports", async () => {
     const [one, two] = await startTwoWorkers(nodes);
     const [[, socket], [bob], [cat]] = [

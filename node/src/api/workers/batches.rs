@@ -1,22 +1,22 @@
 //! Collects the commands that have been read from a link, in one batch for each shard that they concern.
 //!
-//! Invariant: to a shard, an operation that it does not receive is the same as one that it receives at the same place in
-//! the link's order and that selects nobody.
+//! Invariant: a shard receives an operation unless it has no member of the operation's rooms, is about to get none, and
+//! has applied the link's earlier operations on them.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use bytestring::ByteString;
 use mesh::room::RoomKey;
-use tokio::sync::OwnedSemaphorePermit;
+use smallvec::SmallVec;
 
-use super::budget::Budget;
+use super::{budget::Budget, unapplied::Unapplied};
 use crate::{
     shard::{context::Context, message::Message},
     worker::{
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
         link::Link,
         progress::Routed,
-        room_index::{RoomIndex, ShardSet, Wildcard},
+        room_index::{RoomIndex, ShardSet, Wildcard, bucket},
     },
 };
 
@@ -44,6 +44,7 @@ pub(super) struct Batches<'a> {
     /// The shards that have inputs.
     filled: Vec<usize>,
     bytes: usize,
+    unapplied: Unapplied,
     turn: Budget,
     deferred: Budget,
 }
@@ -52,7 +53,7 @@ impl<'a> Batches<'a> {
     pub(super) fn new(context: &'a Context, link: Arc<Link>) -> Batches<'a> {
         let collected = context.shards.iter().map(|_| Collected::default()).collect();
         let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
-        Batches { context, link, collected, filled: Vec::new(), bytes: 0, turn, deferred }
+        Batches { context, link, collected, filled: Vec::new(), bytes: 0, unapplied: Unapplied::new(), turn, deferred }
     }
 
     /// Adds a command for one shard. A shard that does not exist has no connections, so the command is ignored.
@@ -72,30 +73,36 @@ impl<'a> Batches<'a> {
     /// Adds a command for each shard that it may concern.
     pub(super) fn push_shared(&mut self, shared: &Shared) {
         let position = shared.numbered().map_or(0, |(position, _)| position);
-        let select = |index: &RoomIndex| shared.rooms().map_or(ShardSet::ALL, |rooms| index.shards_of(rooms));
-        self.route(position, select, || Input::Shared(shared.clone()));
+        let buckets: SmallVec<[u32; 4]> = shared.rooms().iter().map(|room| bucket(room)).collect();
+        self.unapplied.forget_applied();
+        let at_least = if shared.concerns_every_shard() { ShardSet::ALL } else { ShardSet::NONE };
+        let at_least = buckets.iter().fold(at_least, |shards, bucket| shards | self.unapplied.shards_of(*bucket));
+        let shards = self.route(position, &buckets, at_least, || Input::Shared(shared.clone()));
+        buckets.into_iter().for_each(|bucket| self.unapplied.insert(bucket, shards));
     }
 
     /// Adds a worker's last report on a socket, for the shard that may still have that socket.
     pub(super) fn push_parked(&mut self, position: u64, socket: &ByteString) {
-        self.route(position, |index| index.shards_of(&[socket]), || Input::Parked { socket: socket.clone(), position });
+        self.route(position, &[bucket(socket)], ShardSet::NONE, || Input::Parked { socket: socket.clone(), position });
     }
 
     /// Records that nothing up to `position` is missing.
     pub(super) fn advance(&mut self, position: u64) {
-        self.route(position, RoomIndex::with_wildcard, || Input::Position(position));
+        self.route(position, &[], ShardSet::NONE, || Input::Position(position));
     }
 
-    /// Adds an operation for the selected shards. Its `position` is 0 if it has none.
-    fn route(&mut self, position: u64, select: impl FnOnce(&RoomIndex) -> ShardSet, input: impl Fn() -> Input) {
+    /// Adds an operation for the shards of these rooms, and for `at_least`. Its `position` is 0 if it has none.
+    fn route(&mut self, position: u64, buckets: &[u32], at_least: ShardSet, input: impl Fn() -> Input) -> ShardSet {
         let (index, mut routed) = (self.context.workers.room_index(), self.link.progress().lock());
-        for shard in select(index).iter(self.collected.len()) {
+        let shards = index.shards_of(buckets) | at_least;
+        for shard in shards.iter(self.collected.len()) {
             let collected = &mut self.collected[shard];
             self.filled.extend(collected.inputs.is_empty().then_some(shard));
             collected.push(shard, input(), &mut routed, index);
             collected.position = collected.position.max(position);
         }
         routed.advance(position);
+        shards
     }
 
     /// Charges the batches for a command.
@@ -111,11 +118,15 @@ impl<'a> Batches<'a> {
         budget.take(amount).await
     }
 
-    /// Passes the batches on. Returns the share that the shards hold until they have applied the commands.
-    pub(super) async fn flush(&mut self) -> Weak<OwnedSemaphorePermit> {
+    pub(super) fn unapplied(&self) -> &Unapplied {
+        &self.unapplied
+    }
+
+    /// Passes the batches to the shards.
+    pub(super) async fn flush(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
         if self.filled.is_empty() {
-            return Weak::new();
+            return;
         }
         let (memory, turn) = (self.deferred.take(bytes).await, self.turn.take(bytes).await);
         for shard in self.filled.drain(..) {
@@ -124,7 +135,8 @@ impl<'a> Batches<'a> {
             let batch = Batch { link: self.link.id(), inputs, bytes, turn: turn.clone(), lease };
             self.context.shards[shard].send(Message::Worker(WorkerMessage::Batch(batch)));
         }
-        Arc::downgrade(&memory)
+        self.unapplied.forget_applied();
+        self.unapplied.note_flush(&memory);
     }
 }
 

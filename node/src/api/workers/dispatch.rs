@@ -51,6 +51,8 @@ pub(super) struct Dispatcher<'a> {
     queries: UnboundedSender<(Query, Share)>,
     /// The position of the next frame, or 0.
     position: u64,
+    /// The number of flushes before the end of the last [`Dispatcher::flush_at`].
+    reported_flushes: u64,
 }
 
 impl<'a> Dispatcher<'a> {
@@ -72,6 +74,7 @@ impl<'a> Dispatcher<'a> {
             queried: Budget::new(QUERIES),
             queries,
             position: 0,
+            reported_flushes: 0,
         }
     }
 
@@ -97,8 +100,8 @@ impl<'a> Dispatcher<'a> {
                 Vetting(context).review();
             }
             Command::Profile(profile) => {
-                Vetting(context).accept(&link.hello().id, &profile).map_err(ProtocolError::Refused)?;
-                link.set_profile(profile);
+                let publish = || link.set_profile(profile.clone());
+                Vetting(context).accept(&link.hello().id, Some(&profile), publish).map_err(ProtocolError::Refused)?;
                 Vetting(context).review();
             }
             Command::Evicted { request } => link.confirm_eviction(request),
@@ -162,11 +165,14 @@ impl<'a> Dispatcher<'a> {
         let _ = self.dispatch(command, bytes).await;
     }
 
-    /// Flushes, and records that nothing up to `position` is missing. The result dangles once all is applied.
-    pub(super) async fn flush_at(&mut self, position: u64) -> Weak<OwnedSemaphorePermit> {
+    /// Flushes, and records that nothing up to `position` is missing. The shares dangle once the commands since
+    /// the previous call have been applied.
+    pub(super) async fn flush_at(&mut self, position: u64) -> Vec<Weak<OwnedSemaphorePermit>> {
         self.context.workers.journal().advance(self.link.hello().source(), position);
         self.batches.advance(position);
-        self.batches.flush().await
+        self.batches.flush().await;
+        let unapplied = self.batches.unapplied();
+        unapplied.shares_since(std::mem::replace(&mut self.reported_flushes, unapplied.next_flush()))
     }
 
     async fn publish(&mut self, publish: Arc<Publish>, bytes: usize) {

@@ -59,13 +59,15 @@ pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }
 
 /// Registers a link, unless its worker is refused.
 fn open(context: &Context, hello: Hello, transport: &mut Transport) -> Result<Arc<Link>, End> {
-    if let Some(profile) = &hello.profile {
-        Vetting(context).accept(&hello.id, profile).map_err(|why| (WorkerLinkEnd::Malformed, why))?;
-    }
-    // Written directly, because other tasks can queue frames as soon as the link is registered.
-    transport.push(Event::Welcome(&welcome(context)));
-    begin_journal(context, &hello);
-    let link = context.workers.insert(hello, context.settings().session.max_payload);
+    let (id, profile) = (hello.id.clone(), hello.profile.clone());
+    let register = || {
+        // Written directly, because other tasks can queue frames as soon as the link is registered.
+        transport.push(Event::Welcome(&welcome(context)));
+        begin_journal(context, &hello);
+        context.workers.insert(hello, context.settings().session.max_payload)
+    };
+    let link =
+        Vetting(context).accept(&id, profile.as_ref(), register).map_err(|why| (WorkerLinkEnd::Malformed, why))?;
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
     Vetting(context).review();
     context.metrics.workers.inc();

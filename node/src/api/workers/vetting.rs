@@ -20,8 +20,18 @@ use crate::{
 pub(crate) struct Vetting<'a>(pub(crate) &'a Context);
 
 impl Vetting<'_> {
-    /// Accepts the profile of the worker `id`, or fails with a message for it. [`Vetting::review`] must follow.
-    pub(super) fn accept(&self, id: &str, profile: &Profile) -> Result<(), String> {
+    /// Accepts the profile of the worker `id` and calls `publish`, which makes it visible to the next call. Otherwise
+    /// fails with a message for the worker. [`Vetting::review`] must follow.
+    pub(super) fn accept<T>(
+        &self,
+        id: &str,
+        profile: Option<&Profile>,
+        publish: impl FnOnce() -> T,
+    ) -> Result<T, String> {
+        // Two profiles that contradict each other can arrive on two threads.
+        static ACCEPTING: Mutex<()> = Mutex::new(());
+        let _accepting = ACCEPTING.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(profile) = profile else { return Ok(publish()) };
         let (facts, path) = (self.0.workers.facts(), &self.0.settings().config.socketio.path.clone());
         facts.check_path(profile, &self.profiles(|link| link.hello().id != id), path)?;
         if facts.learn(profile, path) {
@@ -30,7 +40,7 @@ impl Vetting<'_> {
         if profile.has_presence() && self.0.workers.note_presence_use() {
             anti_entropy::persist(self.0, &PresenceUse(self.0));
         }
-        Ok(())
+        Ok(publish())
     }
 
     /// Decides about every link again, and makes the shards move the connections that are at the wrong worker.

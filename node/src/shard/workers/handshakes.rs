@@ -75,7 +75,7 @@ impl<'a> Handshaker<'a> {
         link.add_connection();
         match route {
             Some(route) => {
-                self.connections.claims_mut().insert(id, &link, &[(route, "")], Deferred::Handshake(request), now)
+                self.connections.claims_mut().insert(id, &link, &[(route, "")], Deferred::Handshake(request), now);
             }
             None => link.queue(Event::Open(id, &request)),
         }

@@ -134,8 +134,7 @@ impl<'a, G: Host> Restorer<'a, G> {
             gateway.sessions_mut().attempts.watch(socket, room);
             gateway.note_member(room, socket.key);
         }
-        // Operations on these rooms up to here may have been routed past this shard, so they must be in the replay.
-        Ok(gateway.sessions().received.routed())
+        Ok(gateway.sessions().received.all())
     }
 
     /// Reads a watched room's history. Returns `None` for a room that can have none.
@@ -150,7 +149,9 @@ impl<'a, G: Host> Restorer<'a, G> {
     }
 
     /// Completes when [`Restorer::has_applied`] holds, and fails when the attempt is cancelled.
-    pub(crate) fn catch_up(&mut self, socket: &SocketRef, positions: Positions) -> oneshot::Receiver<()> {
+    pub(crate) fn catch_up(&mut self, socket: &SocketRef, mut positions: Positions) -> oneshot::Receiver<()> {
+        // Operations on the watched rooms up to here may have been routed past this shard, so the replay must have them.
+        positions.merge(&self.gateway.sessions().received.routed());
         let (env, (done, reply)) = (self.gateway.env(), oneshot::channel());
         let _wildcard = env.context.workers.room_index().wildcard(env.shard.into());
         self.gateway.sessions_mut().add_waiter(Waiter { socket: socket.clone(), positions, done, _wildcard });

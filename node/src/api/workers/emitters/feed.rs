@@ -40,13 +40,13 @@ const FORGET_AFTER: Duration = Duration::from_secs(600);
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(4);
 const PREDECESSOR_POLL: Duration = Duration::from_millis(1);
 
-/// Shows whether the shards have applied a batch. They hold a share of its link's budget until then.
+/// Shows whether the shards have applied a batch. They hold shares of its link's budget until then.
 #[derive(Clone, Default)]
-pub(super) struct Progress(Arc<OnceLock<Weak<OwnedSemaphorePermit>>>);
+pub(super) struct Progress(Arc<OnceLock<Vec<Weak<OwnedSemaphorePermit>>>>);
 
 impl Progress {
     async fn applied(&self) {
-        while self.0.get().is_none_or(|share| share.strong_count() > 0) {
+        while self.0.get().is_none_or(|shares| shares.iter().any(|share| share.strong_count() > 0)) {
             sleep(PREDECESSOR_POLL).await;
         }
     }
@@ -145,7 +145,7 @@ impl Applier<'_> {
 
     async fn apply(&mut self, batch: Batch, dispatcher: &mut Dispatcher<'_>) {
         let Batch { header, operations, progress, predecessor, relays, dispatched, .. } = batch;
-        let mut share = Weak::new();
+        let mut shares = Vec::new();
         if header.place.after == self.position && !operations.is_empty() {
             if let Some(predecessor) = predecessor {
                 let _ = timeout(PREDECESSOR_TIMEOUT, predecessor.applied()).await;
@@ -159,10 +159,10 @@ impl Applier<'_> {
                     dispatcher.dispatch_at(if is_volatile { 0 } else { self.position }, command, bytes).await;
                 }
             }
-            share = dispatcher.flush_at(self.position).await;
+            shares = dispatcher.flush_at(self.position).await;
         }
         if let Some(progress) = progress {
-            let _ = progress.0.set(share);
+            let _ = progress.0.set(shares);
         }
         let _ = dispatched.send(());
     }
