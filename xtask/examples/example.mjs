@@ -11,7 +11,7 @@ import { reserveBlock } from "../e2e/lib/ports.mjs";
 import { until } from "../e2e/lib/wait.mjs";
 
 /** How long a build, a start or a deploy may take. It is long, because the machine may be busy. */
-const WAIT_MS = 300_000;
+const WAIT_MS = 600_000;
 /** The commands that the shared installation replaces. */
 const INSTALLS = /^(npm install|python3 -m venv .*|\. \.venv\/bin\/activate|pip install -r requirements\.txt)$/gm;
 /** What a run by hand leaves in an example's folder. */
@@ -92,6 +92,10 @@ export class Example {
       NEXT_TELEMETRY_DISABLED: "1",
       npm_config_update_notifier: "false",
     };
+  }
+
+  get output() {
+    return this.#output;
   }
 
   /** Runs the README's block with `starling reload`, and fails unless it succeeds. */
