@@ -37,6 +37,10 @@ impl ApiError {
         ApiError { status, code: code.to_owned(), message: message.into(), retry_ms: None }
     }
 
+    pub(super) fn message(&self) -> &str {
+        &self.message
+    }
+
     pub(super) fn bad_request(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }

@@ -68,7 +68,7 @@ struct Receipt {
 pub(in crate::api) async fn emit(state: Shared, bodies: BodyReader, request: Request) -> Response {
     let result = accept(&state, &bodies, request).await;
     if let Err(refusal) = &result {
-        warn_limited!(reason = ?refusal, "refused an emitter's batch");
+        warn_limited!(reason = refusal.message(), "refused an emitter's batch");
     }
     state.metrics.api_requests.of(if result.is_ok() { ApiResult::Answered } else { ApiResult::Refused }).inc();
     result.map(Json).into_response()
