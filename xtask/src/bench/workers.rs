@@ -264,7 +264,7 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "away p99 ms", pointer: "/away/p99" },
             Metric { heading: "longest away ms", pointer: "/away/max" },
             Metric { heading: "disconnects", pointer: "/disconnects" },
-            Metric { heading: "not recovered", pointer: "/newSessions" },
+            Metric { heading: "unrecovered", pointer: "/newSessions" },
             Metric { heading: "lost from clients", pointer: "/lostRequests" },
             Metric { heading: "lost to clients", pointer: "/lostDeliveries" },
         ],

@@ -98,12 +98,14 @@ async function bystanders(count) {
     const result = await work();
     return { result, ms: now() - start, cpuMs: servers.nodesCpuMs().map((ms, node) => ms - before[node]) };
   };
-  await pause(SETTLE_MS / 2);
-  const idle = await timed(() => pause(2000));
+  const idleBefore = await timed(() => pause(2000));
   // Node.js compiles its code during the first broadcasts.
   await broadcastFor(1000);
   const load = await timed(() => broadcastFor(3000));
-  const costUs = (node) => (1000 * (load.cpuMs[node] - (idle.cpuMs[node] * load.ms) / idle.ms)) / load.result;
+  const idleAfter = await timed(() => pause(2000));
+  // Work that is left from the connects or the broadcasts raises an idle sample, so the lower one counts.
+  const idleMs = (node) => load.ms * Math.min(...[idleBefore, idleAfter].map(({ cpuMs, ms }) => cpuMs[node] / ms));
+  const costUs = (node) => (1000 * (load.cpuMs[node] - idleMs(node))) / load.result;
   const withoutRecipients = [...shards.entries()].slice(1).map(([node, own]) => [own, costUs(node)]);
   return { shards: Object.fromEntries(withoutRecipients), recipients: costUs(0), perSecond: (1000 * load.result) / load.ms };
 }
