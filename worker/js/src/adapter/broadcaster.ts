@@ -162,10 +162,10 @@ export class Broadcaster {
   }
 
   #publish(publication: Publication): void {
-    const marker = frames.publish(0, 0, publication);
+    const marker = frames.at(publication.number, frames.publish(0, 0, publication));
     this.#number = publication.number;
     const submitter = this.#submit(publication, SUBMIT);
-    for (const link of this.#cluster.links) if (link !== submitter) link.sendAt(publication.number, marker);
+    for (const link of this.#cluster.links) if (link !== submitter) link.sendNumbered(marker);
   }
 
   #submit(publication: Publication, flags: number): Link | undefined {
@@ -180,7 +180,7 @@ export class Broadcaster {
     this.#unconfirmed.set(publication.number, { publication, request });
     const frame = frames.publish(request, flags, publication);
     if (flags & RESUBMIT) link.send(frame);
-    else link.sendAt(publication.number, frame);
+    else link.sendNumbered(frames.at(publication.number, frame));
     return link;
   }
 

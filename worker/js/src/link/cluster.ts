@@ -148,8 +148,7 @@ export class Cluster {
   sendNumbered(frame: Buffer, rooms: readonly string[] = []): void {
     const numbered = frames.at(this.positions.nextShared(), frame);
     const buckets = rooms.map(bucketOf);
-    for (const link of this.#views.keys())
-      link.send(link.revised ? numbered : frame, false, !link.interest.mayHave(buckets));
+    for (const link of this.#views.keys()) link.sendNumbered(numbered, !link.interest.mayHave(buckets));
   }
 
   async sync(): Promise<void> {

@@ -10,7 +10,7 @@ import type { Socket } from "node:net";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { clearImmediate, clearInterval, setImmediate, setInterval, setTimeout, soon } from "../timers.js";
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
-import { frames } from "../wire/outbound.js";
+import { frames, POSITION_BYTES } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
 import { Interest } from "./interest.js";
 
@@ -159,9 +159,9 @@ export class Link {
     return () => this.#onSilent.delete(listener);
   }
 
-  /** Sends an operation with its position among this worker's operations. */
-  sendAt(position: number, frame: Buffer): void {
-    this.send(this.revised ? frames.at(position, frame) : frame);
+  /** Sends a result of `frames.at`, which all links can share. A node with revision 1 gets it without the position. */
+  sendNumbered(numbered: Buffer, lazy = false): void {
+    this.send(this.revised ? numbered : numbered.subarray(POSITION_BYTES), false, lazy);
   }
 
   noteChange(): void {

@@ -69,7 +69,7 @@ export class HeldSessions {
     if (!held) return;
     const { link, conn } = connectionOf(socket);
     const position = this.#cluster.positions.next();
-    link.sendAt(position, frames.emit(conn, held.id, held.last, packet));
+    link.sendNumbered(frames.at(position, frames.emit(conn, held.id, held.last, packet)));
     held.emits.push({ position, previous: held.last, packet: copyOf(packet) });
     held.last = position;
     connectionOf(socket).noteOutput();
@@ -95,7 +95,7 @@ export class HeldSessions {
     const candidates = staying.length > 0 ? staying : others;
     const backup = state ? candidates[Math.floor(Math.random() * candidates.length)] : undefined;
     for (const { position, previous, packet } of held.emits)
-      backup?.sendAt(position, frames.emit(0, held.id, previous, packet));
+      backup?.sendNumbered(frames.at(position, frames.emit(0, held.id, previous, packet)));
     // A node that has closed the connection keeps the socket until now.
     connectionOf(socket).link.noteChange();
     this.#sendPark(frames.park(socket.nsp.name, held.id, held, Buffer.from(state)));
@@ -115,8 +115,8 @@ export class HeldSessions {
   }
 
   #sendPark(frame: Buffer): void {
-    const position = this.#cluster.positions.nextShared({ visible: false });
-    for (const link of this.#cluster.links) if (link.revised) link.sendAt(position, frame);
+    const numbered = frames.at(this.#cluster.positions.nextShared({ visible: false }), frame);
+    for (const link of this.#cluster.links) if (link.revised) link.sendNumbered(numbered);
   }
 
   #dropWhile(held: Held, condition: (position: number) => boolean): void {

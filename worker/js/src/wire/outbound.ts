@@ -11,6 +11,8 @@ export const RESUBMIT = 8;
 export const REPLAY = 1;
 export const SESSION = 2;
 const REVISION = 4;
+/** The size of the POSITION frame that `frames.at` prepends. */
+export const POSITION_BYTES = 13;
 
 export interface Target {
   namespace: string;

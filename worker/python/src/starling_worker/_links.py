@@ -155,8 +155,9 @@ class Links:
 
     def send_park(self, frame: bytes) -> None:
         self._shared = self._position = self._position + 1
+        numbered = _outgoing.position(self._position) + frame
         for link in self._links:
-            link.send_revised(_outgoing.position(self._position) + frame)
+            link.send_revised(numbered)
 
     def broadcast(self, to: Target, packet: Packet) -> None:
         if len(to.rooms) == 1 and self.has_history(*to.rooms):
