@@ -56,6 +56,23 @@ struct HighWaterMark {
     high: u64,
     /// Recent replies, sorted by the publish's sequence number (`oseq`).
     recent: VecDeque<(u64, Result<Position, Refusal>)>,
+    /// `high` at the start of the previous and of the current period, and the end of the current one.
+    period_starts: [u64; 2],
+    period_end: Option<Instant>,
+}
+
+impl HighWaterMark {
+    /// Forgets the replies from before the previous period. A period lasts at least [`RESENT_WINDOW`], and only a publish
+    /// ends it. So the replies to an origin that is cut off stay until a merge has had time to resend its publishes.
+    fn age(&mut self, now: Instant) {
+        if self.period_end.is_some_and(|end| now < end) {
+            return;
+        }
+        let [previous, current] = self.period_starts;
+        self.recent.drain(..self.recent.partition_point(|(oseq, _)| *oseq <= previous));
+        self.recent.shrink_to_fit();
+        (self.period_starts, self.period_end) = ([current, self.high], Some(now + RESENT_WINDOW));
+    }
 }
 
 /// A slot's deduplication state by origin: a high-water mark for each origin, and the publishes that may be in more
@@ -116,6 +133,7 @@ impl Origins {
         if origin.generation < mark.generation {
             return;
         }
+        mark.age(now);
         mark.high = mark.high.max(origin.oseq);
         match mark.recent.binary_search_by_key(&origin.oseq, |(oseq, _)| *oseq) {
             Ok(at) => mark.recent[at].1 = answer,
@@ -280,6 +298,22 @@ mod tests {
         assert_eq!(origins.position_of(origin(1, 5)), Some(POSITION), "a merge may resend it");
         origins.expire(now + RESENT_WINDOW);
         assert_eq!(origins.position_of(origin(1, 5)), None);
+    }
+
+    #[test]
+    fn a_reply_is_forgotten_only_after_its_origin_has_published_for_a_whole_window() {
+        let (mut origins, start) = (Origins::default(), clock::now());
+        let mut publish = |oseq, windows| {
+            origins.record(origin(1, oseq), Ok(POSITION), start + RESENT_WINDOW * windows);
+            (1..=oseq).filter(|oseq| origins.position_of(origin(1, *oseq)).is_some()).collect::<Vec<_>>()
+        };
+        assert_eq!(publish(1, 0), [1]);
+        assert_eq!(publish(2, 1), [1, 2]);
+        assert_eq!(publish(3, 100), [1, 2, 3], "a long partition counts as one period");
+        assert_eq!(publish(4, 100), [1, 2, 3, 4]);
+        assert_eq!(publish(5, 101), [2, 3, 4, 5]);
+        assert_eq!(publish(6, 102), [3, 4, 5, 6]);
+        assert_eq!(origins.check(origin(1, 1), 0), DedupeCheck::Stale);
     }
 
     #[test]
