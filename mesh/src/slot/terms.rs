@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    context::{Context, Due, lane_of},
+    context::{Context, Due, Sweep, lane_of},
     log::SlotMap,
 };
 use crate::{
@@ -128,6 +128,14 @@ impl Terms {
     /// Drops the term of a standalone node's slot.
     pub(crate) fn forget(&mut self, number: u16) {
         self.states.remove(number);
+    }
+
+    /// In one share of the slots: evicts what has expired from this node's copies of other owners' logs.
+    pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &Context) {
+        let states = self.states.iter_mut().filter(|(number, _)| sweep.includes(**number));
+        for copy in states.filter_map(|(_, state)| state.any_copy_mut()) {
+            copy.sweep_copy(&cx.config.limits, now, now_ms);
+        }
     }
 
     /// The slots that the next tick checks.

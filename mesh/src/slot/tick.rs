@@ -38,6 +38,7 @@ impl Slots {
         self.perform_presence(now, now_ms);
         if let Some(sweep) = self.cx.timers.begin_sweep(self.cx.config.shards, now) {
             self.slots.sweep(sweep, now, now_ms, &self.cx);
+            self.terms.sweep(sweep, now, now_ms, &self.cx);
             send_digests(sweep, &self.slots, &mut self.cx);
             rest::audit(sweep, &mut self.terms, &mut self.cx);
             self.send_resyncs();

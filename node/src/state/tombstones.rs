@@ -18,10 +18,13 @@ use mesh::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::state::{
-    epoch_marks::{EpochMarks, Mark},
-    replicated_set::{self, ReplicatedSet},
-    settings::SharedSettings,
+use crate::{
+    policy::recovery,
+    state::{
+        epoch_marks::{EpochMarks, Mark},
+        replicated_set::{self, ReplicatedSet},
+        settings::SharedSettings,
+    },
 };
 
 /// Limit on the total bytes of room names. One request or reply between nodes must hold all of them.
@@ -165,6 +168,10 @@ impl Retention for RoomRetention {
         // A single node that lost the last record of its users in a crash would not correct its last event.
         room.holds_users()
             || self.live.load().sync_namespaces.iter().any(|pattern| pattern.matches_shape(room.namespace()))
+    }
+
+    fn is_store_only(&self, room: &RoomKey) -> bool {
+        recovery::is_record(room.room()) && !room.holds_users()
     }
 }
 

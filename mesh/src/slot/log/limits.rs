@@ -85,6 +85,11 @@ impl Limits {
         self.retention.as_ref().is_some_and(|retention| retention.syncs(room) && retention.keep(room).size > 0)
     }
 
+    /// See [`Retention::is_store_only`].
+    pub(crate) fn is_store_only(&self, room: &RoomKey) -> bool {
+        self.retention.as_ref().is_some_and(|retention| retention.is_store_only(room))
+    }
+
     /// How long a publish waits for its acknowledgement.
     pub(crate) fn publish_timeout(&self, payload_bytes: usize) -> Duration {
         self.patience + transfer_time(payload_bytes)

@@ -37,4 +37,10 @@ pub trait Retention: Debug + Send + Sync {
     fn syncs(&self, _room: &RoomKey) -> bool {
         false
     }
+
+    /// Whether `room` has no members, and its readers ignore gaps. Its frames are then read from the store only, and no
+    /// copy of the slot keeps anything of the room once they have expired.
+    fn is_store_only(&self, _room: &RoomKey) -> bool {
+        false
+    }
 }

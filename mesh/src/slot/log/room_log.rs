@@ -32,6 +32,9 @@ impl RoomLog {
             // Only the owner's store knows which frames remain.
             return self.clear();
         }
+        if limits.is_store_only(&frame.room) {
+            return;
+        }
         self.bytes += frame.payload.len();
         self.frames.push_back(frame);
         self.trim(limits);
@@ -61,6 +64,9 @@ impl RoomLog {
     pub(crate) fn expire(&mut self, oldest_ms: u64) {
         while self.frames.front().is_some_and(|frame| frame.time_ms < oldest_ms) {
             self.drop_oldest();
+        }
+        if self.frames.is_empty() {
+            self.clear();
         }
     }
 

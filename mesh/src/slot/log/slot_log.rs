@@ -40,6 +40,7 @@ use crate::{
     },
 };
 
+mod eviction;
 mod leases;
 mod offsets;
 mod rewrites;
@@ -59,8 +60,6 @@ const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 const TAIL_FRAMES_MAX: usize = 16_384;
 /// The bytes counted for each frame in the tail in addition to its payload.
 const TAIL_OVERHEAD: usize = 400;
-/// Frames stay in memory for at most five minutes. Older ones are read from the store.
-const LOG_AGE_MS: u64 = 300_000;
 
 /// A publisher that is waiting for a frame in the tail to commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +68,15 @@ pub(crate) enum Waiter {
     Local(RequestId, Instant),
     /// A publisher on another node.
     Remote { node: NodeId, shard: u8, oseq: u64 },
+}
+
+impl Waiter {
+    fn deadline(&self) -> Option<Instant> {
+        match self {
+            Waiter::Local(_, until) => Some(*until),
+            Waiter::Remote { .. } => None,
+        }
+    }
 }
 
 /// An uncommitted frame with its replication state.
@@ -133,11 +141,13 @@ pub(crate) struct SlotLog {
     pub(crate) last_offset: u64,
     /// The commit offset: frames up to here are committed.
     pub(crate) committed: u64,
-    /// An upper bound of the last offset of every room that is not in `rooms`.
+    /// An upper bound of the last offset of every room that is not in `rooms`, except store-only rooms that have expired.
     pub(crate) watermark: u64,
     pub(crate) origins: Origins,
     pub(crate) ids: Ids,
     pub(crate) tail: VecDeque<TailEntry>,
+    /// No local waiter in the tail has an earlier deadline.
+    first_deadline: Option<Instant>,
     /// The first offset of each term.
     pub(crate) starts: TermStarts,
     /// Frames up to this offset may have been delivered to clients that are, or will be, in another epoch. A merge must
@@ -168,6 +178,7 @@ impl SlotLog {
             origins: Origins::default(),
             ids: Ids::default(),
             tail: VecDeque::new(),
+            first_deadline: None,
             starts: TermStarts::new(frame_term),
             exposed_upto: n,
             first_sent_to: BTreeMap::new(),
@@ -374,12 +385,16 @@ impl SlotLog {
             && !entry.waiting.contains(&waiter)
         {
             entry.waiting.push(waiter);
+            self.first_deadline = self.first_deadline.into_iter().chain(waiter.deadline()).min();
         }
     }
 
     /// Removes and returns the local waiters whose deadline has passed. The outcome of their publishes is unknown.
     pub(crate) fn take_overdue(&mut self, now: Instant) -> Vec<RequestId> {
         let mut overdue = Vec::new();
+        if self.first_deadline.is_none_or(|first| now < first) {
+            return overdue;
+        }
         for entry in &mut self.tail {
             entry.waiting.retain(|waiter| match waiter {
                 Waiter::Local(request_id, until) if *until <= now => {
@@ -389,6 +404,7 @@ impl SlotLog {
                 Waiter::Local(..) | Waiter::Remote { .. } => true,
             });
         }
+        self.first_deadline = self.tail.iter().flat_map(|entry| &entry.waiting).filter_map(Waiter::deadline).min();
         overdue
     }
 
@@ -424,26 +440,5 @@ impl SlotLog {
                 None => room.log.clear(),
             }
         }
-    }
-
-    /// Evicts frames, rooms, leases and deduplication entries that have expired.
-    pub(crate) fn sweep(&mut self, limits: &Limits, now: Instant, now_ms: u64) {
-        self.ids.expire(now);
-        self.origins.expire(now);
-        self.retain_lease_holders(|_, until| now < until);
-        let mut watermark = self.watermark;
-        let mut namespaces = 0;
-        self.rooms.retain(|key, room| {
-            namespaces += usize::from(key.room().is_empty() && room.is_occupied());
-            let oldest_ms = limits.retention_of(key).oldest_ms(now_ms);
-            room.log.expire(oldest_ms.max(now_ms.saturating_sub(LOG_AGE_MS)));
-            let retained = room.newest_ms >= oldest_ms || room.last_assigned != room.last;
-            let keep = room.is_occupied() || retained;
-            if !keep {
-                watermark = watermark.max(room.last);
-            }
-            keep
-        });
-        (self.watermark, self.namespaces) = (watermark, namespaces);
     }
 }

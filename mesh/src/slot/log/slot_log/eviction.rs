@@ -1,0 +1,99 @@
+//! Removes what has expired from a slot's log, on its owner and on the nodes that hold a copy.
+//!
+//! Invariant: only the owner raises the watermark. A copy does not know which rooms have members, and after a takeover
+//! the members of a quiet room would take a higher watermark for a gap.
+
+use std::time::Instant;
+
+use super::SlotLog;
+use crate::slot::log::limits::Limits;
+
+/// Frames stay in memory for at most five minutes. Older ones are read from the store.
+const LOG_AGE_MS: u64 = 300_000;
+
+impl SlotLog {
+    /// On the owner: evicts frames, rooms, leases and deduplication entries that have expired.
+    pub(crate) fn sweep(&mut self, limits: &Limits, now: Instant, now_ms: u64) {
+        self.retain_lease_holders(|_, until| now < until);
+        self.evict(true, limits, now, now_ms);
+    }
+
+    /// As [`SlotLog::sweep`], for a copy. It keeps the last offset of each room that can have members.
+    pub(crate) fn sweep_copy(&mut self, limits: &Limits, now: Instant, now_ms: u64) {
+        self.evict(false, limits, now, now_ms);
+    }
+
+    fn evict(&mut self, is_owner: bool, limits: &Limits, now: Instant, now_ms: u64) {
+        self.ids.expire(now);
+        self.origins.expire(now);
+        self.namespaces = 0;
+        self.rooms.retain(|key, room| {
+            self.namespaces += usize::from(key.room().is_empty() && room.is_occupied());
+            let oldest_ms = limits.retention_of(key).oldest_ms(now_ms);
+            room.log.expire(oldest_ms.max(now_ms.saturating_sub(LOG_AGE_MS)));
+            let is_retained = room.newest_ms >= oldest_ms || room.last_assigned != room.last;
+            if room.is_occupied() || is_retained {
+                return true;
+            }
+            if !is_owner {
+                return !limits.is_store_only(key);
+            }
+            self.watermark = self.watermark.max(room.last);
+            false
+        });
+        // A burst must not leave its capacity behind in each of thousands of slots.
+        self.rooms.shrink_to(2 * self.rooms.len());
+        self.tail.shrink_to_fit();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Arc, time::Duration};
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::{
+        clock,
+        room::RoomKey,
+        slot::{Retention, RetentionLimits, pending::publishes::tests::frame},
+        wire::{message::Frame, term::TermId},
+    };
+
+    const TTL_MS: u64 = 600_000;
+
+    #[derive(Debug)]
+    struct Rules;
+
+    impl Retention for Rules {
+        fn keep(&self, _room: &RoomKey) -> RetentionLimits {
+            RetentionLimits { size: 16, ttl: Duration::from_millis(TTL_MS), since_ms: 0 }
+        }
+
+        fn is_store_only(&self, room: &RoomKey) -> bool {
+            room.room() == "record"
+        }
+    }
+
+    #[test]
+    fn a_copy_keeps_only_the_offsets_of_expired_rooms_that_can_have_members() {
+        let limits = Limits { retention: Some(Arc::new(Rules)), ..Limits::default() };
+        let [chat, record, quiet] = ["chat", "record", "quiet"].map(|name| RoomKey::new("/", name));
+        let mut copy = SlotLog::new(TermId::default(), 0, TermId::default());
+        for (n, room) in [(1, &chat), (2, &record)] {
+            copy.append_replicated(Frame { room: room.clone(), n, ..frame(10) }, Bytes::new(), TermId::default());
+            assert!(copy.commit_next(n, &limits, 0).is_some());
+        }
+        let cached = |copy: &SlotLog| [&chat, &record].map(|room| copy.rooms.get(room).map(|room| room.log.last()));
+        copy.sweep_copy(&limits, clock::now(), LOG_AGE_MS);
+        assert_eq!(cached(&copy), [Some(Some(1)), Some(None)]);
+        copy.sweep_copy(&limits, clock::now(), TTL_MS);
+        assert_eq!(cached(&copy), [Some(None), Some(None)]);
+        assert_eq!(copy.room_state(&record).last, 2);
+        copy.sweep_copy(&limits, clock::now(), TTL_MS + 1);
+        assert_eq!(cached(&copy), [Some(None), None]);
+        assert_eq!([&chat, &quiet].map(|room| copy.room_state(room).last), [1, 0]);
+        assert_eq!(copy.tail.capacity(), 0);
+    }
+}
