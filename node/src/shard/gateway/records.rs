@@ -82,8 +82,10 @@ impl Records<'_> {
 
     /// Rewrites a record before it expires, and schedules the next renewal.
     pub(super) fn renew(&mut self, socket_ref: &SocketRef, now: Instant) {
-        if self.clients.recovery_mut(socket_ref).is_some() {
-            self.schedule.set_timer(now + RENEW_INTERVAL, socket_ref, Timer::Renew);
+        let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
+        self.schedule.set_timer(now + RENEW_INTERVAL, socket_ref, Timer::Renew);
+        // The checkpoint that follows the renewal of a worker's session writes its record.
+        if session.trail.is_none() {
             self.rewrite(socket_ref, now);
         }
     }
