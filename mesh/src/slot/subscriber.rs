@@ -38,7 +38,8 @@ pub(crate) use stream::Subscribed;
 pub(crate) struct Subscriber {
     slot: u16,
     owner: Option<NodeId>,
-    rooms: BTreeMap<RoomKey, Subscription>,
+    /// Boxed, because a tree node has space for eleven values, and most slots have one or two.
+    rooms: BTreeMap<RoomKey, Box<Subscription>>,
     retry_at: Option<Instant>,
     /// The owner did not receive or accept a message. All pending requests are resent at the next retry, and no publish
     /// is sent before then.
@@ -77,8 +78,8 @@ impl Subscriber {
 
     /// Whether local members receive the slot's frames from `owner`.
     pub(crate) fn receives_from(&self, owner: Incarnation) -> bool {
-        let is_delivered = |room: &Subscription| room.epoch.is_some() && !room.shards.is_empty();
-        self.owner == Some(owner.node) && self.rooms.values().any(is_delivered)
+        self.owner == Some(owner.node)
+            && self.rooms.values().any(|room| room.epoch.is_some() && !room.shards.is_empty())
     }
 
     /// The slot's owner, as far as this node knows.
@@ -91,12 +92,12 @@ impl Subscriber {
         std::mem::replace(&mut self.owner, owner) != owner
     }
 
-    pub(crate) fn rooms(&self) -> &BTreeMap<RoomKey, Subscription> {
+    pub(crate) fn rooms(&self) -> &BTreeMap<RoomKey, Box<Subscription>> {
         &self.rooms
     }
 
     pub(crate) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Subscription> {
-        self.rooms.get_mut(room)
+        self.rooms.get_mut(room).map(Box::as_mut)
     }
 
     pub(crate) fn leases_mut(&mut self) -> &mut Leases {

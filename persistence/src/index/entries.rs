@@ -132,6 +132,8 @@ impl Entries {
         match (self.chunks.last_mut(), &self.last) {
             (_, Some(last)) if entry.key() <= last.key() => return false,
             (Some(chunk), Some(last)) if chunk.count < CHUNK_ENTRIES => chunk.push(last, &entry),
+            // Most slots have one chunk, and `push` would reserve space for four.
+            (None, _) => self.chunks = vec![Chunk::of(&[entry])],
             _ => self.chunks.push(Chunk::of(&[entry])),
         }
         self.last = Some(entry);

@@ -144,7 +144,12 @@ impl PublishQueue {
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<(RequestId, Answer)> {
         let count = self.publishes.iter().take_while(|pending| pending.deadline <= now).count();
         self.bytes -= self.publishes.range(..count).map(PendingPublish::bytes).sum::<usize>();
-        self.publishes.drain(..count).map(|pending| pending.refused(UNREACHABLE)).collect()
+        let replies = self.publishes.drain(..count).map(|pending| pending.refused(UNREACHABLE)).collect();
+        // Most slots are idle most of the time.
+        if self.is_empty() {
+            self.publishes = VecDeque::new();
+        }
+        replies
     }
 
     /// All queued publishes in order, for publishing them again.

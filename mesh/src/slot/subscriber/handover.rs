@@ -34,7 +34,7 @@ impl Subscriber {
             subscription.shards = std::mem::take(&mut room.shards);
             subscription.epoch = Some(slot_log.term.lineage);
             subscription.last = room.last.max(room.delivered);
-            subscriber.rooms.insert(key.clone(), subscription);
+            subscriber.rooms.insert(key.clone(), Box::new(subscription));
         }
         slot_log.rooms.values_mut().for_each(|room| room.nodes.clear());
         slot_log.leases.clear();

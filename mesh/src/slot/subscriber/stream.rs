@@ -40,7 +40,7 @@ impl Subscriber {
     /// Subscribes to `room` for a join. Returns whether the join can be served now; otherwise it waits here for the
     /// owner.
     pub(crate) fn admit(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, cx: &mut Context) -> bool {
-        let subscription = self.rooms.entry(room.clone()).or_insert_with(Subscription::new);
+        let subscription = self.rooms.entry(room.clone()).or_insert_with(|| Box::new(Subscription::new()));
         subscription.linger_until = None;
         let minds = !join.checked && join.needs_owner_check(subscription.epoch, subscription.last);
         let waits = minds || !subscription.is_contiguous();
@@ -71,7 +71,7 @@ impl Subscriber {
     /// Sends the owner a subscription request for `room`.
     pub(crate) fn send_subscribe(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
         let Some(owner) = self.reachable(cx) else { return };
-        if let Some(Subscription { stream: Stream::Subscribing { requested_at, .. }, .. }) = self.rooms.get_mut(room) {
+        if let Some(Subscription { stream: Stream::Subscribing { requested_at, .. }, .. }) = self.room_mut(room) {
             *requested_at = Some(now);
             cx.send(owner, self.slot, Control::InterestAdd { room: room.as_bytes() }.encode());
         }

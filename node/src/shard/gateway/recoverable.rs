@@ -27,7 +27,7 @@ impl Gateway {
         let id = SessionId::new(&self.env.context, &recovery::pid(random));
         let credentials = self.clients.credentials(socket_ref.key, connect.auth.as_deref()).hash_for(id.pid());
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
-        socket.recovery = Some(Box::new(Session::new(id, Some(credentials), Phase::Opening(connect))));
+        socket.recovery = Some(Box::new(Session::new(id, Some(credentials), Phase::Opening(Box::new(connect)))));
         self.records().rewrite(socket_ref, now);
     }
 
@@ -94,11 +94,11 @@ impl Gateway {
         let Some(mut session) = socket.recovery.take() else { return };
         let Phase::Opening(connect) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
         if !is_written {
-            return self.accept_socket(socket_ref, None, connect, now);
+            return self.accept_socket(socket_ref, None, *connect, now);
         }
         let id = session.id.clone();
         socket.recovery = Some(session);
         self.records().activate(socket_ref, now);
-        self.accept_socket(socket_ref, Some(id.pid()), connect, now);
+        self.accept_socket(socket_ref, Some(id.pid()), *connect, now);
     }
 }

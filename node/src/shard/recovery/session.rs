@@ -29,7 +29,7 @@ pub(crate) struct JoinedRoom {
 /// The phase of a recoverable session.
 pub(crate) enum Phase {
     /// The first record is being written; the CONNECT reply is sent afterwards.
-    Opening(PendingConnect),
+    Opening(Box<PendingConnect>),
     /// The session is being recovered.
     Recovering(Box<RecoveryAttempt>),
     /// The client is connected.

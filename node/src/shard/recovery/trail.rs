@@ -232,6 +232,8 @@ impl Trail {
             }
             self.checkpoints.remove(0);
         }
+        // Most sessions have one or two checkpoints for as long as they are connected.
+        self.checkpoints.shrink_to_fit();
         // The rooms before the first checkpoint do not matter.
         (self.checkpoints[0].joined, self.checkpoints[0].left) = Default::default();
         // A client that recovers has everything up to the first checkpoint. Each worker's last `EMIT` stays listed.

@@ -84,6 +84,8 @@ impl RecoverableMembers {
 
     /// Adds a member, or adds options to an existing one. Returns whether it is new.
     pub(super) fn insert(&mut self, member: ConnKey, encoding: Encoding) -> bool {
+        // The room of a socket's id never has a second member.
+        self.members.reserve_exact(usize::from(self.members.is_empty()));
         match self.members.entry(member) {
             Entry::Occupied(mut entry) => {
                 entry.get_mut().encoding = encoding.with_options_of(entry.get().encoding);

@@ -73,10 +73,10 @@ pub(super) fn offered(slots: &Slots) -> usize {
 
 /// The number of rooms with local members whose subscription is not live.
 pub(super) fn incomplete(slots: &Slots) -> usize {
-    let waits = |room: &&Subscription| !room.shards.is_empty() && !room.is_live();
+    let waits = |room: &Subscription| !room.shards.is_empty() && !room.is_live();
     let rooms = |slot: &Slot| match slot {
         Slot::Owner(_) => 0,
-        Slot::Subscriber(subscriber) => subscriber.rooms().values().filter(waits).count(),
+        Slot::Subscriber(subscriber) => subscriber.rooms().values().filter(|room| waits(room)).count(),
     };
     slots.slots.iter().map(|(_, slot)| slot).map(rooms).sum()
 }
