@@ -41,7 +41,7 @@ describe("a node with many shards", () => {
     await start((io) => io.on("connection", (socket) => socket.on("ping", () => io.to(socket.id).emit("pong"))));
     const [client] = await clients(24);
     const before = sleeps(nodes[0]);
-    for (const _ of range(ROUNDS)) await next(client.emit("ping"), "pong");
+    for (let round = 0; round < ROUNDS; round++) await next(client.emit("ping"), "pong");
     const woken = [...sleeps(nodes[0])].filter(([thread, count]) => count - before.get(thread) > ROUNDS / 2);
     assert.ok(woken.length <= 2 && woken.every(([thread]) => thread.startsWith("shard-")), woken.join("; "));
   });
@@ -123,7 +123,7 @@ describe("a node with many shards", () => {
     let sent = 0;
     const timer = setInterval(() => [one, two][sent % 2].io.to("busy").emit(`from ${sent % 2}`, sent++), 1);
     harness.defer(() => clearInterval(timer));
-    for (const _ of range(25)) {
+    for (let round = 0; round < 25; round++) {
       await next(client, "from 1");
       await recover(client);
     }
