@@ -39,3 +39,5 @@ async def test_a_client_reconnects_after_a_drain(cluster, timestamps):
             await until(lambda: len(connects) == 2)
         finally:
             client.shutdown()
+            # `shutdown` lets a reconnect in progress succeed, and that client would go on to join the later tests.
+            client.disconnect()
