@@ -12,9 +12,9 @@ use crate::support::{
     wire::{Connection, FRESH_WEBSOCKET, Frame, WebSocket, exchange, get, polling, post, upgrade},
 };
 
-/// The pause before each reading of the memory metrics while publishing. About 800 KB of messages are published between
-/// two readings.
-const FLOOD_PAUSE: Duration = Duration::from_millis(50);
+/// The pause after each 800 KB of messages. The node samples its memory five times a second, so it takes about ten samples
+/// in the 16 MiB between the first pressure level and the last.
+const FLOOD_PAUSE: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[test]
@@ -83,10 +83,14 @@ fn a_node_short_of_memory_sheds_load_in_order_and_stays_alive() {
         if n % 16 > 0 && refusals.is_empty() {
             continue;
         }
-        // The node samples its memory five times a second. Publish slowly enough that no pressure level is skipped.
         std::thread::sleep(FLOOD_PAUSE);
         #[expect(clippy::cast_possible_truncation, reason = "0 to 5")]
         let level = metric(&node, "starling_memory_pressure") as i64;
+        // New connections are refused first. One large allocation can skip a level, so the level itself may vary.
+        if levels == [0] && level > 0 {
+            assert_refuses_connections(&node);
+            assert!(publisher.call("room:publish", &flood("r", true)).contains("\"ok\":true"), "level {level}");
+        }
         if level != levels[levels.len() - 1] {
             levels.push(level);
         }
@@ -96,19 +100,15 @@ fn a_node_short_of_memory_sheds_load_in_order_and_stays_alive() {
         }
     }
     assert!(refusals[0].contains("\"retry_ms\":"), "{}", refusals[0]);
-    // New connections are refused first and publishes last. In between, disconnecting the laggard may lower the level
-    // for a while.
-    assert!(levels.starts_with(&[0, 1]) && levels.ends_with(&[5]) && levels.len() >= 4, "{levels:?}");
+    assert!(levels.ends_with(&[5]), "publishes are refused last: {levels:?}");
 
-    let newcomer = WebSocket::open(node.clients, FRESH_WEBSOCKET).err().flatten().expect("a refusal");
-    assert_eq!((newcomer.status, newcomer.header("retry-after")), (503, Some("5")));
-    assert!(newcomer.body.contains("memory"), "{}", newcomer.body);
+    assert_refuses_connections(&node);
     assert!(publisher.call("room:publish", &flood("r", true)).contains("\"overloaded\""));
     until("the end of the polling session", || {
         metric(&node, r#"starling_connections_closed_total{reason="overloaded"}"#) == 1.0
     });
     until("the laggard to be disconnected", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
-    assert!(rejected(&node, "memory") >= 3.0);
+    assert!(rejected(&node, "memory") >= 4.0);
     // Requests that need no memory still succeed.
     assert!(publisher.call("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
     node.check().unwrap();
@@ -150,8 +150,7 @@ fn memory_pressure_returns_to_normal_after_the_load_ends() {
         }
         assert!(resident() < 128e6, "the level is still normal");
     }
-    let refused = WebSocket::open(node.clients, FRESH_WEBSOCKET).err().flatten().expect("a refusal");
-    assert_eq!(refused.status, 503);
+    assert_refuses_connections(&node);
     let full = resident();
     let normal = holds_within(BACK_TO_NORMAL, POLL_INTERVAL, || level() == 0.0);
     assert!(normal, "level {} with {} bytes resident, {full} at the highest", level(), resident());
@@ -182,4 +181,10 @@ fn memory_used_by_a_burst_is_returned_to_the_system() {
     assert!(returned);
     drop(staying);
     node.stop().unwrap();
+}
+
+fn assert_refuses_connections(node: &Node) {
+    let refusal = WebSocket::open(node.clients, FRESH_WEBSOCKET).err().flatten().expect("a refusal");
+    assert_eq!((refusal.status, refusal.header("retry-after")), (503, Some("5")));
+    assert!(refusal.body.contains("memory"), "{}", refusal.body);
 }
