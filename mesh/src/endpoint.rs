@@ -23,6 +23,7 @@ use crate::{
     inline::InlineRuntime,
     pipe,
     reception::Reception,
+    stream_limit,
     tls::{self, Crypto, Trust},
     udp,
 };
@@ -44,11 +45,8 @@ const CONNECTION_WINDOW: u32 = (4 << 20) + PIPE_WINDOWS;
 /// The unacknowledged bytes buffered for one peer. The lanes can fill only two thirds of the part that is not reserved
 /// for pipes.
 const SEND_WINDOW: u64 = (3 << 20) + PIPE_WINDOWS as u64;
-/// The streams of each kind that a peer may have open: control, lanes, gossip and requests.
+/// The unidirectional streams that a peer may have open: control, lanes and gossip.
 const STREAMS: u32 = 16;
-/// The bidirectional streams that a peer may have open: requests and pipes.
-#[expect(clippy::cast_possible_truncation, reason = "a few thousand")]
-const TWO_WAY_STREAMS: u32 = STREAMS + pipe::PIPES as u32;
 /// The bytes of gossip packets waiting to be read; beyond this the oldest are dropped.
 const DATAGRAM_BUFFER: usize = 64 << 10;
 /// The initial congestion window, sized for a data centre network.
@@ -144,7 +142,7 @@ impl Transport {
             .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
             .send_window(SEND_WINDOW)
             .max_concurrent_uni_streams(VarInt::from_u32(STREAMS))
-            .max_concurrent_bidi_streams(VarInt::from_u32(TWO_WAY_STREAMS))
+            .max_concurrent_bidi_streams(VarInt::from_u32(stream_limit::INITIAL))
             .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
             .datagram_send_buffer_size(DATAGRAM_BUFFER)
             .initial_rtt(Duration::from_millis(2))

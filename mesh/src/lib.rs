@@ -47,6 +47,7 @@ mod rng;
 mod seeds;
 mod shared;
 mod stats;
+mod stream_limit;
 mod tls;
 mod udp;
 mod view;

@@ -23,6 +23,7 @@ use crate::{
     pipe, priority,
     request::{self, PendingRequest},
     shared::Shared,
+    stream_limit::StreamLimit,
     wire::header::{Decoder, FrameError, Kind, frame},
 };
 
@@ -133,15 +134,25 @@ async fn read_lane<H: Handler>(context: &Context<H>, link: &Link, number: u8, st
 }
 
 async fn accept_requests<H: Handler>(context: Context<H>, link: Arc<Link>) {
-    while let Ok((send, recv)) = link.connection.accept_bi().await {
-        link.spawn(&context.tracker, serve_request(context.clone(), link.clone(), send, recv));
+    let limit = Arc::new(StreamLimit::new(link.connection.clone()));
+    while let Ok(streams) = link.connection.accept_bi().await {
+        let (own_context, own_link, limit) = (context.clone(), link.clone(), limit.clone());
+        link.spawn(&context.tracker, async move {
+            limit.serve(serve_request(own_context, own_link, &limit, streams)).await;
+        });
     }
 }
 
-async fn serve_request<H: Handler>(context: Context<H>, link: Arc<Link>, send: SendStream, mut recv: RecvStream) {
+async fn serve_request<H: Handler>(
+    context: Context<H>,
+    link: Arc<Link>,
+    limit: &StreamLimit,
+    (send, mut recv): (SendStream, RecvStream),
+) {
     let mut decoder = Decoder::new(request::MAX_FIRST);
     let reply = match request::receive(&mut recv, &mut decoder).await {
         Some((Kind::Pipe, body)) => {
+            limit.allow_pipes();
             let counters = context.shared.counters.clone();
             match pipe::accept(&link.pipes, counters, (send, recv), decoder, &body) {
                 Some((head, pipe)) if link.is_up() => {

@@ -180,6 +180,23 @@ async fn malformed_gossip_is_counted_and_keeps_the_link() {
 }
 
 #[tokio::test]
+async fn the_stream_limit_starts_low_and_rises_with_the_requests_in_progress() {
+    let (case, _control) = Case::linked().await;
+    let mut streams = Vec::new();
+    // The driver does not learn of a stream before its first byte.
+    while let Ok(opened) = tokio::time::timeout(Duration::from_millis(50), case.connection.open_bi()).await {
+        streams.push(opened.unwrap());
+    }
+    assert_eq!(streams.len(), 256);
+    while streams.len() < 3_000 {
+        streams.last_mut().unwrap().0.write_all(&[0]).await.unwrap();
+        let opened = tokio::time::timeout(Duration::from_secs(20), case.connection.open_bi()).await;
+        streams.push(opened.expect("a higher limit").unwrap());
+    }
+    case.stop.cancel();
+}
+
+#[tokio::test]
 async fn an_oversized_request_is_refused() {
     let (case, _control) = Case::linked().await;
     let (mut send, mut recv) = case.connection.open_bi().await.unwrap();
