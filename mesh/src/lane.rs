@@ -51,6 +51,8 @@ pub const LANE_HARD_BYTES: usize = LANE_SOFT_BYTES + MAX_FRAME;
 const BATCH: usize = 32 << 10;
 /// Frames of at least this size are passed to QUIC without copying; smaller ones are copied into one shared buffer.
 const LARGE: usize = 4 << 10;
+/// The capacity that an empty queue keeps. A change of the members queues a frame for every slot at once.
+const PIECES_KEPT: usize = 256;
 /// The size of a read buffer; the frames read into one buffer share it.
 const READ_BLOCK: usize = 64 << 10;
 /// The minimum free space for a read, so that reads do not shrink at the end of a buffer.
@@ -168,6 +170,9 @@ impl Lane {
         {
             bytes += piece.bytes.len();
             pieces.push(piece);
+        }
+        if queue.pieces.is_empty() {
+            queue.pieces.shrink_to(PIECES_KEPT);
         }
         drop(queue);
         if pieces.is_empty() { None } else { Some(join(pieces)) }

@@ -254,7 +254,7 @@ impl Slots {
         }
         if self.cx.liveness.table().is_none() {
             let slot_log = self.cold_start.open_alone(number, &mut self.terms, &mut self.cx);
-            self.slots.insert(number, Slot::Owner(slot_log));
+            self.slots.insert(number, Slot::Owner(Box::new(slot_log)));
         } else {
             let owner = self.owner_of(number);
             self.slots.insert(number, Slot::Subscriber(Subscriber::new(number, owner)));

@@ -97,14 +97,14 @@ impl Slots {
 
         let (slot_log, complete, missing) = match role {
             Some(Role::Owner(owner_state)) if next.triple.owner == me => {
-                self.terms.assume(number, next, Role::Owner(owner_state.renewed()));
+                self.terms.assume(number, next, Role::Owner(owner_state.renewed().into()));
                 self.begin_term(number, now_ms);
                 return self.publish_held(number, now, now_ms);
             }
             Some(Role::Owner(owner_state)) => {
                 self.terms.assume(number, next, Role::Observer(None));
                 let merged = owner_state.is_merging();
-                let slot_log = self.step_down(number, owner_state, now, now_ms);
+                let slot_log = self.step_down(number, *owner_state, now, now_ms);
                 self.cx.disk.note_head(number, slot_log.as_ref().map_or(0, |slot_log| slot_log.last_offset));
                 // Discard the log if it has uncommitted frames, whose offsets the new owner may have reassigned, or if
                 // a merge has removed its frames from the disk.
@@ -115,7 +115,7 @@ impl Slots {
             Some(Role::Replica(copy)) => (copy.slot_log, copy.complete && is_parent, (copy.step, copy.fence)),
             // A replica proposes the witness as owner only if nothing was committed in the term. The copy that the
             // witness kept as the previous replica is then complete.
-            Some(Role::Observer(kept)) => (kept, is_parent && next.triple.owner == me, NO_HOLES),
+            Some(Role::Observer(kept)) => (kept.map(|log| *log), is_parent && next.triple.owner == me, NO_HOLES),
             None => (None, false, NO_HOLES),
         };
         if let Some(slot_log) = &slot_log {
@@ -132,15 +132,19 @@ impl Slots {
                 slot_log => {
                     // An incomplete copy is never proposed as owner. If it happens anyway, continuity is unproven, so
                     // start a new epoch.
-                    self.terms.assume(number, next, Role::Replica(ReplicaState::new(slot_log, complete, missing)));
+                    self.terms.assume(
+                        number,
+                        next,
+                        Role::Replica(ReplicaState::new(slot_log, complete, missing).into()),
+                    );
                     self.begin_epoch(number, now, now_ms);
                 }
             };
         }
         let role = if next.triple.replica == Some(me) {
-            Role::Replica(ReplicaState::new(slot_log, complete, missing))
+            Role::Replica(ReplicaState::new(slot_log, complete, missing).into())
         } else {
-            Role::Observer(slot_log.filter(|_| complete && keeps_copy))
+            Role::Observer(slot_log.filter(|_| complete && keeps_copy).map(Box::new))
         };
         self.terms.assume(number, next, role);
         if (ended.is_some() || missed)
@@ -166,7 +170,7 @@ impl Slots {
     ) {
         // Publishes that are retried during the takeover get their offsets in this term.
         slot_log.begin(term.id);
-        self.terms.assume(number, term, Role::Owner(OwnerState::successor(slot_log.last_offset, stays_until)));
+        self.terms.assume(number, term, Role::Owner(OwnerState::successor(slot_log.last_offset, stays_until).into()));
         self.take_over(number, slot_log, None, now, now_ms);
         self.begin_term(number, now_ms);
     }
@@ -204,7 +208,7 @@ impl Slots {
         for room in lost {
             self.cx.outputs.notify_gap(&slot_log, &room);
         }
-        self.slots.insert(number, Slot::Owner(slot_log));
+        self.slots.insert(number, Slot::Owner(Box::new(slot_log)));
         for (frame, request_id) in pending.into_publishes() {
             self.publish_frame(frame, request_id, false, now, now_ms);
         }
@@ -251,7 +255,7 @@ impl Slots {
         for (frame, request_id) in again {
             self.publish_frame(frame, request_id, false, now, now_ms);
         }
-        Some(slot_log)
+        Some(*slot_log)
     }
 
     /// Points a slot that another node owns at its current owner, and resends the pending requests there.

@@ -15,11 +15,10 @@ use crate::{
     wire::message::{Control, Refusal},
 };
 
-/// An open slot.
+/// An open slot. A node owns only its share of the slots, so the much larger log is boxed.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "the whole slot is boxed; a second indirection would slow every message")]
 pub(crate) enum Slot {
-    Owner(SlotLog),
+    Owner(Box<SlotLog>),
     Subscriber(Subscriber),
 }
 
@@ -70,7 +69,7 @@ impl OpenSlots {
     /// The logs of all slots that this node owns.
     pub(crate) fn logs(&self) -> impl Iterator<Item = (u16, &SlotLog)> {
         self.iter().filter_map(|(number, slot)| match slot {
-            Slot::Owner(slot_log) => Some((*number, slot_log)),
+            Slot::Owner(slot_log) => Some((*number, &**slot_log)),
             Slot::Subscriber(_) => None,
         })
     }

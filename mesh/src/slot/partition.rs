@@ -35,12 +35,12 @@ impl Slots {
         let (term, missing_quorum, role) = self.terms.leave_for_new_epoch(number, saved, wanted, &self.cx);
         let id = term.id;
         let (owner_state, slot_log, salvaged) = match role {
-            Some(Role::Owner(owner_state)) => (owner_state, None, Vec::new()),
+            Some(Role::Owner(owner_state)) => (*owner_state, None, Vec::new()),
             Some(Role::Replica(copy)) => {
-                let (complete, salvaged) = self.backfill.salvage_replica(number, copy, &mut self.cx);
+                let (complete, salvaged) = self.backfill.salvage_replica(number, *copy, &mut self.cx);
                 (OwnerState::default(), complete, salvaged)
             }
-            Some(Role::Observer(kept)) => (OwnerState::default(), kept, Vec::new()),
+            Some(Role::Observer(kept)) => (OwnerState::default(), kept.map(|log| *log), Vec::new()),
             None => (OwnerState::default(), None, Vec::new()),
         };
         // A running copy deduplicates as it would after a failover. A scan would block the slot for no gain.
@@ -50,7 +50,7 @@ impl Slots {
         let mut reads = owner_state.is_recovering();
         let mut owner_state = owner_state.into_new_epoch(missing_quorum);
         owner_state.salvage(salvaged);
-        self.terms.assume(number, term, Role::Owner(owner_state));
+        self.terms.assume(number, term, Role::Owner(Box::new(owner_state)));
 
         match self.slots.get_mut(number) {
             Some(Slot::Owner(owned)) => {

@@ -68,7 +68,7 @@ impl Slots {
     /// requests.
     fn assume_sole_term(&mut self, number: u16) {
         if let Some(term) = self.term_report(number).term.filter(|_| !self.terms.contains(number)) {
-            self.terms.assume(number, term, Role::Owner(OwnerState::default()));
+            self.terms.assume(number, term, Role::Owner(Box::<OwnerState>::default()));
             accept_store_loss(number, &self.slots, &mut self.cx);
         }
     }

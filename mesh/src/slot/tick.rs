@@ -37,6 +37,7 @@ impl Slots {
         self.presence.handle_timeout(now);
         self.perform_presence(now, now_ms);
         if let Some(sweep) = self.cx.timers.begin_sweep(self.cx.config.shards, now) {
+            self.cx.outputs.shrink();
             self.slots.sweep(sweep, now, now_ms, &self.cx);
             self.terms.sweep(sweep, now, now_ms, &self.cx);
             send_digests(sweep, &self.slots, &mut self.cx);

@@ -24,6 +24,9 @@ use crate::{
     wire::message::Frame,
 };
 
+/// The number of effects for which the queue keeps its capacity.
+const QUEUE_KEPT: usize = 1_024;
+
 /// A kind of batched message, sent at most once per slot at the end of an event loop iteration.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Due {
@@ -64,6 +67,11 @@ impl Outputs {
 
     pub(crate) fn pop(&mut self) -> Option<Effect> {
         self.queue.pop_front()
+    }
+
+    /// Frees the capacity that a burst has left. A change of the members causes outputs for every slot at once.
+    pub(crate) fn shrink(&mut self) {
+        self.queue.shrink_to(QUEUE_KEPT);
     }
 
     /// Removes the first request to a peer and returns its id.

@@ -255,6 +255,10 @@ impl<K: Clone + Eq + Hash> Window<K> {
         while self.order.front().is_some_and(|(until, _)| *until <= now) {
             self.forget_oldest();
         }
+        if self.order.len() * 4 < self.order.capacity() {
+            self.order.shrink_to(2 * self.order.len());
+            self.positions.shrink_to(2 * self.order.len());
+        }
     }
 
     fn forget_oldest(&mut self) {
@@ -323,7 +327,7 @@ mod tests {
         ids.expire(now + ID_WINDOW - Duration::from_millis(1));
         assert_eq!(ids.position_of(&room, &"k".into(), now), Some(POSITION));
         ids.expire(now + ID_WINDOW);
-        assert!(ids.0.positions.is_empty() && ids.0.order.is_empty());
+        assert_eq!((ids.0.positions.capacity(), ids.0.order.capacity()), (0, 0));
     }
 
     #[test]

@@ -59,6 +59,8 @@ impl TermStarts {
     /// Records that `term` starts at offset `n`, unless it is already the latest term.
     pub(crate) fn note(&mut self, n: u64, term: TermId) {
         if self.0.back().is_none_or(|(_, last)| *last != term) {
+            // A term without frames matters only if it is the last of its epoch. Every move of a quiet slot leaves one.
+            self.0.pop_back_if(|(first, last)| *first == n && last.lineage == term.lineage);
             self.0.push_back((n, term));
         }
         if self.0.len() > MAX {
@@ -111,5 +113,21 @@ impl TermStarts {
         let newer: Vec<(u64, TermId)> = self.iter().filter(|(n, _)| *n > fence).collect();
         let older = starts.iter().copied().filter(|(n, _)| *n <= fence);
         self.0 = older.chain(newer).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn terms_without_frames_do_not_displace_the_terms_of_the_frames() {
+        let term = |lineage, number| TermId { number, lineage };
+        let mut starts = TermStarts::new(term(7, 1));
+        (2..=200).for_each(|number| starts.note(5, term(7, number)));
+        assert_eq!(starts.iter().collect::<Vec<_>>(), [(0, term(7, 1)), (5, term(7, 200))]);
+        starts.note(5, term(8, 1));
+        starts.note(5, term(9, 1));
+        assert_eq!(starts.known(6)[..3], [(7, 4), (8, 4), (9, 6)]);
     }
 }

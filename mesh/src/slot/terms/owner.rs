@@ -51,7 +51,7 @@ pub(crate) struct OwnerState {
     /// During the recovery scan: the in-memory frames of earlier epochs, to be merged into this epoch after it.
     recovery: Option<Vec<Arc<Frame>>>,
     /// The running merge of this epoch into another. The owner steps down when it completes.
-    merge: Option<Merge>,
+    merge: Option<Box<Merge>>,
     /// The publish sequence number after which this owner numbers the frames that it merges into another epoch; 0
     /// before its first merge.
     merge_base: u64,
@@ -207,7 +207,7 @@ impl OwnerState {
         if self.merge_base == 0 || cx.disk.removals().has_any(number) {
             self.merge_base = fresh;
         }
-        self.merge = Some(Merge::new(into, known, HashSet::new(), self.merge_base));
+        self.merge = Some(Box::new(Merge::new(into, known, HashSet::new(), self.merge_base)));
     }
 
     pub(crate) fn is_merging(&self) -> bool {
@@ -220,7 +220,7 @@ impl OwnerState {
     }
 
     pub(crate) fn merge_mut(&mut self) -> Option<&mut Merge> {
-        self.merge.as_mut()
+        self.merge.as_deref_mut()
     }
 
     pub(crate) fn abort_merge(&mut self) {

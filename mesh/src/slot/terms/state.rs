@@ -31,16 +31,16 @@ pub(crate) struct TermState {
     pub(crate) role: Role,
 }
 
-/// This node's role in a term.
+/// This node's role in a term. A node has one for each slot and only observes most slots, so the states are boxed.
 #[derive(Debug)]
 pub(crate) enum Role {
     /// The owner. Its log is in `Slot::Owner`.
-    Owner(OwnerState),
+    Owner(Box<OwnerState>),
     /// The replica.
-    Replica(ReplicaState),
+    Replica(Box<ReplicaState>),
     /// The witness, or a node outside the replica set. A witness that was the previous replica keeps its log until the
     /// new replica is in sync.
-    Observer(Option<SlotLog>),
+    Observer(Option<Box<SlotLog>>),
 }
 
 impl TermState {
@@ -74,7 +74,7 @@ impl TermState {
     pub(crate) fn contiguous_copy(&self) -> Option<&SlotLog> {
         match &self.role {
             Role::Replica(copy) => copy.slot_log.as_ref().filter(|_| copy.step == BackfillStep::Done),
-            Role::Observer(kept) => kept.as_ref(),
+            Role::Observer(kept) => kept.as_deref(),
             Role::Owner(_) => None,
         }
     }
@@ -83,7 +83,7 @@ impl TermState {
     pub(crate) fn any_copy_mut(&mut self) -> Option<&mut SlotLog> {
         match &mut self.role {
             Role::Replica(copy) => copy.slot_log.as_mut(),
-            Role::Observer(kept) => kept.as_mut(),
+            Role::Observer(kept) => kept.as_deref_mut(),
             Role::Owner(_) => None,
         }
     }
