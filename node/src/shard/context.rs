@@ -19,6 +19,7 @@ use super::{
 use crate::{
     runtime::mailbox,
     state::{NodeState, node::running_peers},
+    worker::batch::WorkerMessage,
 };
 
 /// Maximum bytes of history queued for the disk. New messages are refused once half of that is queued.
@@ -74,6 +75,11 @@ impl Context {
     /// Waits until the shard that will run an emitter's operation has room in its mailbox.
     pub(crate) async fn ready_for(&self, emitter: &Emitter) {
         self.mailbox_of_slot(emitter.first_slot()).ready().await;
+    }
+
+    /// Sends a message about the workers to every shard.
+    pub(crate) fn send_to_shards(&self, message: impl Fn() -> WorkerMessage) {
+        self.shards.iter().for_each(|shard| shard.send(Message::Worker(message())));
     }
 }
 

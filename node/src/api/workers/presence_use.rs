@@ -3,11 +3,7 @@
 //! A node that starts while all workers are down must still renew the records of who is online. This is a set of its
 //! own, because a node of release 0.2.0 refuses the set of `vetting` if it has an unknown entry.
 
-use crate::{
-    shard::{context::Context, message::Message},
-    state::replicated_set::ReplicatedSet,
-    worker::batch::WorkerMessage,
-};
+use crate::{shard::context::Context, state::replicated_set::ReplicatedSet, worker::batch::WorkerMessage};
 
 /// A set that is empty, or holds `true`.
 pub(crate) struct PresenceUse<'a>(pub(crate) &'a Context);
@@ -19,7 +15,7 @@ impl ReplicatedSet for PresenceUse<'_> {
 
     fn merge(&self, entries: Vec<bool>) -> bool {
         if entries.contains(&true) && self.0.workers.note_presence_use() {
-            self.0.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Reviewed)));
+            self.0.send_to_shards(|| WorkerMessage::Reviewed);
         }
         true
     }

@@ -24,7 +24,7 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::WorkerLinkEnd,
     runtime::clock,
-    shard::{context::Context, handler::Node, message::Message},
+    shard::{context::Context, handler::Node},
     state::shutdown::Urgency,
     worker::{batch::WorkerMessage, command::Hello, event::Event, link::Link},
 };
@@ -68,7 +68,7 @@ fn open(context: &Context, hello: Hello, transport: &mut Transport) -> Result<Ar
     };
     let link =
         Vetting(context).accept(&id, profile.as_ref(), register).map_err(|why| (WorkerLinkEnd::Malformed, why))?;
-    context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
+    context.send_to_shards(|| WorkerMessage::Linked(link.clone()));
     Vetting(context).review();
     context.metrics.workers.inc();
     Ok(link)
@@ -108,7 +108,7 @@ fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
             "a worker's link ended; its last client packets may not have been handled"
         );
     }
-    context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Unlinked(link.id()))));
+    context.send_to_shards(|| WorkerMessage::Unlinked(link.id()));
     Vetting(context).review();
     context.metrics.workers.dec();
 }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use super::presence_use::PresenceUse;
 use crate::{
     metrics::WorkerLinkEnd,
-    shard::{context::Context, message::Message},
+    shard::context::Context,
     state::{anti_entropy, replicated_set::ReplicatedSet},
     worker::{
         batch::WorkerMessage,
@@ -60,7 +60,7 @@ impl Vetting<'_> {
                 link.end(WorkerLinkEnd::Malformed, why);
             }
         }
-        self.0.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Reviewed)));
+        self.0.send_to_shards(|| WorkerMessage::Reviewed);
     }
 
     fn profiles(&self, keep: impl Fn(&Link) -> bool) -> Vec<Profile> {

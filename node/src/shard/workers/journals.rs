@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     runtime::clock,
-    shard::{context::Context, message::Message},
+    shard::context::Context,
     worker::{
         batch::WorkerMessage,
         journal::{Excerpt, Query},
@@ -35,7 +35,7 @@ pub(crate) fn reply(context: &Context, body: &[u8]) -> Option<Vec<u8>> {
     match serde_json::from_slice(body).ok()? {
         Request::Excerpt(query) => return serde_json::to_vec(&context.workers.journal().excerpt(&query)?).ok(),
         Request::Evict { socket, claim } => evict_here(context, &socket, claim),
-        Request::Started => to_shards(context, || WorkerMessage::RenewSessions),
+        Request::Started => context.send_to_shards(|| WorkerMessage::RenewSessions),
     }
     Some(Vec::new())
 }
@@ -76,11 +76,7 @@ pub(crate) async fn expire(context: &Context) {
 }
 
 fn evict_here(context: &Context, socket: &str, claim: u64) {
-    to_shards(context, || WorkerMessage::Evict { socket: socket.into(), claim });
-}
-
-fn to_shards(context: &Context, message: impl Fn() -> WorkerMessage) {
-    context.shards.iter().for_each(|shard| shard.send(Message::Worker(message())));
+    context.send_to_shards(|| WorkerMessage::Evict { socket: socket.into(), claim });
 }
 
 fn encode(request: &Request) -> Bytes {

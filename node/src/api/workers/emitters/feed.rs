@@ -23,7 +23,7 @@ use crate::{
     api::workers::dispatch::Dispatcher,
     metrics::WorkerLinkEnd,
     runtime::clock,
-    shard::{context::Context, message::Message},
+    shard::context::Context,
     worker::{
         REVISION,
         batch::WorkerMessage,
@@ -108,7 +108,7 @@ impl Applier<'_> {
             };
             link.end(WorkerLinkEnd::Closed, "");
             context.workers.journal().unlink(link.hello().source(), clock::wall_us());
-            context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Unlinked(link.id()))));
+            context.send_to_shards(|| WorkerMessage::Unlinked(link.id()));
             if next.is_none() {
                 next = timeout(FORGET_AFTER, self.queue.recv()).await.ok().flatten();
             }
@@ -129,7 +129,7 @@ impl Applier<'_> {
             ..Hello::default()
         });
         context.workers.journal().link(link.hello().source(), self.position);
-        context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
+        context.send_to_shards(|| WorkerMessage::Linked(link.clone()));
         link
     }
 
