@@ -75,9 +75,7 @@ const REST: &[Stage] = &[
         Lane::Normal(&["e2e-js", "k8s", "installs"]),
         Lane::Normal(&["e2e-python", "worker-js", "worker-py", "docs", "nextest"]),
     ],
-    // The compiler uses the time that the trials leave idle.
-    &[
-        Lane::Normal(&["promises", "browser", "chaos", "worker-chaos", "apps", "examples"]),
-        Lane::Background(&["fuzz-check", "rust-api"]),
-    ],
+    // A shard yields its core even to a process of the lowest priority, so no compiler runs beside the trials.
+    &[Lane::Normal(&["promises", "browser", "chaos", "worker-chaos"])],
+    &[Lane::Normal(&["apps", "examples"]), Lane::Background(&["fuzz-check", "rust-api"])],
 ];
