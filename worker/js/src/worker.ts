@@ -127,20 +127,29 @@ export class Worker implements Starling {
     return this.#cluster.nodes;
   }
 
-  async start(timeout = Infinity, ready: Promise<unknown> = Promise.resolve()): Promise<void> {
+  async start(timeout = Infinity, ready?: Promise<unknown>): Promise<void> {
     try {
       await this.#cluster.start(timeout);
     } catch (error) {
       await this.#closer.unlink();
       throw error;
     }
+    if (!ready && this.#peers.count > 0 && this.#profiler.profile.handlers) {
+      // Nodes prefer the other workers until READY, and a client may connect directly after the `await`.
+      this.#sendReady();
+      await this.#cluster.sync();
+    }
     // The application registers its middleware and handlers after the `await`, and no client may get past them.
-    void ready.then(() => setImmediate(() => this.#open()));
+    void Promise.resolve(ready).then(() => setImmediate(() => this.#open()));
   }
 
   #open(): void {
     if (!this.#closer.isUnlinking) this.#profiler.start();
     this.#engine.start();
+    this.#sendReady();
+  }
+
+  #sendReady(): void {
     for (const link of this.#cluster.links) if (link.revised) link.send(frames.ready());
   }
 

@@ -1,4 +1,4 @@
-// Servers that must not get the application's clients: jobs, and servers on another path.
+// Which servers get the application's clients. Jobs and servers on another path must not.
 
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
@@ -53,6 +53,24 @@ describe("a server without handlers", () => {
       await next(client, "connect");
       client.disconnect();
       await starling.close({ window: 0 });
+    }
+  });
+});
+
+describe("a server that is added beside another", () => {
+  const nodes = harness.sharedNodes(1);
+
+  test("gets a client that connects directly after useStarling, and runs the middleware added by then", async () => {
+    await start(nodes, named("first"));
+    assert.equal(await whoServes(nodes[0]), "first");
+    for (const n of range(8)) {
+      const { io } = await start(nodes, named(n));
+      let checked = 0;
+      io.use((_socket, proceed) => {
+        checked++;
+        proceed();
+      });
+      assert.deepEqual([await whoServes(nodes[0]), checked], [n, 1]);
     }
   });
 });
