@@ -61,7 +61,9 @@ fn prepare() -> Result<Command> {
     let mut bash = run::command("timeout");
     bash.args(["--kill-after=30", PAGE_SECONDS_MAX, "bash", "page.sh"]);
     bash.env("PATH", env::join_paths(ours.chain(env::split_paths(&others)))?);
-    bash.env("ROOT", run::root()).env("XTASK_BIN", env::current_exe()?).env(binaries::BUILT, "1");
+    // `current_exe` would name a deleted file after the build has replaced this program.
+    let xtask = env::args_os().next().map(std::path::absolute).transpose()?.unwrap_or_default();
+    bash.env("ROOT", run::root()).env("XTASK_BIN", xtask).env(binaries::BUILT, "1");
     bash.env("SERVER_BIN", binaries::folder().join("starling")).env("CHROMIUM", install::chromium()?);
     // npm keeps the user's registry and cache, although the home directory changes.
     for setting in ["userconfig", "cache"] {
