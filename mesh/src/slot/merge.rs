@@ -21,7 +21,7 @@ use crate::{
     wire::{
         message::{FLAG_HISTORY_ONLY, Frame, Origin},
         rewrite::deletion_covers,
-        term::{Known, Term},
+        term::{Incarnation, Known, Term},
     },
 };
 
@@ -88,10 +88,12 @@ impl Merge {
         known || frame.superseding_keys().iter().any(|key| self.origins.contains(key))
     }
 
-    /// Whether `term` is a later term of the target epoch with a different owner.
-    pub(crate) fn has_new_target_owner(&self, term: &Term) -> bool {
+    /// Whether the term that `from` reports shows that the target no longer owns the slot. Its epoch may have got
+    /// another owner, or have been merged into a third epoch.
+    pub(crate) fn has_lost_target(&self, from: Incarnation, term: &Term) -> bool {
+        let target = self.into.triple.owner;
         let later = self.into.id.lineage == term.id.lineage && self.into.id.number < term.id.number;
-        later && self.into.triple.owner != term.triple.owner
+        term.triple.owner != target && (later || from == target)
     }
 
     /// The term that the frames are sent to.
@@ -190,7 +192,9 @@ impl Merge {
                 if self.target_has(&frame) || kept.size == 0 || frame.time_ms < kept.oldest_ms(now_ms) {
                     continue;
                 }
-                let mut frame = to_merged_frame(&frame, me, self.base + self.read, frame.n <= exposed_upto);
+                // A frame with a branch came from a third epoch, whose clients may have moved to the target since.
+                let is_exposed = n <= exposed_upto || frame.branch() != 0;
+                let mut frame = to_merged_frame(&frame, me, self.base + self.read, is_exposed);
                 frame.time_ms = time_ms;
                 if settled.contains(&n) && now_ms.saturating_sub(frame.time_ms) < DEDUPE_CERTAIN_MS {
                     frame.flags &= !FLAG_HISTORY_ONLY;

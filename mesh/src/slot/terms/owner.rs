@@ -214,9 +214,9 @@ impl OwnerState {
         self.merge.is_some()
     }
 
-    /// Whether the epoch that this one is merging into has got another owner in `term`.
-    pub(super) fn has_new_merge_target(&self, term: &Term) -> bool {
-        self.merge.as_ref().is_some_and(|merge| merge.has_new_target_owner(term))
+    /// Whether the term that `from` reports shows that the target of the running merge no longer owns the slot.
+    pub(super) fn has_lost_merge_target(&self, from: Incarnation, term: &Term) -> bool {
+        self.merge.as_ref().is_some_and(|merge| merge.has_lost_target(from, term))
     }
 
     pub(crate) fn merge_mut(&mut self) -> Option<&mut Merge> {

@@ -35,6 +35,26 @@ impl Terms {
         }
     }
 
+    /// Returns whether this owner must abort its merge, because `from` reports a term in which the target no longer owns
+    /// the slot. The merge then starts again, from its first frame, with the owner of that term.
+    pub(super) fn replace_merge_target(&mut self, number: u16, from: Incarnation, term: Term) -> bool {
+        let Some(state) = self.get(number) else { return false };
+        let mine = state.term;
+        // Entering a later term of this epoch ends the merge anyway.
+        let is_ours = term.id.lineage == mine.id.lineage;
+        if (is_ours && term.id.number > mine.id.number)
+            || !state.as_owner().is_some_and(|owner_state| owner_state.has_lost_merge_target(from, &term))
+        {
+            return false;
+        }
+        if is_ours || term.triple.owner == mine.triple.owner {
+            self.rivals.remove(&number);
+        } else {
+            self.rivals.insert(number, term);
+        }
+        true
+    }
+
     /// Handles another owner's offer to merge its epoch into this one.
     pub(crate) fn handle_yield(
         &mut self,

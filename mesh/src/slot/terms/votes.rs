@@ -113,6 +113,9 @@ impl Terms {
         cx: &mut Context,
     ) -> Transition {
         self.note_other_epoch(number, from, &term, now);
+        if self.replace_merge_target(number, from, term) {
+            return Transition::AbortMerge;
+        }
         let known = self.states.get(number).is_some_and(|term_state| term_state.term == term);
         if known && term.triple.owner == from && !term.triple.has(cx.me()) {
             // The owner repeats its term, so it may not know yet that this node has joined its epoch.
@@ -135,11 +138,6 @@ impl Terms {
                 let gave_way = mine.triple.owner == from;
                 let orphaned = gone && mine.triple.replica == Some(from);
                 match term_state.role {
-                    Role::Owner(ref owner_state) if owner_state.has_new_merge_target(&term) => {
-                        // The merge starts again, from its first frame, with the new owner of that epoch.
-                        self.rivals.insert(number, term);
-                        return Transition::AbortMerge;
-                    }
                     Role::Owner(_) => {
                         if let Some(slot_log) = slots.log_mut(number)
                             && slot_log.has_subscriber(|node| node == from.node)

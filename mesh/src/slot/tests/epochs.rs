@@ -122,6 +122,42 @@ fn a_minority_does_not_win_with_members_that_have_not_confirmed_its_term() {
 }
 
 #[test]
+fn a_merge_follows_its_target_into_a_third_epoch() {
+    let (mut world, room) = (World::new(3), room_of(0, 3));
+    world.isolate_first();
+    world.cut(1, 2);
+    (1..3).for_each(|node| world.view(&[node]));
+    world.pass(Duration::from_secs(7));
+    for node in 0..3 {
+        world.publish(node, &room, &node.to_string());
+        world.pass(Duration::from_secs(1));
+        // Each node's epoch outranks that of the next.
+        let slots = &mut world.nodes[usize::from(node)].slots;
+        let term = slots.terms.term(room.slot()).unwrap();
+        let id = TermId { number: 30 - 10 * u32::from(node), ..term.id };
+        slots.enter_term(room.slot(), Term { id, parent: term.id, ..term }, world.now, world.now_ms);
+    }
+    world.view(&[1, 2]);
+    world.connect(1, 2);
+    world.settle();
+    world.stalled.insert((2, 1));
+    world.pass(Duration::from_millis(200));
+    world.flush(2, 1);
+    world.settle();
+    assert!(world.nodes[2].slots.terms.as_owner(room.slot()).unwrap().is_merging());
+
+    world.reconnect_first();
+    world.pass(Duration::from_millis(500));
+    assert!(!world.nodes[1].slots.slots.is_owned(room.slot()), "the target has merged into the first epoch");
+    world.stalled.clear();
+    world.pass(Duration::from_secs(8));
+    assert_eq!(world.owner(&room), 0);
+    let mut history = payloads(&world.history(2, &room, Want::Last(10)));
+    history.sort();
+    assert_eq!(history, ["0", "1", "2"]);
+}
+
+#[test]
 fn a_replica_that_is_left_alone_deduplicates_without_a_scan_of_its_disk() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     world.publish_with(0, &room, "once", 0, "id");

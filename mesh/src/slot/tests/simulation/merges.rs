@@ -1,5 +1,5 @@
-//! Scenarios that end in a merge: disks that return late, deletions on either side, and a stall while a partition
-//! heals.
+//! Scenarios that end in a merge: disks that return late, deletions on either side, a stall while a partition
+//! heals, and more than two epochs.
 
 use super::{ClientRequest, Input, Ms, Simulation, checker::Deletion, probe};
 use crate::{
@@ -45,6 +45,19 @@ impl Simulation {
             self.checker.report(format!("epoch: the majority had {before:x?} and has {:x?}", self.owned_epochs()));
         }
         Some(())
+    }
+
+    /// Partitions every node from all others, so that each starts an epoch. The links return at about the same time, so
+    /// the target of a merge may itself merge into a third epoch.
+    pub(super) fn isolate_all(&mut self) -> Option<()> {
+        let spread = self.pick(&[1, 300, 3_000]);
+        for a in 0..self.nodes.len() {
+            for b in 0..a {
+                let lasts = 10_000 + self.rng.below(spread);
+                self.partition(a, b, lasts);
+            }
+        }
+        self.pass(20_000)
     }
 
     /// Checks that a node accepts a merged frame only once that is durable.

@@ -103,6 +103,17 @@ const RUNS: &[Run] = &[
     Run { name: "full-lanes", plan: |_| full_lanes(), script: Simulation::inject_random_faults },
     Run { name: "drain-unnoticed", plan: |_| blocked_lane(), script: Simulation::drain_witness_unnoticed },
     Run { name: "halves", plan: |_| halves(), script: Simulation::partition_in_halves },
+    Run { name: "isolate-all", plan: |_| Plan { rules: EXACT, ..several() }, script: Simulation::isolate_all },
+    Run {
+        name: "isolate-all-slow",
+        plan: |_| Plan { delay: SLOW, rules: EXACT, ..several() },
+        script: Simulation::isolate_all,
+    },
+    Run {
+        name: "isolate-all-of-five",
+        plan: |_| Plan { rules: EXACT, ..several().on(5) },
+        script: Simulation::isolate_all,
+    },
     Run {
         name: "two-disks-return",
         plan: |_| Plan { rooms: 6, slots: 2, publishers: 8, ..black_out() },
@@ -711,6 +722,19 @@ fn merged_history_has_each_message_once_and_in_order_unless_it_was_deleted() {
 #[test]
 fn the_majority_keeps_its_epoch_when_one_of_its_nodes_stalls_during_a_merge() {
     assert_eq!(check("heal-stall", 1..21)["pauses"], 20);
+}
+
+#[test]
+fn one_epoch_remains_after_every_node_was_partitioned_from_all_others() {
+    for (name, seeds) in [("isolate-all", SEEDS), ("isolate-all-slow", SEEDS), ("isolate-all-of-five", 1..4)] {
+        assert_eq!(check(name, seeds)["cuts"], 30, "{name}");
+    }
+}
+
+/// In these seeds a message returns to its first node through two other epochs.
+#[test]
+fn a_message_that_is_merged_more_than_once_reaches_no_member_twice() {
+    assert!(check("isolate-all", 25..26)["cuts"] > 0 && check("isolate-all-of-five", 26..27)["cuts"] > 0);
 }
 
 /// In these seeds two epochs receive the same publish: one after a long pause, or one with a full disk.
