@@ -101,7 +101,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let earlier_build = options.before.as_deref().map(|folder| before::prepare(folder, &peers)).transpose()?;
     let (mut measurements, mut failures) = (Vec::new(), Vec::new());
     for round in 1..=rounds {
-        for scenario in scenarios.iter().filter(|scenario| round == 1 || scenario.sharing != Sharing::Together) {
+        for scenario in &scenarios {
             let mut peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
             if let Some(folder) = earlier_build {
                 peers = before::with_earlier(scenario, peers, folder);

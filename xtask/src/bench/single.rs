@@ -245,7 +245,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "Idle",
-        shows: "10,000 idle members of 1,000 rooms for 55 seconds; all servers run together, once",
+        shows: "10,000 idle members of 1,000 rooms for 55 seconds; all servers run together",
         // The remaining servers are left out because they send no heartbeats, or fewer.
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Together,

@@ -92,7 +92,7 @@ pub(super) enum Sharing {
     Alone,
     /// Peers are measured one after another, each as a cluster. No process is pinned to a core.
     Cluster,
-    /// All peers are measured at once, in the first round only. For long scenarios with almost no load.
+    /// All peers are measured at once. For long scenarios with almost no load.
     Together,
     /// Each peer runs for a slice of every second, and [`RATE`] is scaled to its share of the time. Suitable for
     /// closed-loop throughput, not for latency.

@@ -49,7 +49,8 @@ pub(super) static SUITE: Suite = Suite {
             `Recovery deploy` is the same deploy with three nodes, and without the requests for `pause`. Each client \
             has received an event before it starts, because a stock server recovers no other client. `away` is a \
             client's longest time from its `disconnect` to its next `connect`. It includes the client's first \
-            reconnection delay of 0.5 to 1.5 s.\n\n\
+            reconnection delay of 0.5 to 1.5 s. A client discards what it emits between the close frame and its \
+            `disconnect` event. `of those, written` counts the other lost requests.\n\n\
             `Recovery cost`, `Broadcast to one user` and `Presence` use that application too, with all servers on core \
             0. The memory is resident memory after a garbage collection, and for nodes 12 s later. The first 10,000 \
             connections include fixed costs: V8 compiles code and grows its young generation, and the nodes open their \
@@ -266,6 +267,7 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "disconnects", pointer: "/disconnects" },
             Metric { heading: "unrecovered", pointer: "/newSessions" },
             Metric { heading: "lost from clients", pointer: "/lostRequests" },
+            Metric { heading: "of those, written", pointer: "/lostWritten" },
             Metric { heading: "lost to clients", pointer: "/lostDeliveries" },
         ],
     },

@@ -147,12 +147,18 @@ function spread(values) {
   return { p99: sorted[Math.ceil(sorted.length * 0.99) - 1], max: sorted.at(-1) };
 }
 
-/** Starts the clients' requests. The returned function stops them, and resolves to their number and the probes' pauses. */
+/** Starts the clients' requests. The returned function stops them, and resolves to their number, the discarded ones and the probes' pauses. */
 function sendRequests(probes) {
   let [running, sent, turn] = [true, 0, 0];
   const start = now();
+  const discarded = [];
+  const request = ({ socket }) => {
+    const { ws } = socket.io.engine.transport;
+    if (socket.connected && ws.readyState !== ws.OPEN) discarded.push(sent);
+    socket.emit("request", sent++, () => {});
+  };
   const timer = setInterval(() => {
-    while (turn < ((now() - start) / REQUEST_MS) * clients.length) clients[turn++ % clients.length].socket.emit("request", sent++, () => {});
+    while (turn < ((now() - start) / REQUEST_MS) * clients.length) request(clients[turn++ % clients.length]);
   }, 10);
   const probe = async ({ socket }) => {
     let [last, longest] = [now(), 0];
@@ -168,7 +174,7 @@ function sendRequests(probes) {
   return async () => {
     running = false;
     clearInterval(timer);
-    return { pauses: await pauses, sent };
+    return { pauses: await pauses, sent, discarded };
   };
 }
 
@@ -190,7 +196,7 @@ async function replaceAll(probes) {
     await pause(500);
     await until(() => clients.every(({ socket }) => socket.connected), WAIT_MS, () => "all clients to reconnect");
   }
-  const { pauses, sent } = await stopRequests();
+  const { pauses, sent, discarded } = await stopRequests();
   delay.disable();
   await servers.commandAll("quiet");
   await greet();
@@ -204,7 +210,8 @@ async function replaceAll(probes) {
   const [starts, ends] = ["connections", "disconnects"].map((list) => indexBy(all(list).sort((a, b) => a.at - b.at), ({ client }) => client));
   const handovers = clients.map((_, client) => Math.max(0, ...ends(client).map(({ at }, index) => (starts(client)[index + 1]?.at ?? now()) - at)));
   const late = delay.percentile(99) / 1e6 > PROBE_MS;
-  const losses = { lost: lostRequests + lostDeliveries, lostRequests, lostDeliveries, requests: sent, deliveries: deliveries.length };
+  const lostWritten = sent - new Set([...all("handled"), ...discarded]).size;
+  const losses = { lost: lostRequests + lostDeliveries, lostRequests, lostWritten, lostDeliveries, requests: sent, deliveries: deliveries.length };
   return { disconnects, ...losses, pause: spread(pauses), handover: spread(handovers), late };
 }
 

@@ -14,7 +14,7 @@ import { cpuMs, residentBytes } from "../../lib/usage.mjs";
 import { until } from "../../lib/wait.mjs";
 
 export const ROOMS = 100;
-export const WAIT_MS = 60_000;
+export const WAIT_MS = 120_000;
 
 export const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
 const at = (port) => `127.0.0.1:${port}`;
