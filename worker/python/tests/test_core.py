@@ -63,6 +63,20 @@ def test_history_event_does_not_overtake_those_of_a_failed_link():
     assert list(submissions(first)) == [1, 2, 3]
 
 
+def test_history_events_that_a_draining_node_refuses_go_through_another(caplog):
+    links, first, second = two_links()
+    refusal = {"error": {"code": "draining", "message": "shutting down"}}
+    for _ in range(3):
+        publish(links)
+    first.node = 1
+    links.on_reply(second, Reply(submissions(second)[2], refusal))
+    publish(links)
+    resubmitted = submissions(first)
+    assert (list(resubmitted), caplog.text) == ([1, 2, 3, 4], "")
+    links.on_reply(first, Reply(resubmitted[1], refusal))
+    assert submissions(second) == {} and "was not stored" in caplog.text
+
+
 def test_read_waits_for_earlier_events_but_not_for_later_ones():
     links, _, link = two_links()
     publish(links)

@@ -1,7 +1,7 @@
 // Sends broadcasts: one frame per node, whatever the number of recipients.
 //
-// Invariant: all messages for history rooms are submitted through one link until its node is silent or gone, so their
-// owners store them in the order of issue.
+// Invariant: all messages for history rooms are submitted through one link until its node is silent, gone or refuses
+// them in a shutdown, so their owners store them in the order of issue.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
@@ -133,12 +133,7 @@ export class Broadcaster {
   /** Submits the messages that have no reply through another link, if that is needed and possible. */
   linksChanged(): void {
     const previous = this.#submitter;
-    if (!previous || this.#cluster.preferred.includes(previous)) return;
-    this.#submitter = undefined;
-    for (const { publication, request } of [...this.#unconfirmed.values()]) {
-      previous.forget(request);
-      this.#submit(publication, SUBMIT | RESUBMIT);
-    }
+    if (previous && !this.#cluster.preferred.includes(previous)) this.#resubmit(previous);
   }
 
   /** Warns about the first of the broadcasts and bulk operations that reach no node. */
@@ -174,14 +169,30 @@ export class Broadcaster {
     const request = nextRequest();
     link.expect(request, (response) => {
       link.forget(request);
-      if (response instanceof StarlingError) this.#settle(publication, response.message);
-      else this.#settle(publication, response.kind === "reply" ? response.body.error?.message : undefined);
+      if (response instanceof StarlingError) return this.#settle(publication, response.message);
+      const error = response.kind === "reply" ? response.body.error : undefined;
+      // A node before 0.3.0 refuses messages at the end of its graceful shutdown.
+      if (error?.code === "draining") {
+        link.draining = true;
+        const next = randomOf(this.#cluster.preferred.filter((other) => !other.draining));
+        if (next) return this.#resubmit(link, next);
+      }
+      this.#settle(publication, error?.message);
     });
     this.#unconfirmed.set(publication.number, { publication, request });
     const frame = frames.publish(request, flags, publication);
     if (flags & RESUBMIT) link.send(frame);
     else link.sendNumbered(frames.at(publication.number, frame));
     return link;
+  }
+
+  /** Submits the messages that have no reply again, through `next` or any preferred link. */
+  #resubmit(previous: Link, next?: Link): void {
+    this.#submitter = next;
+    for (const { publication, request } of [...this.#unconfirmed.values()]) {
+      previous.forget(request);
+      this.#submit(publication, SUBMIT | RESUBMIT);
+    }
   }
 
   #settle({ number, namespace, room }: Publication, failure: string | undefined): void {

@@ -97,6 +97,15 @@ class Links:
             if link.silent:
                 self._abandon(link, reached)
 
+    def on_reply(self, link: Link, reply: Reply) -> None:
+        # A node before 0.3.0 refuses events for history rooms at the end of its graceful shutdown.
+        if link is self._submitter and (reply.result.get("error") or {}).get("code") == "draining":
+            link.draining = True
+            if staying := [other for other in self.responsive() if not other.draining]:
+                self._submitter = staying[0]
+                self.requests.abandon(link, Until.FAILOVER)
+        self.requests.on_reply(link, reply)
+
     def responsive(self) -> list[Link]:
         return [link for link in self._links if link.ready and not link.silent]
 

@@ -326,7 +326,7 @@ class Worker:
                 self._discovered = True
                 self.profiler.note_cluster(frame.details)
             case Reply():
-                self._links.requests.on_reply(link, frame)
+                self._links.on_reply(link, frame)
             case Ack():
                 if on_ack := self._links.requests.take_ack(frame):
                     return [Job(iter([partial(on_ack, frame.packet)]))]
