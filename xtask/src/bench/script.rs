@@ -39,7 +39,7 @@ pub(super) fn measure(scenario: &Scenario, peer: &Peer, binaries: &Path, smoke: 
     let value = |pointer: &str| results.pointer(pointer).and_then(Value::as_f64);
     let is_positive = |pointer| value(pointer).is_some_and(|count| count > 0.0);
     // A client that reconnects may drop a request before it writes it, which no server can prevent.
-    let has_failed = is_positive("/lostDeliveries")
+    let has_failed = ["/lostDeliveries", "/lostWritten"].into_iter().any(is_positive)
         || (server == "resume" && ["/lost", "/disconnects"].into_iter().any(is_positive));
     Ok(Measurement {
         generator_late: results["late"] == true,
