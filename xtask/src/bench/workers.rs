@@ -29,8 +29,8 @@ pub(super) static SUITE: Suite = Suite {
     summary: "What a Socket.IO application gains and loses behind a node. Broadcasts are much cheaper, because the \
             node does the fan-out. A single request is slower, because it takes an extra hop; under load the \
             link batches requests and acks. Memory falls only a little, because the worker still holds \
-            socket.io's objects for each client. Resume costs little CPU time. With it a deploy disconnects no \
-            client, but pauses some for half a second on a busy core.",
+            socket.io's objects for each client. With resume a deploy disconnects no \
+            client, but pauses some for up to about a second on a busy core.",
     charts: &["Broadcast", "Ack latency"],
     method: "[One Socket.IO application](../xtask/e2e/workers/bench/server.mjs) runs as a stock server and as a \
             [worker](how-to/workers.md) behind one node. The stock server gets core 0, node and worker share that \
@@ -50,7 +50,8 @@ pub(super) static SUITE: Suite = Suite {
             has received an event before it starts, because a stock server recovers no other client. `away` is a \
             client's longest time from its `disconnect` to its next `connect`. It includes the client's first \
             reconnection delay of 0.5 to 1.5 s. A client discards what it emits between the close frame and its \
-            `disconnect` event. `of those, written` counts the other lost requests.\n\n\
+            `disconnect` event. `of those, written` counts the other lost requests. A round has no values if \
+            clients are still away two minutes after a replacement.\n\n\
             `Recovery cost`, `Broadcast to one user` and `Presence` use that application too, with all servers on core \
             0. The memory is resident memory after a garbage collection, and for nodes 12 s later. The first 10,000 \
             connections include fixed costs: V8 compiles code and grows its young generation, and the nodes open their \
