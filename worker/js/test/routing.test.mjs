@@ -7,6 +7,8 @@ import { setInterval as every } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Server } from "socket.io";
 import { useStarling } from "../dist/index.js";
+import { Link } from "../dist/link/link.js";
+import { frames } from "../dist/wire/outbound.js";
 import * as harness from "./lib/harness.mjs";
 
 const { connect, eventually, next, range } = harness;
@@ -106,6 +108,40 @@ describe("route_by, with a broken new worker", () => {
     assert.ok([...present, ...later].every(({ id }) => ids.has(id)));
   });
 });
+
+for (const by of ["query:doc", "namespace"]) {
+  describe(`route_by ${by}, on a node that has restarted`, () => {
+    const nodes = harness.sharedNodes(2, `workers.route_by = "${by}"`);
+
+    test("clients join the worker that has their key, although it is ready there last", async (t) => {
+      const holder = await start(nodes, false);
+      const open = (node) => KEYS.map((key) => harness.client(node, CLIENT_OPTIONS[by](key, 0)));
+      open(nodes[0]);
+      await eventually(() => holder.ids.size === KEYS.length);
+      const sendReady = holdNextReady(t);
+      await nodes[1].stop();
+      await nodes[1].start();
+      await eventually(() => holder.starling.nodes.length === nodes.length);
+      const added = await start(nodes, false);
+      const later = open(nodes[1]);
+      await sleep(500);
+      sendReady();
+      await eventually(() => later.every(({ connected }) => connected));
+      assert.deepEqual([holder.ids.size, added.ids.size], [2 * KEYS.length, 0]);
+    });
+  });
+}
+
+/** Holds back the next READY frame of any worker, and returns the function that sends it. */
+function holdNextReady(t) {
+  const [{ send }, ready] = [Link.prototype, Buffer.from(frames.ready())];
+  let sendHeld;
+  t.mock.method(Link.prototype, "send", function (frame, ...options) {
+    if (sendHeld || !ready.equals(frame)) send.call(this, frame, ...options);
+    else sendHeld = () => send.call(this, ready);
+  });
+  return () => sendHeld();
+}
 
 describe("route_by, with a worker that is frozen or killed", () => {
   const nodes = harness.sharedNodes(1, 'workers.route_by = "query:doc"');

@@ -60,9 +60,37 @@ enum Stage {
 /// The other workers' replies to one `VACATE`.
 struct Vacating {
     request: VacateId,
-    /// The workers that were sent it, and whether each has replied.
-    replies: BTreeMap<LinkId, bool>,
+    /// The workers that were sent it.
+    replies: BTreeMap<LinkId, Reply>,
     highest: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reply {
+    /// With `may_keep`, the request was a `LOCATE`.
+    Pending {
+        may_keep: bool,
+    },
+    Vacated,
+}
+
+impl Vacating {
+    /// Sends a worker the request that applies to it now, unless it has had that. Returns whether its reply is pending.
+    ///
+    /// A `LOCATE` can follow a `VACATE`: a running worker is not ready at a node to which it has only just linked,
+    /// but its clients on other nodes stay, so it would never reply to the first request.
+    fn request_from(&mut self, link: &Link, key: RouteKey, keeps_keys: bool) -> bool {
+        match self.replies.get(&link.id()) {
+            Some(Reply::Vacated) => return false,
+            Some(Reply::Pending { may_keep }) if *may_keep || !keeps_keys => {}
+            Some(Reply::Pending { .. }) | None => {
+                let request = if keeps_keys { Event::Locate } else { Event::Vacate };
+                link.queue(request(self.request, key));
+                self.replies.insert(link.id(), Reply::Pending { may_keep: keeps_keys });
+            }
+        }
+        true
+    }
 }
 
 struct Wait<T> {
@@ -198,9 +226,9 @@ impl<T> Claims<T> {
             if let Stage::Vacating(vacating) = stage
                 && vacating.request == request
             {
-                vacating.replies.insert(link, true);
+                vacating.replies.insert(link, Reply::Vacated);
                 vacating.highest = vacating.highest.max(highest);
-                self.changed.extend(vacating.replies.values().all(|replied| *replied).then_some(conn));
+                self.changed.extend(vacating.replies.values().all(|reply| *reply == Reply::Vacated).then_some(conn));
             }
         }
     }
@@ -286,12 +314,7 @@ impl<T> Claims<T> {
         let (mut waits, mut is_late) = (false, false);
         let workers = workers.filter(|it| it.link.hello().knows_handovers() && !it.link.has_ended());
         for Worker { link: other, stop_by, keeps_keys } in workers {
-            let send = || {
-                let request = if keeps_keys { Event::Locate } else { Event::Vacate };
-                other.queue(request(vacating.request, key));
-                false
-            };
-            if other.id() == wait.link.id() || *vacating.replies.entry(other.id()).or_insert_with(send) {
+            if other.id() == wait.link.id() || !vacating.request_from(other, key, keeps_keys) {
                 continue;
             }
             if !other.is_silent() {

@@ -6,6 +6,7 @@ use crate::worker::command::Hello;
 const CLAIM: u8 = 23;
 const VACATE: u8 = 24;
 const GRANT: u8 = 25;
+const LOCATE: u8 = 26;
 
 /// One connection that has claimed a key at the new worker, beside an old one.
 struct Rig {
@@ -13,6 +14,7 @@ struct Rig {
     links: [Arc<Link>; 2],
     start: Instant,
     stop_by: Option<Instant>,
+    keeps_keys: bool,
 }
 
 fn conn() -> ConnId {
@@ -33,7 +35,7 @@ impl Rig {
         let (mut claims, start) = (Claims::default(), clock::now());
         claims.note_workers(&links, start);
         claims.insert(conn(), &links[1], &[(key(), "")], (), start);
-        Rig { claims, links, start, stop_by: None }
+        Rig { claims, links, start, stop_by: None, keeps_keys: false }
     }
 
     fn ungranted(old_connections: usize) -> Rig {
@@ -47,7 +49,7 @@ impl Rig {
     fn at(&mut self, seconds: u64) -> Option<bool> {
         self.claims.tick();
         let workers = self.links.iter().zip([self.stop_by, None]);
-        let workers = workers.map(|(link, stop_by)| Worker { link, stop_by, keeps_keys: false });
+        let workers = workers.map(|(link, stop_by)| Worker { link, stop_by, keeps_keys: self.keeps_keys });
         let ended = self.claims.next_ended(&workers, self.start + Duration::from_secs(seconds));
         ended.map(|ended| ended.outcome == Outcome::Forced)
     }
@@ -89,6 +91,17 @@ fn a_worker_that_keeps_a_key_is_passed_over_after_its_window_and_a_wait() {
     let mut rig = Rig::ungranted(1);
     rig.stop_by = Some(rig.start + Duration::from_secs(30));
     assert_eq!([rig.at(44), rig.at(45)], [None, Some(true)]);
+}
+
+#[test]
+fn a_worker_that_may_keep_keys_only_after_its_vacate_gets_one_locate() {
+    let mut rig = Rig::ungranted(1);
+    rig.keeps_keys = true;
+    assert_eq!((rig.at(1), rig.sent()), (None, [Some(LOCATE), None]));
+    assert_eq!((rig.at(2), rig.sent()), (None, [None, None]));
+    rig.claims.handle_kept(LinkId(0), VacateId::new(0, 1));
+    let ended = rig.claims.next_ended(&std::iter::empty(), rig.start);
+    assert_eq!(ended.map(|ended| ended.outcome), Some(Outcome::KeptBy(LinkId(0))));
 }
 
 #[test]
