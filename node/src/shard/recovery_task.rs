@@ -23,6 +23,7 @@ mod worker;
 
 use std::{rc::Rc, time::Duration};
 
+use futures_util::TryFutureExt as _;
 use tokio::time::timeout;
 
 use self::{
@@ -39,8 +40,9 @@ use crate::{
     metrics::{Credential, Label as _, RecoveryResult},
 };
 
-/// The time for the whole task. It outlasts a failover, and ends well within the default `socketio.connect_timeout`.
-const TIMEOUT: Duration = Duration::from_secs(15);
+/// The time for each step, which outlasts a failover. It is not one for the whole task, because thousands of clients
+/// that reconnect at once slow every step down, and must still get their sessions.
+const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs one attempt.
 pub(crate) async fn run(shard: Rc<Shard>, claimant: Claimant) {
@@ -52,13 +54,16 @@ pub(crate) async fn run(shard: Rc<Shard>, claimant: Claimant) {
 }
 
 async fn recover(shard: &Shard, claimant: &Claimant, target: &impl Target) {
-    let result = timeout(TIMEOUT, prepare(shard, claimant, target)).await;
-    target.conclude(result.unwrap_or(Err(RecoveryResult::Unreachable)));
+    target.conclude(prepare(shard, claimant, target).await);
+}
+
+fn in_time<T>(step: impl Future<Output = T>) -> impl Future<Output = Result<T, RecoveryResult>> {
+    timeout(STEP_TIMEOUT, step).map_err(|_| RecoveryResult::Unreachable)
 }
 
 async fn prepare(shard: &Shard, claimant: &Claimant, target: &impl Target) -> Result<(), RecoveryResult> {
-    let (records, record) = Records::find(shard, claimant, target).await?;
-    if let Err(credential) = check(claimant, &record, target).await {
+    let (records, record) = in_time(Records::find(shard, claimant, target)).await??;
+    if let Err(credential) = in_time(check(claimant, &record, target)).await? {
         shard.context().metrics.recovery_mismatches.of(credential).inc();
         warn_limited!(
             credential = credential.as_str(),
@@ -66,11 +71,11 @@ async fn prepare(shard: &Shard, claimant: &Claimant, target: &impl Target) -> Re
         );
         return Err(RecoveryResult::OtherUser);
     }
-    let claim = Claim::publish(&records, target).await?;
-    let record = target.take_over(&claim).await?;
-    records.write(&record, target).await?;
+    let claim = in_time(Claim::publish(&records, target)).await??;
+    let record = in_time(target.take_over(&claim)).await??;
+    in_time(records.write(&record, target)).await??;
     // A later claimant either finds that record and evicts this attempt, or its claim shows here.
-    claim.read(target).await.map(drop)
+    in_time(claim.read(target)).await?.map(drop)
 }
 
 /// Fails unless the client has the session's credentials, or new ones of the same user.

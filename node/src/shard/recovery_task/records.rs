@@ -1,6 +1,6 @@
 //! Reads and writes the records and claims of the session that a task recovers.
 //!
-//! Invariant: a request is repeated until it succeeds, the attempt is cancelled or the task times out.
+//! Invariant: a request is repeated until it succeeds, the attempt is cancelled or its step times out.
 
 use std::time::Duration;
 
