@@ -13,6 +13,7 @@ use std::{
 use bytestring::ByteString;
 use protocol::{engine::session::CloseReason, socketio::Packet};
 use serde_json::Value;
+use thin_vec::ThinVec;
 
 use super::{
     claims::Claims,
@@ -58,16 +59,16 @@ pub(super) struct Owned {
     /// Its worker or, while it is held, the last one.
     pub(super) link: Arc<Link>,
     /// The sockets whose CONNECT the worker has not decided on, oldest first.
-    pub(super) reserved: Vec<SocketRef>,
+    pub(super) reserved: ThinVec<SocketRef>,
     /// The namespaces whose socket has left the room that is named by its id.
-    pub(super) outside_own_room: Vec<ByteString>,
+    pub(super) outside_own_room: ThinVec<ByteString>,
     /// The client has a session that its worker holds, and takes the last argument of every event as its token.
     pub(super) recoverable: bool,
     /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
     pub(super) saved: Option<Box<Saved>>,
     pub(super) route: Option<RouteKey>,
     /// The keys of the namespaces that it has claimed at its worker, which holds them until the connection leaves.
-    pub(super) claimed: Vec<RouteKey>,
+    pub(super) claimed: ThinVec<RouteKey>,
     pub(super) ending: Option<Ending>,
 }
 

@@ -19,6 +19,7 @@ mod balance;
 mod departures;
 mod moves;
 mod origins;
+mod packed;
 pub(super) mod placement;
 mod saved;
 mod stickiness;

@@ -5,6 +5,7 @@ use bytestring::ByteString;
 use protocol::socketio::Packet;
 use serde_json::Value;
 
+use super::packed::PackedHandshake;
 use crate::shard::socket_ref::SocketRef;
 
 /// The workers' ack ids lie below this. The node uses those above.
@@ -13,7 +14,7 @@ const ACK_IDS: u64 = 1 << 30;
 /// The saved state of one connection.
 pub(crate) struct Saved {
     /// The JSON of `OPEN`.
-    handshake: Box<str>,
+    handshake: PackedHandshake,
     /// Includes the sockets whose CONNECT has no reply.
     sockets: Vec<SavedSocket>,
 }
@@ -27,12 +28,12 @@ struct SavedSocket {
 
 impl Saved {
     pub(crate) fn new(handshake: &Value) -> Saved {
-        Saved { handshake: handshake.to_string().into(), sockets: Vec::new() }
+        Saved { handshake: PackedHandshake::new(handshake), sockets: Vec::new() }
     }
 
     /// The JSON of the `OPEN` for the next worker.
     pub(crate) fn handshake(&self, polls: bool, resumed: bool) -> Value {
-        let mut handshake: Value = serde_json::from_str(&self.handshake).unwrap_or_default();
+        let mut handshake = self.handshake.unpack();
         handshake["transport"] = if polls { "polling" } else { "websocket" }.into();
         handshake["resumed"] = resumed.into();
         handshake
