@@ -42,6 +42,12 @@ pub(crate) fn nextest(output: &str) -> Result<Count> {
     something_ran(tally(tail, &["failed", "timed"])?, "nextest")
 }
 
+/// The first lines that name a failed test or trial. A run repeats them at its end, because CI systems cut long logs.
+pub(crate) fn failures(output: &str) -> impl Iterator<Item = &str> {
+    const STARTS: [&str; 6] = ["FAIL", "ERROR:", "TIMEOUT [", "✖ ", "VIOLATION", "to repeat:"];
+    output.lines().map(str::trim).filter(|line| STARTS.iter().any(|start| line.starts_with(start))).take(10)
+}
+
 /// Parses the last line of `cargo xtask test`: `12 passed, 1 failed`.
 pub(crate) fn xtask(output: &str) -> Option<Count> {
     let (passed, failed) = output.lines().next_back()?.strip_suffix(" failed")?.split_once(" passed, ")?;
@@ -127,6 +133,12 @@ fn something_ran(count: Count, runner: &str) -> Result<Count> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_trial_is_found_among_those_that_passed() {
+        let output = "2 rounds, 2 clean\n  VIOLATION lost: 3 times\nto repeat: chaos\n0 violations\n";
+        assert_eq!(failures(output).collect::<Vec<_>>(), ["VIOLATION lost: 3 times", "to repeat: chaos"]);
+    }
 
     #[test]
     fn nextest_summaries_are_read_with_slow_and_failed_tests() {

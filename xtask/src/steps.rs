@@ -174,6 +174,11 @@ fn run_in_lanes(parts: &[Part]) -> Result<Count> {
         println!("{outcome}");
         total += outcome.count;
     }
+    for outcome in &outcomes {
+        for line in outcome.failure.iter().flat_map(|output| counts::failures(output)) {
+            println!("{}: {line:.200}", outcome.job.step);
+        }
+    }
     Ok(total)
 }
 
