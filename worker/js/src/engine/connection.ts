@@ -44,6 +44,8 @@ export class Connection extends EventEmitter {
     return Connection.#idleListeners.size > 0;
   }
 
+  /** The listeners. V8 stores the table that `EventEmitter` creates as a dictionary, which is three times as large. */
+  _events: unknown = Object.setPrototypeOf({}, null);
   id = "";
   readyState: "opening" | "open" | "closing" | "closed" = "opening";
   transport: typeof POLLING | typeof WEBSOCKET;

@@ -29,7 +29,7 @@ export const AFTER_END: Ages = { handler: HANDLER_MS, ack: 2000, release: AGE_MS
 /** Pieces of work of one kind that started at about the same time. */
 export interface Group {
   readonly kind: WorkKind;
-  since: number;
+  readonly since: number;
   unfinished: number;
 }
 
@@ -38,7 +38,7 @@ type Listener = (...args: unknown[]) => unknown;
 const NO_GROUPS: readonly Group[] = [];
 
 export class Work {
-  /** Newest first. */
+  /** The groups with unfinished work, newest first. */
   #groups = NO_GROUPS;
   #waiters: Set<() => void> | undefined;
 
@@ -65,17 +65,20 @@ export class Work {
   /** Counts a piece of work. The caller must pass the result to `end` at most once. */
   begin(kind: WorkKind): Group {
     const now = performance.now();
-    let group = this.#groups.find((it) => it.kind === kind && (it.unfinished === 0 || now - it.since < GROUP_MS));
+    let group = this.#groups.find((it) => it.kind === kind && now - it.since < GROUP_MS);
     if (!group) {
       const kept = this.#groups.filter((it) => now - it.since < AGE_MS_MAX);
       this.#groups = [(group = { kind, since: now, unfinished: 0 }), ...kept];
     }
-    if (group.unfinished++ === 0) group.since = now;
+    group.unfinished++;
     return group;
   }
 
   end(group: Group | undefined): void {
-    if (group && --group.unfinished === 0) for (const wake of this.#waiters ?? []) wake();
+    if (!group || --group.unfinished > 0) return;
+    const others = this.#groups.filter((it) => it !== group);
+    this.#groups = others.length > 0 ? others : NO_GROUPS;
+    for (const wake of this.#waiters ?? []) wake();
   }
 
   /** Emits an event, and counts the listeners that return a promise. */
@@ -110,9 +113,7 @@ export class Work {
 
   #remaining(ages: Ages): number {
     let end = 0;
-    for (const { kind, since, unfinished } of this.#groups) {
-      if (unfinished > 0) end = Math.max(end, since + (ages[kind] ?? -Infinity));
-    }
+    for (const { kind, since } of this.#groups) end = Math.max(end, since + (ages[kind] ?? -Infinity));
     return end && end - performance.now();
   }
 }
