@@ -41,7 +41,8 @@ use crate::{
 };
 
 /// The time for each step, which outlasts a failover. It is not one for the whole task, because thousands of clients
-/// that reconnect at once slow every step down, and must still get their sessions.
+/// that reconnect at once slow every step down, and must still get their sessions. If the steps together outlast
+/// `socketio.connect_timeout`, the connection closes, and the client's next attempt can recover the session.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs one attempt.
