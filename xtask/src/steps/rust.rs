@@ -15,7 +15,7 @@ const SIMULATORS: &str = "package(mesh) & (binary(sim_interest) \
 
 /// The tests that are slow by design, or that run alone. `.config/nextest.toml` gives the reasons.
 const SLOW: &str = "(binary(process) & test(/^(bad_input|shortage)::/)) | binary(system_calls) \
-                    | (binary(hostile) & test(flood))";
+                    | (binary(network) & test(/^hostile::.*flood/))";
 
 /// Builds the binaries and the Rust tests, so that no compiler runs beside the tests that depend on real time.
 pub(super) fn build() -> Result<Count> {

@@ -2,14 +2,6 @@
 //!
 //! The tests use real sockets, real certificates and default timings.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "test helpers panic to fail the test, and tests measure real time"
-)]
-
-mod common;
-
 use std::{
     net::SocketAddr,
     sync::atomic::Ordering::SeqCst,
@@ -17,8 +9,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{Node, config, eventually, formed, pairs, three, wait};
 use mesh::{ClusterKey, Config, LANES, MemberState, NodeId, RefusalReason, RequestError, RunError, SendError};
+
+use crate::common::{self, Node, config, eventually, formed, pairs, three, wait};
 
 const FRAMES: u32 = 10_000;
 

@@ -3,14 +3,6 @@
 //! In every test two correct nodes exchange frames throughout (the canary), and their members, links and slot table
 //! must be unchanged afterwards.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "test helpers panic to fail the test, and tests measure real time"
-)]
-
-mod common;
-
 use std::{
     net::UdpSocket,
     sync::atomic::{AtomicBool, Ordering::SeqCst},
@@ -18,13 +10,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{
+use mesh::{ClusterKey, LANE_HARD_BYTES, NodeId, RefusalReason};
+
+use crate::common::{
     Node, SetOnDrop, config, eventually, formed, key,
     proxy::Proxy,
     raw_peer::{APPLICATION, GOSSIP, HELLO, LANE, PUSH_PULL, REQUEST, RawPeer, frame, hello, raw},
     two, wait,
 };
-use mesh::{ClusterKey, LANE_HARD_BYTES, NodeId, RefusalReason};
 
 const MALFORMED: u64 = 6;
 

@@ -2,26 +2,19 @@
 //!
 //! The tests use real sockets and default timings. A hand-written peer sends the protocol violations.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "test helpers panic to fail the test, and tests measure real time"
-)]
-
-mod common;
-
 use std::{
     sync::Mutex,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use common::{
-    Node, eventually, key,
+use mesh::{MAX_HEAD, NodeId, Pipe, PipeError, PipeUse, RefusalReason};
+
+use crate::common::{
+    self, Node, eventually, key,
     raw_peer::{LANE, PIECE, PIPE, PIPE_ACK, RawPeer, frame, raw},
     two, wait,
 };
-use mesh::{MAX_HEAD, NodeId, Pipe, PipeError, PipeUse, RefusalReason};
 
 /// The maximum unacknowledged bytes of one pipe.
 const WINDOW: usize = 32 << 10;

@@ -3,13 +3,6 @@
 //!
 //! Every wait has a deadline and reports what it waited for. Dropping a node stops it and joins its thread.
 
-#![allow(dead_code, reason = "each test binary uses its own part of this")]
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "test helpers panic to fail the test, and wait in real time"
-)]
-
 pub(crate) mod proxy;
 pub(crate) mod raw_peer;
 

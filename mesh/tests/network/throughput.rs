@@ -1,21 +1,14 @@
 //! Measures two real meshes on loopback: frames per second, packets per frame, and round-trip times.
 //!
 //! The tests are ignored by default, because their results are meaningful only in a release build on an idle machine:
-//! `cargo test --release -p mesh --test throughput -- --ignored --nocapture`.
-
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "test helpers panic to fail the test, and tests measure real time"
-)]
-
-mod common;
+//! `cargo test --release -p mesh --test network throughput -- --ignored --nocapture`.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::{two, wait};
 use mesh::{LANES, NodeId, SendError};
+
+use crate::common::{self, two, wait};
 
 const FRAMES: usize = 1_000_000;
 

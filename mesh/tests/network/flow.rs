@@ -2,26 +2,19 @@
 //!
 //! The tests use real sockets and default timings. Proxies limit the bandwidth.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "test helpers panic to fail the test, and tests measure real time"
-)]
-
-mod common;
-
 use std::{
     sync::atomic::{AtomicBool, Ordering::SeqCst},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use common::{
+use mesh::{LANE_HARD_BYTES, LANES, LaneInfo, NodeId, SendError};
+
+use crate::common::{
     Node, SetOnDrop, config, eventually, formed,
     proxy::{Faults, Proxy},
     runtime, two, wait,
 };
-use mesh::{LANE_HARD_BYTES, LANES, LaneInfo, NodeId, SendError};
 
 /// The bytes that may be buffered outside the lane: one stream window, the read buffer and the batch being written.
 const BEYOND_LANE: usize = 1 << 20;

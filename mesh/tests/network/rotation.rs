@@ -3,22 +3,15 @@
 //!
 //! The tests use real handshakes, and frames flow between all pairs throughout a rotation.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "test helpers panic to fail the test, and tests measure real time"
-)]
-
-mod common;
-
 use std::{
     sync::atomic::{AtomicBool, Ordering::SeqCst},
     time::Duration,
 };
 
 use bytes::Bytes;
-use common::{Node, SetOnDrop, config, eventually, formed, key, three, wait};
 use mesh::{ClusterKey, ClusterKeys, Config, NodeId, RefusalReason};
+
+use crate::common::{self, Node, SetOnDrop, config, eventually, formed, key, three, wait};
 
 fn new_key() -> ClusterKey {
     ClusterKey::from_bytes(b"the next cluster key, as long as it must be").unwrap()

@@ -3,23 +3,16 @@
 //! The tests use real sockets and seeded faults. A lane delivers frames in order and at most once, and `LinkDown`
 //! signals any loss. Resending is the job of the slots (`xtask/e2e/links.test.mjs`).
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "test helpers panic to fail the test, and tests measure real time"
-)]
-
-mod common;
-
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::{
+use mesh::{LANES, NodeId, SendError};
+
+use crate::common::{
     Node, config, eventually, formed, pairs,
     proxy::{Faults, Proxy},
     wait,
 };
-use mesh::{LANES, NodeId, SendError};
 
 /// Three nodes, each behind its own proxy.
 fn three() -> ([Node; 3], [Proxy; 3]) {
