@@ -115,9 +115,7 @@ for (const by of ["query:doc", "namespace"]) {
 
     test("clients join the worker that has their key, although it is ready there last", async (t) => {
       const holder = await start(nodes, false);
-      // Without `resume`, a node closes a connection whose namespace hashes to another worker while its CONNECT waits.
-      const reconnection = by === "namespace";
-      const open = (node) => KEYS.map((key) => harness.client(node, { ...CLIENT_OPTIONS[by](key, 0), reconnection }));
+      const open = (node) => KEYS.map((key) => harness.client(node, CLIENT_OPTIONS[by](key, 0)));
       open(nodes[0]);
       await eventually(() => holder.ids.size === KEYS.length);
       const sendReady = holdNextReady(t);

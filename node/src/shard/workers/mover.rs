@@ -125,6 +125,10 @@ impl<'a, G: MoveHost> Mover<'a, G> {
         } else if !link.is_serving() || (must_close && (is_gone || connections.is_moving(key))) {
             close(self.gateway, key, CloseReason::Rebalanced, self.now);
         } else if must_close || saved.is_none() || !(link.hello().resume || connections.is_moving(key)) {
+            // Its worker has not received its first CONNECT yet, so it can change workers without `resume`.
+            if !must_close && saved.is_some() && !has_key && ending.is_none() {
+                return self.redirect(key);
+            }
             close_gracefully(self.gateway, key, CloseReason::Rebalanced, self.now);
         } else if is_gone {
             self.hold(key);
