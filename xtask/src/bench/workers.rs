@@ -26,11 +26,12 @@ const SATURATED: &[Metric] = &[RATE, CPU, CORES, LOST, REORDERED];
 
 pub(super) static SUITE: Suite = Suite {
     title: "Worker benchmarks",
-    summary: "What a Socket.IO application gains and loses behind a node. Broadcasts are much cheaper, because the \
-            node does the fan-out. A single request is slower, because it takes an extra hop; under load the \
-            link batches requests and acks. Memory falls only a little, because the worker still holds \
-            socket.io's objects for each client. With resume a deploy disconnects no \
-            client, but pauses some for up to about a second on a busy core.",
+    summary: "What a Socket.IO application gains and loses behind a node. Broadcasts to large rooms are much cheaper, \
+            because the node does the fan-out. In small rooms with recovery, Node.js workers are no faster than \
+            stock servers. A single request is slower, because it takes an extra hop; under load the link batches \
+            requests and acks. Memory falls only a little, because the worker still holds socket.io's objects for \
+            each client. With resume a deploy disconnects no client, but pauses some for up to about half a second \
+            on a busy core.",
     charts: &["Broadcast", "Ack latency"],
     method: "[One Socket.IO application](../xtask/e2e/workers/bench/server.mjs) runs as a stock server and as a \
             [worker](how-to/workers.md) behind one node. The stock server gets core 0, node and worker share that \
