@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import * as harness from "./lib/harness.mjs";
-import { SETTINGS, signIn, startOffice, usersOf } from "./lib/users.mjs";
+import { SETTINGS, requestSession, signIn, startOffice, usersOf } from "./lib/users.mjs";
 
 const { eventually, next, received } = harness;
 
@@ -26,8 +26,8 @@ describe("identity", () => {
 
   /** Connects a new client that has the private id and the offset of `original`. */
   async function claim(original, node, token, options) {
-    const client = harness.client(node, { auth: { token }, autoConnect: false, ...options });
-    await next(Object.assign(client, { _pid: original._pid, _lastOffset: original._lastOffset }).connect(), "connect");
+    const client = requestSession(original, node, token, options);
+    await next(client, "connect");
     return client;
   }
 

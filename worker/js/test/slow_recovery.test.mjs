@@ -5,7 +5,7 @@ import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Endings } from "../dist/session/ending.js";
 import * as harness from "./lib/harness.mjs";
-import { signIn, startOffice } from "./lib/users.mjs";
+import { requestSession, signIn, startOffice } from "./lib/users.mjs";
 
 const { eventually, next, received } = harness;
 
@@ -24,8 +24,7 @@ async function recoverSlowly(nodes, delay, options) {
   const { io } = await startOffice(nodes, { recover: true, userOf });
   const old = await signIn(nodes[0], "first");
   await Promise.all([next(old, "news"), io.to("office").emit("news", 0)]);
-  const client = harness.client(nodes[0], { auth: { token: "refreshed" }, autoConnect: false, ...options });
-  Object.assign(client, { _pid: old._pid, _lastOffset: old._lastOffset }).connect();
+  const client = requestSession(old, nodes[0], "refreshed", options);
   io.to("office").emit("news", 1);
   return { client, id: old.id };
 }

@@ -45,6 +45,12 @@ export async function startOffice(nodes, { userOf = userOfToken, statuses, ...op
 
 export const signIn = (node, token, options) => harness.connect(node, { auth: { token }, ...options });
 
+/** Starts a new client that has the private id and the offset of `original`, without waiting for its connect. */
+export function requestSession(original, node, token, options) {
+  const client = harness.client(node, { auth: { token }, autoConnect: false, ...options });
+  return Object.assign(client, { _pid: original._pid, _lastOffset: original._lastOffset }).connect();
+}
+
 /** The users of a room as `"ann 2, bob 1"`, each with the number of its sockets. */
 export async function usersOf(source, room = "office") {
   const { users } = await source.presence(room);
