@@ -49,7 +49,7 @@ pub(crate) mod user;
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
 /// The newest revision of the protocol. A link uses the frames that both of its ends know.
-pub(crate) const REVISION: u16 = 4;
+pub(crate) const REVISION: u16 = 5;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.
 pub(crate) const PUBLISH_ID_PREFIX: char = '\u{1}';

@@ -10,7 +10,7 @@ export const RESUBMIT = 8;
 /** The flags of `admit`, for a session that the workers have restored and for one that the cluster holds. */
 export const REPLAY = 1;
 export const SESSION = 2;
-const REVISION = 4;
+const REVISION = 5;
 /** The size of the POSITION frame that `frames.at` prepends. */
 export const POSITION_BYTES = 13;
 

@@ -71,7 +71,7 @@ class Links:
             "interest": True,
             "seq": 0,
             "number": self._published,
-            "revision": 4,
+            "revision": 5,
             "resume": self._options.resume,
             "recover": self._options.recover,
             "recovery_ms": round(self._options.recovery_window * 1000) if self._options.recover else 0,
