@@ -88,7 +88,9 @@ enum Command {
     Serve(ServeArgs),
     /// Run a Socket.IO application behind a node, as in `starling run -- node server.js`.
     Run(run::RunArgs),
-    /// Replace the processes of the application that `starling run` has started; exits 0 only if the new ones serve.
+    /// Deploy: stop the application of `starling run` and start it again, while requests wait; exits 0 if it serves.
+    Restart(reload::ReloadArgs),
+    /// Deploy an application that can run twice: start its new processes while the old ones serve.
     Reload(reload::ReloadArgs),
     /// Run a cluster of several nodes on this machine, with a demo page that can kill them.
     Dev(DevArgs),
@@ -332,7 +334,8 @@ pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Resul
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
         Command::Serve(arguments) => run_serve(sources::load(&arguments, overrides), serve),
         Command::Run(arguments) => run_serve(run::load(arguments, overrides), serve),
-        Command::Reload(arguments) => arguments.node.exit_code(reload::run(&arguments)),
+        Command::Restart(arguments) => arguments.node.exit_code(reload::run(&arguments, true)),
+        Command::Reload(arguments) => arguments.node.exit_code(reload::run(&arguments, false)),
         Command::Dev(arguments) => dev::run(arguments).unwrap_or_else(|error| fail(format_args!("{error:#}"))),
         Command::Config(command) => config::run(&command, overrides),
         Command::Status(node) => node.exit_code(status::run(&node)),

@@ -26,9 +26,9 @@ pub(super) struct ReloadArgs {
     pub(super) node: AdminArgs,
 }
 
-pub(super) fn run(arguments: &ReloadArgs) -> Result<Exit, AdminError> {
+pub(super) fn run(arguments: &ReloadArgs, is_restart: bool) -> Result<Exit, AdminError> {
     let ReloadArgs { stop_first, timeout, node } = arguments;
-    let request = json!({"stop_first": stop_first, "timeout_s": timeout});
+    let request = json!({"stop_first": *stop_first || is_restart, "timeout_s": timeout});
     let mut report: ReloadReport = admin_client::post(node, "/api/reload", &request)?;
     while report.running {
         sleep(POLL_INTERVAL);

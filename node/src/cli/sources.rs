@@ -1,6 +1,6 @@
 //! Collects the configuration sources: the named file, the environment, the flags and host properties.
 //!
-//! Invariants: only this module reads the environment. A variable that is not UTF-8 is converted lossily instead of
+//! Invariants: only this module reads the variables of configuration keys. A variable that is not UTF-8 is converted lossily instead of
 //! being dropped.
 
 use std::path::Path;

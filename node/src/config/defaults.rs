@@ -78,6 +78,7 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
 
 /// Sets the defaults that depend on other values.
 pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) {
+    let is_production = has_file || config.launch.as_ref().is_some_and(|launch| launch.production);
     let NodeConfig { base: config, origins, workers, upstream, .. } = config;
     let unset = |path: &str| !origins.contains_key(path);
     if workers.enabled {
@@ -85,7 +86,7 @@ pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) 
     }
     config.limits.follow_max_payload(config.socketio.max_payload, origins);
     // A program that lists its namespaces relies on their rules, as the author of a file does.
-    config.development = !has_file && unset("namespace") && config.server.listen.ip().is_loopback();
+    config.development = !is_production && unset("namespace") && config.server.listen.ip().is_loopback();
     if config.development {
         if unset("server.demo") {
             // The page needs the built-in events, which workers replace.

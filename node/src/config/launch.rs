@@ -7,13 +7,15 @@ use std::ffi::OsString;
 use super::{Flag, NodeConfig, Problem, Sources, defaults, key::Diagnostics, source};
 
 /// The application of `starling run`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Launch {
     pub(crate) program: OsString,
     pub(crate) arguments: Vec<OsString>,
     pub(crate) processes: u16,
     pub(crate) recover: bool,
     pub(crate) resume: bool,
+    /// `--production`: the node runs on a platform, usually behind its router.
+    pub(crate) production: bool,
     /// The defaults of the command.
     pub(crate) defaults: Vec<Flag>,
     /// The defaults that the application's Socket.IO options give.
@@ -33,7 +35,7 @@ impl NodeConfig {
         source::apply(sources, overrides, &mut scratch, &mut set);
         let unset = launch.defaults.iter().chain(&launch.adopted).filter(|flag| !set.origins.contains_key(flag.path));
         let flags = sources.flags.iter().chain(unset).cloned().collect();
-        let loaded = NodeConfig::load(&Sources { flags, ..sources.clone() }, overrides)?;
-        Ok(NodeConfig { sources: Some(sources.clone()), launch: Some(launch), ..loaded })
+        let loaded = NodeConfig::build(Some(launch), &Sources { flags, ..sources.clone() }, overrides)?;
+        Ok(NodeConfig { sources: Some(sources.clone()), ..loaded })
     }
 }

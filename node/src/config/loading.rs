@@ -1,6 +1,6 @@
 //! Builds a [`NodeConfig`] from its sources, or from what a program has loaded.
 
-use super::{Loaded, NodeConfig, Problem, Sources, check, defaults, key::Diagnostics, source, spelling};
+use super::{Launch, Loaded, NodeConfig, Problem, Sources, check, defaults, key::Diagnostics, source, spelling};
 
 impl NodeConfig {
     /// Reads and validates a configuration. The only inputs are the arguments and the key files that they name.
@@ -12,7 +12,15 @@ impl NodeConfig {
     /// Every problem found, in this order: file, environment, flags, overrides, cross-key rules. Warnings alone are not
     /// an error.
     pub fn load(sources: &Sources, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
-        let mut config = NodeConfig::with_defaults(defaults::defaults(&sources.facts));
+        NodeConfig::build(None, sources, overrides)
+    }
+
+    pub(super) fn build(
+        launch: Option<Launch>,
+        sources: &Sources,
+        overrides: &str,
+    ) -> Result<NodeConfig, Vec<Problem>> {
+        let mut config = NodeConfig { launch, ..NodeConfig::with_defaults(defaults::defaults(&sources.facts)) };
         let mut diagnostics = Diagnostics::default();
         let is_readable = source::apply(sources, overrides, &mut config, &mut diagnostics);
         let Diagnostics { origins, mut problems } = diagnostics;

@@ -91,9 +91,7 @@ mod tests {
     use crate::config::Sources;
 
     fn adopted(file: &str, options: serde_json::Value) -> Vec<String> {
-        let (program, defaults, adopted) = ("node".into(), Vec::new(), Vec::new());
-        let launch =
-            Launch { program, arguments: Vec::new(), processes: 1, recover: false, resume: false, defaults, adopted };
+        let launch = Launch::default();
         let running =
             NodeConfig::load_for(Some(launch), &Sources::of_text(Some(file)), "workers.enabled = true").unwrap();
         let flags = serde_json::from_value::<ServerOptions>(options).unwrap().flags();

@@ -47,6 +47,7 @@ impl Environment {
         command.args(&launch.arguments).current_dir(&self.directory).stdin(Stdio::null());
         let options = [("STARLING_RECOVER", launch.recover), ("STARLING_RESUME", launch.resume)];
         command.env("STARLING_RUN", control).envs(options.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, "1")));
+        command.env("STARLING_RUN_REVISION", "2");
         command.env("STARLING_URL", format!("http://{admin}")).env("STARLING_KEY", worker_key(config)?);
         if config.workers.serve_http {
             // Other nodes connect to the address from which the worker has linked to them.
