@@ -3,7 +3,7 @@
 // Invariant: until then the worker links to every node that starts, whose clients would otherwise miss its broadcasts.
 
 import type { Engine } from "./engine/engine.js";
-import { HANDLER_MS } from "./engine/work.js";
+import { AFTER_END, HANDLER_MS } from "./engine/work.js";
 import { type Report, StarlingError } from "./errors.js";
 import type { Cluster } from "./link/cluster.js";
 import type { Link } from "./link/link.js";
@@ -19,6 +19,8 @@ export const CLOSE_GRACE_MS = 5000;
 /** How long handlers delay an `io.close()` that closes all clients at once. On a stock server they do not. */
 const ABRUPT_HANDLERS_MS = 2000;
 const PAGES_POLL_MS = 25;
+/** How long `settle` waits for a moment without handlers, while clients keep sending events. */
+const QUIET_MS = 500;
 
 export interface ClosingParts {
   cluster: Cluster;
@@ -52,6 +54,18 @@ export class Closer {
   /** Whether the worker has given up all its connections. */
   get isUnlinking(): boolean {
     return this.#isUnlinking;
+  }
+
+  /** Waits for the events that the nodes have received and for their handlers, and keeps the connections. */
+  async settle(): Promise<void> {
+    const { cluster, engine } = this.#parts;
+    const running = () => cluster.links.flatMap((link) => engine.of(link).map(({ work }) => work));
+    await this.#parts.flush();
+    await nextTurn();
+    const [begun, ages] = [performance.now(), { ...AFTER_END, delivery: HANDLER_MS }];
+    await until(() => !running().some((work) => work.has(ages, begun)), HANDLER_MS);
+    await until(() => !engine.hasWork && !running().some((work) => work.has(ages)), QUIET_MS);
+    await this.#parts.flush();
   }
 
   /** Moves or closes the connections over `window` ms, and waits for their handlers. The links stay open. */

@@ -3,10 +3,12 @@
 // It takes over the first Socket.IO server whose HTTP server listens. A process without one, such as npm or a build
 // tool, is left alone.
 
+import * as cluster from "node:cluster";
 import { createRequire, Module } from "node:module";
 import { dirname, join } from "node:path";
 import type { Server } from "socket.io";
 import { StarlingError, warningPrinter } from "./errors.js";
+import { acceptReadyMessage, keepPreload } from "./preload/launchers.js";
 import { currentRun, type Run } from "./preload/run.js";
 import { until } from "./wait.js";
 
@@ -36,6 +38,7 @@ function watchServers(run: Run, prototype: unknown, filename: string): void {
   run.ports.expectSocketIo();
   const watched: Attach = function (...args) {
     const result = attach.apply(this, args);
+    acceptReadyMessage();
     takeOver(run, this, run.ports.place(this.httpServer), filename).catch(fail);
     return result;
   };
@@ -53,7 +56,9 @@ async function takeOver(run: Run, io: Server, listening: Promise<void>, filename
   }
   if (run.isPackageLoaded) await until(() => Boolean(run.takeover), OWN_CALL_MS);
   const { createWorker } = await import("./create.js");
+  const { isBuiltIn } = await import("./adapter/install.js");
   if (run.takeover?.io === io) return;
+  run.isPlain = isBuiltIn(io.sockets.adapter) && !(cluster as { isWorker?: boolean }).isWorker;
   // As on a stock server, what the application emits before it serves reaches no client, and is no fault.
   const [warn, quiet] = [warningPrinter(), new Set(["node_unreachable"])];
   await createWorker(io, { onWarning: (warning) => quiet.has(warning.code) || warn(warning) }).start();
@@ -67,4 +72,7 @@ function fail(error: unknown): void {
 }
 
 const run = currentRun();
-if (run) watchModules(run);
+if (run) {
+  keepPreload();
+  watchModules(run);
+}

@@ -206,6 +206,21 @@ export class Worker implements Starling {
     return this.#closer.drain(milliseconds(window));
   }
 
+  /** Resolves when the events received so far have been handled. The connections stay. */
+  settle(): Promise<void> {
+    return this.#closer.settle();
+  }
+
+  /** Sets whether the node is closing this worker's connections, although the worker has not begun to close. */
+  expectClosures(isOn: boolean): void {
+    this.#engine.stopping = isOn || this.#closer.isClosing;
+  }
+
+  /** Limits operations to this worker's clients, unless a session that recovers on another worker would miss them. */
+  isolate(isOn: boolean): void {
+    this.#broadcaster.isIsolated = isOn && !this.#recovery;
+  }
+
   /**
    * An application with one process may keep its state in memory. Its clients must then not be split between that
    * process and its replacement, so they all reconnect at once, as they do when a stock server stops.

@@ -120,6 +120,7 @@ export class StarlingAdapter extends Adapter {
     countClients: (count: number) => void,
     ack: (...args: unknown[]) => void,
   ): void {
+    options = this.#scoped(options);
     packet.nsp = this.nsp.name;
     const { broadcaster, codec, peers } = this.#services;
     const [target, encoded] = [targetOf(packet.nsp, options), codec.encode(packet)];
@@ -135,21 +136,25 @@ export class StarlingAdapter extends Adapter {
   }
 
   override addSockets(options: BroadcastOptions, rooms: Room[]): void {
+    options = this.#scoped(options);
     this.#sendBulk(frames.bulkJoin(targetOf(this.nsp.name, options), flagsOf(options) & LOCAL, namesOf(rooms)));
     for (const socket of this.select(options)) if (socket.connected) this.joined(socket.id, new Set(rooms));
   }
 
   override delSockets(options: BroadcastOptions, rooms: Room[]): void {
+    options = this.#scoped(options);
     this.#sendBulk(frames.bulkLeave(targetOf(this.nsp.name, options), flagsOf(options) & LOCAL, namesOf(rooms)));
     for (const socket of this.select(options)) this.left(socket.id, rooms);
   }
 
   override disconnectSockets(options: BroadcastOptions, close: boolean): void {
+    options = this.#scoped(options);
     if (!options.flags?.local) this.#sendBulk(frames.bulkDisconnect(targetOf(this.nsp.name, options), close));
     for (const socket of this.select(options)) socket.disconnect(close);
   }
 
   override async fetchSockets(options: BroadcastOptions): Promise<unknown[]> {
+    options = this.#scoped(options);
     const local: unknown[] = this.select(options);
     if (options.flags?.local) return local;
     return local.concat(await this.#request("fetchSockets", targetOf(this.nsp.name, options), options.flags?.timeout));
@@ -203,6 +208,10 @@ export class StarlingAdapter extends Adapter {
     const [wanted, excluded] = [spellingsOf(rooms), membersOf(spellingsOf(except))];
     const ids = wanted.size > 0 ? membersOf(wanted) : this.nsp.sockets.keys();
     return [...ids].flatMap((id) => (excluded.has(id) ? [] : (this.nsp.sockets.get(id) ?? [])));
+  }
+
+  #scoped(options: BroadcastOptions): BroadcastOptions {
+    return this.#services.broadcaster.isIsolated ? { ...options, flags: { ...options.flags, local: true } } : options;
   }
 
   /** With connection state recovery, every `socket.emit` arrives as a broadcast, also one that is not recoverable. */

@@ -8,7 +8,16 @@ import type { Cluster } from "../link/cluster.js";
 import { type Link, nextRequest } from "../link/link.js";
 import type { Codec } from "../parser.js";
 import { clearTimeout, setTimeout } from "../timers.js";
-import { frames, milliseconds, type Publication, RESUBMIT, SUBMIT, type Target, VOLATILE } from "../wire/outbound.js";
+import {
+  frames,
+  LOCAL,
+  milliseconds,
+  type Publication,
+  RESUBMIT,
+  SUBMIT,
+  type Target,
+  VOLATILE,
+} from "../wire/outbound.js";
 import type { Packet } from "../wire/packet.js";
 import { matches } from "./rooms.js";
 
@@ -23,6 +32,8 @@ export interface AckListener {
 export class Broadcaster {
   /** The patterns of `workers.history`. */
   historyRooms: readonly string[] = [];
+  /** Whether the other workers are another generation of a single process, whose clients this one must not reach. */
+  isIsolated = false;
   readonly #cluster: Cluster;
   readonly #codec: Codec;
   readonly #report: Report;
@@ -52,8 +63,10 @@ export class Broadcaster {
 
   broadcast(target: Target, flags: number, seq: number, packet: Packet): void {
     const { namespace, rooms, except } = target;
+    const isStored = flags === 0 && rooms.length === 1 && this.hasHistory(rooms[0]!);
+    if (this.isIsolated) flags |= LOCAL;
     this.checkLinked();
-    if (flags === 0 && rooms.length === 1 && this.hasHistory(rooms[0]!)) {
+    if (isStored) {
       this.#publish({ number: this.#cluster.positions.nextShared(), namespace, room: rooms[0]!, except, seq, packet });
     } else if (flags & VOLATILE) {
       this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), true, rooms);

@@ -9,7 +9,7 @@ import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
  * Whether this is socket.io's `Adapter` or `SessionAwareAdapter`. A bundler renames classes, and the application may
  * have another copy of them, so their members decide.
  */
-function isBuiltIn(adapter: object): boolean {
+export function isBuiltIn(adapter: object): boolean {
   const defines = (method: string) => Object.hasOwn(Object.getPrototypeOf(adapter) as object, method);
   return defines("computeExceptSids") || (defines("restoreSession") && "sessions" in adapter && "packets" in adapter);
 }

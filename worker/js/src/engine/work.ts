@@ -42,8 +42,8 @@ export class Work {
   #groups = NO_GROUPS;
   #waiters: Set<() => void> | undefined;
 
-  has(ages: Ages): boolean {
-    return this.#remaining(ages) > 0;
+  has(ages: Ages, begunBy = Infinity): boolean {
+    return this.#remaining(ages, begunBy) > 0;
   }
 
   /** Resolves when there is no such work, or after `ms`. It does not keep the process alive. */
@@ -111,9 +111,10 @@ export class Work {
     else this.watch(result);
   }
 
-  #remaining(ages: Ages): number {
+  #remaining(ages: Ages, begunBy = Infinity): number {
     let end = 0;
-    for (const { kind, since } of this.#groups) end = Math.max(end, since + (ages[kind] ?? -Infinity));
+    for (const { kind, since } of this.#groups)
+      if (since <= begunBy) end = Math.max(end, since + (ages[kind] ?? -Infinity));
     return end && end - performance.now();
   }
 }

@@ -6,21 +6,43 @@ import { createInterface } from "node:readline";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
+/** The supervisor sends a process of this revision more lines than `accepted` and `drain`. */
+const REVISION = 2;
+/** How long an older supervisor waits for HTTP responses. */
+const RESPONSES_MS = 30_000;
+
+export interface ControlHandler {
+  /** Whether the application was written for one process, and uses nothing of Starling. */
+  readonly isPlain: boolean;
+  isolate(isOn: boolean): void;
+  expectClosures(isOn: boolean): void;
+  /** Resolves to true when the process is ready for its signal, or to false if it must be drained first. */
+  settle(responsesMs: number, needsHandler: boolean): Promise<boolean>;
+  drain(window: number, responsesMs: number): Promise<void>;
+}
+
 export class Control {
+  readonly #handler: ControlHandler;
   readonly #socket: Socket;
   readonly #identity: { token: string; worker: string; pid: number | undefined };
   /** The announcements that the supervisor has not accepted yet, oldest first. */
   readonly #waiting: (() => void)[] = [];
 
-  constructor({ port, token }: Run["control"], worker: string, drain: (window: number) => Promise<void>) {
+  constructor({ port, token }: Run["control"], worker: string, handler: ControlHandler) {
+    this.#handler = handler;
     // The primary of a cluster would replace a process that got the signal alone.
     this.#identity = { token, worker, pid: (cluster as { isWorker?: boolean }).isWorker ? undefined : process.pid };
     const socket = (this.#socket = connect(port, "127.0.0.1"));
     createInterface(socket)
       .on("line", (line) => {
-        const [verb, window] = line.split(" ");
+        const [verb, ...words] = line.split(" ");
+        const [first = 0, second] = words.map(Number);
+        const reply = (text: string) => socket.write(`${text}\n`);
         if (verb === "accepted") this.#waiting.shift()?.();
-        if (verb === "drain") void drain(Number(window)).finally(() => socket.write("drained\n"));
+        if (verb === "isolate") handler.isolate(first === 1);
+        if (verb === "leaving") handler.expectClosures(first === 1);
+        if (verb === "settle") void handler.settle(first, second === 1).then((is) => reply(is ? "settled" : "declined"));
+        if (verb === "drain") void handler.drain(first, second ?? RESPONSES_MS).finally(() => reply("drained"));
         if (this.#waiting.length === 0) socket.unref();
       })
       .on("error", () => {});
@@ -30,7 +52,8 @@ export class Control {
 
   /** Resolves when the node has adopted the settings. */
   announce(settings: Settings): Promise<void> {
-    this.#socket.ref().write(`${JSON.stringify({ ...this.#identity, settings })}\n`);
+    const announcement = { ...this.#identity, revision: REVISION, plain: this.#handler.isPlain, settings };
+    this.#socket.ref().write(`${JSON.stringify(announcement)}\n`);
     return new Promise((resolve) => this.#waiting.push(resolve));
   }
 }

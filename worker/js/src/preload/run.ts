@@ -14,6 +14,8 @@ export interface Run {
   readonly ports: Ports;
   /** Whether `useStarling` has been imported, so that the application may be about to call it. */
   isPackageLoaded: boolean;
+  /** Whether the application has set no adapter, has not called `useStarling`, and is no child of `cluster`. */
+  isPlain: boolean;
   /** The one server that is a worker. */
   takeover?: { io: Server; worker: Worker; options: StarlingOptions };
 }
@@ -23,7 +25,8 @@ export function currentRun(): Run | undefined {
   const shared = globalThis as { [RUN]?: Run };
   const [port, token] = process.env.STARLING_RUN?.split(":") ?? [];
   if (!shared[RUN] && token && isMainThread) {
-    shared[RUN] = { control: { port: Number(port), token }, ports: new Ports(process.env), isPackageLoaded: false };
+    const control = { port: Number(port), token };
+    shared[RUN] = { control, ports: new Ports(process.env), isPackageLoaded: false, isPlain: false };
   }
   return shared[RUN];
 }

@@ -1,19 +1,15 @@
 // Makes a worker follow the supervisor of `starling run`, whether the preload or the application creates it.
 
-import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Server as NetServer } from "node:net";
 import type { Server } from "socket.io";
 import { type Report, StarlingError, warningPrinter } from "../errors.js";
 import { setImmediate } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
-import { until } from "../wait.js";
 import type { Worker } from "../worker.js";
 import { Control } from "./control.js";
 import { ADOPTED, enforceCors, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
-
-/** The supervisor waits no longer for HTTP responses. */
-const RESPONSES_MS = 30_000;
+import { Stopper } from "./stop.js";
 
 const run = currentRun();
 if (run) run.isPackageLoaded = true;
@@ -26,6 +22,7 @@ export function supervised(
 ): Worker {
   if (!run) return build(io, given);
   const warn = given.onWarning ?? warningPrinter();
+  if (run.takeover) run.isPlain = false;
   if (run.takeover) return reuse(run.takeover, io, given, warn);
   const { STARLING_URL: url = "", STARLING_KEY: key, STARLING_RECOVER, STARLING_RESUME } = process.env;
   const options: StarlingOptions = {
@@ -68,30 +65,23 @@ function keepAdapter(io: Server, warn: Report): void {
   const current = io.adapter();
   io.adapter = ((...args: unknown[]) => {
     if (args.length === 0) return current;
+    run!.isPlain = false;
     warn(new StarlingError("adapter_replaced", "Starling ignores io.adapter(...): remove it from the application"));
     return io;
   }) as Server["adapter"];
 }
 
 /** Announces the worker before it links, admits clients only once it listens, and drains it on request. */
-function follow({ control: address, ports }: Run, io: Server, worker: Worker): void {
-  const responses = new Set<ServerResponse>();
-  const control = new Control(address, worker.id, async (window) => {
-    // The links stay open, because a response or the application's signal handler may still emit.
-    await worker.drain(window);
-    await until(() => responses.size === 0, RESPONSES_MS);
-    await worker.flush();
-  });
+function follow(run: Run, io: Server, worker: Worker): void {
+  const { control: address, ports } = run;
+  const stopper = new Stopper(run);
+  const control = new Control(address, worker.id, stopper);
   let listening: Promise<void> | undefined;
   const noteServer = () => {
     const server = io.httpServer as NetServer | undefined;
     listening ??= (server && ports.place(server))?.then(() => {
       enforceCors(io);
-      server?.prependListener("request", ({ headers }: IncomingMessage, response: ServerResponse) => {
-        // An event stream never ends, and its client reconnects.
-        if (headers.accept === "text/event-stream") return;
-        responses.add(response.once("close", () => responses.delete(response)));
-      });
+      stopper.watch(server!);
       return control.announce(settingsOf(io));
     });
     return listening;

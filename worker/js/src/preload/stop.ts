@@ -1,0 +1,105 @@
+// The part of a process in its own stop under `starling run`. The supervisor chooses the steps, and sends the signal.
+//
+// A plain process settles and gets its signal while it has its sockets, as on a stock server. Any other is drained first.
+
+import { subscribe } from "node:diagnostics_channel";
+import type { Server as HttpServer, ServerResponse } from "node:http";
+import type { Server as NetServer } from "node:net";
+import { setImmediate } from "../timers.js";
+import { until } from "../wait.js";
+import type { ControlHandler } from "./control.js";
+import type { Run } from "./run.js";
+
+const EVENT_STREAM = /^content-type: *text\/event-stream/im;
+
+interface Exchange {
+  server: HttpServer;
+  response: ServerResponse;
+}
+
+export class Stopper implements ControlHandler {
+  readonly #run: Run;
+  readonly #servers = new Set<NetServer>();
+  readonly #responses = new Set<ServerResponse>();
+  #isStopping = false;
+
+  constructor(run: Run) {
+    this.#run = run;
+    // A `request` listener would look like one of the application's.
+    subscribe("http.server.request.start", (message) => this.#track(message as Exchange));
+  }
+
+  get isPlain(): boolean {
+    const { isPlain, takeover } = this.#run;
+    return isPlain && takeover !== undefined && !takeover.options.recover && !takeover.options.resume;
+  }
+
+  /** Makes a stop wait for the responses of a server that gets the node's requests. */
+  watch(server: NetServer): void {
+    this.#servers.add(server);
+  }
+
+  isolate(isOn: boolean): void {
+    this.#run.takeover?.worker.isolate(isOn && this.isPlain);
+  }
+
+  expectClosures(isOn: boolean): void {
+    this.#run.takeover?.worker.expectClosures(isOn);
+  }
+
+  async settle(responsesMs: number, needsHandler: boolean): Promise<boolean> {
+    if (!this.isPlain || (needsHandler && process.listenerCount("SIGTERM") === 0)) return false;
+    const { worker } = this.#run.takeover!;
+    await worker.flush();
+    await this.#awaitResponses(responsesMs);
+    await worker.settle();
+    for (const server of this.#servers) precedeClose(server, () => worker.drain(0));
+    return true;
+  }
+
+  /** The links stay open, because a response or the application's signal handler may still emit. */
+  async drain(window: number, responsesMs: number): Promise<void> {
+    const worker = this.#run.takeover?.worker;
+    await worker?.drain(window);
+    await this.#awaitResponses(responsesMs);
+    await worker?.flush();
+  }
+
+  #track({ server, response }: Exchange): void {
+    if (!this.#servers.has(server)) return;
+    this.#responses.add(response);
+    response.once("close", () => {
+      this.#responses.delete(response);
+      // The node would keep the connection for its next request, and so delay the server's `close` event.
+      if (this.#isStopping && !server.listening) setImmediate(() => server.closeIdleConnections());
+    });
+  }
+
+  async #awaitResponses(ms: number): Promise<void> {
+    this.#isStopping = true;
+    await until(() => [...this.#responses].every(isEventStream), ms);
+  }
+}
+
+/** An event stream never ends, and its client reconnects. `getHeader` lacks the headers given to `writeHead`. */
+function isEventStream(response: ServerResponse): boolean {
+  const head = (response as { _header?: string | null })._header ?? "";
+  return response.req.headers.accept === "text/event-stream" || EVENT_STREAM.test(head);
+}
+
+/** Starts `work` when the application closes the server, whose `close` event and callback then wait for it. */
+function precedeClose(server: NetServer, work: () => Promise<void>): void {
+  const close = server.close.bind(server);
+  const emit = server.emit.bind(server) as (event: string, ...args: unknown[]) => boolean;
+  let done: Promise<void> | undefined;
+  server.close = (callback) => {
+    // The rest of the signal handler runs first, because it may still emit.
+    done ??= new Promise((resolve) => setImmediate(resolve)).then(work);
+    return close(callback);
+  };
+  server.emit = (event: string, ...args: unknown[]) => {
+    if (event !== "close" || !done) return emit(event, ...args);
+    void done.finally(() => setImmediate(() => emit(event, ...args)));
+    return true;
+  };
+}
