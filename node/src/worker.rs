@@ -9,6 +9,7 @@
 //! | `event` | Encodes the frames that a node sends |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
 //! | `link` | One link's credit, load and lifetime |
+//! | `continuity` | Whether a worker's new link continues its earlier one |
 //! | `output` | The frames that wait to be sent on a link |
 //! | `admissions` | Whether a worker admits its new clients |
 //! | `profile` | Which workers may serve clients |
@@ -27,6 +28,7 @@
 pub(crate) mod admissions;
 pub(crate) mod batch;
 pub(crate) mod command;
+pub(crate) mod continuity;
 pub(crate) mod decode;
 pub(crate) mod emitted;
 pub(crate) mod event;

@@ -14,10 +14,12 @@
 //! | `presence_use` | Remembers that the application handles `online` and `offline` |
 //! | `vetting` | Decides which workers serve clients |
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
+//! | `absence` | Finds the workers that go on at other nodes without returning to this one |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | `POST /api/workers/emit`, for processes without clients |
 //! | `exporting` | Passes a link's commands to the Redis bridge |
 
+pub(crate) mod absence;
 mod batches;
 mod budget;
 pub(crate) mod directory;

@@ -46,7 +46,7 @@ mod workers;
 
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
 pub use upstream::UpstreamResult;
-pub use workers::{StatusResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait};
+pub use workers::{StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait};
 
 label! {
     /// Transport of a connection.

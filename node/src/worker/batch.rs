@@ -73,6 +73,8 @@ pub(crate) enum Input {
     /// The share is present if the action reads history.
     Connection(ConnId, Action, Option<Share>),
     Shared(Shared),
+    /// Dropping it, after the connection's earlier operations, sends the reply.
+    Sync(ConnId, Arc<JointReply>),
     Handover(HandoverReply),
     Handled(Handled),
     /// The worker's operations up to this position have been passed on.
@@ -106,6 +108,7 @@ impl Input {
                 matches!(shared, Shared::Bulk(bulk) if matches!(bulk.action, BulkAction::Membership(Change::Join(_))))
             }
             Input::Verdict(..)
+            | Input::Sync(..)
             | Input::Handover(_)
             | Input::Handled(_)
             | Input::Position(_)

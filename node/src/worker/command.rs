@@ -46,6 +46,11 @@ pub(crate) enum Command {
     Sync {
         request: u32,
     },
+    /// As `Sync`, for the frames that concern one connection.
+    SyncConnection {
+        request: u32,
+        conn: ConnId,
+    },
     Credit(u32),
     Stop(Duration),
     Ping,
@@ -53,6 +58,8 @@ pub(crate) enum Command {
     Profile(Profile),
     /// Numbers the next frame.
     Position(u64),
+    /// Numbers the next frame, which an earlier link may have carried.
+    Resent(u64),
     Park {
         namespace: ByteString,
         socket: ByteString,
@@ -157,7 +164,8 @@ pub(crate) struct Hello {
     pub(crate) recover: bool,
     /// How long a disconnected session can be recovered, or 0.
     pub(crate) recovery_ms: u64,
-    /// The position of the last operation that the worker sent to all nodes before this link.
+    /// The position of the last operation that the worker sent to all nodes before this link. For a link that
+    /// continues, the node lowers it to the position before the resent operations that it applies.
     pub(crate) position: u64,
     /// The same without `PARK` frames, which no connected client can miss.
     pub(crate) visible: Option<u64>,
@@ -167,6 +175,44 @@ pub(crate) struct Hello {
     pub(crate) partial: bool,
     /// Absent for a worker that does not describe its application.
     pub(crate) profile: Option<Profile>,
+    /// Present if the worker resends the operations that this node has not confirmed.
+    pub(crate) backlog: Option<Backlog>,
+    /// The node's decision about the worker's earlier operations.
+    #[serde(skip)]
+    pub(crate) start: Start,
+}
+
+/// Describes the operations that a worker resends after its `HELLO`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) struct Backlog {
+    /// The position of the last operation for all nodes that is not among them.
+    pub(crate) after: u64,
+    /// The position of the last visible operation that the worker has dropped without this node's confirmation, or 0.
+    pub(crate) lost: u64,
+}
+
+/// How a link relates to the earlier operations of its worker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// No client of this node needs them.
+    #[default]
+    Fresh,
+    /// The resent operations after the position `after` are new here. Those for all nodes end at `upto`.
+    Continued { after: u64, upto: u64 },
+    /// This node's clients may have missed some.
+    Gap,
+}
+
+impl Start {
+    /// Whether the node applies the resent operation at this position.
+    pub(crate) fn lacks(self, position: u64) -> bool {
+        matches!(self, Start::Continued { after, .. } if position > after)
+    }
+
+    /// Whether the operation at this position was issued before the link began, so that a recovery may have replayed it.
+    pub(crate) fn is_late(self, position: u64) -> bool {
+        matches!(self, Start::Continued { after, upto } if after < position && position <= upto)
+    }
 }
 
 impl Hello {

@@ -147,6 +147,8 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
             let user = user_name(fields)?.ok_or(FieldError::Invalid("the user must be that of a STATUS"))?;
             Command::Handled(Handled { request, event, user, succeeded: fields.u8()? == 1 })
         }
+        105 => Command::Resent(fields.u64()?),
+        106 => Command::SyncConnection { request: fields.u32()?, conn: fields.conn()? },
         111 => Command::Profile(fields.json()?),
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),

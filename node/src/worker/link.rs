@@ -16,7 +16,13 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    admissions::Admissions, command::Hello, event::Event, output::Output, profile::Profile, progress::Progress,
+    admissions::Admissions,
+    command::{Hello, Start},
+    continuity::Reached,
+    event::Event,
+    output::Output,
+    profile::Profile,
+    progress::Progress,
 };
 use crate::metrics::WorkerLinkEnd;
 
@@ -41,6 +47,9 @@ pub(crate) struct Link {
     connections: AtomicUsize,
     admissions: Admissions,
     progress: Progress,
+    /// The positions of the last operation that has been passed on, and of the last one that any client could miss.
+    last: AtomicU64,
+    visible: AtomicU64,
     page_requests: Gauge,
     silent: AtomicBool,
     stopping: AtomicBool,
@@ -65,6 +74,7 @@ impl Link {
             credit: AtomicI64::new(i64::try_from(hello.window).unwrap_or(CREDIT_MAX).min(CREDIT_MAX)),
             profile: Mutex::new(hello.profile.clone()),
             serving: AtomicBool::new(hello.profile.is_none()),
+            last: AtomicU64::new(if let Start::Continued { after, .. } = hello.start { after } else { hello.position }),
             hello,
             ..Link::default()
         }
@@ -206,6 +216,23 @@ impl Link {
 
     pub(crate) fn progress(&self) -> &Progress {
         &self.progress
+    }
+
+    /// Records that a numbered operation has been passed on.
+    pub(crate) fn note_position(&self, position: u64, is_visible: bool) {
+        self.last.fetch_max(position, Relaxed);
+        if is_visible {
+            self.visible.store(position, Relaxed);
+        }
+    }
+
+    /// The position of this link's last operation that a client of another node could miss, or 0.
+    pub(crate) fn visible(&self) -> u64 {
+        self.visible.load(Relaxed)
+    }
+
+    pub(crate) fn reached(&self) -> Reached {
+        Reached { last: self.last.load(Relaxed), shared: self.progress.lock().position().max(self.hello.position) }
     }
 
     /// The HTTP requests that this node has open at the worker (`workers.serve_http`).

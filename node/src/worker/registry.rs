@@ -3,7 +3,7 @@
 //! Invariant: a worker has at most one link here. A second one replaces the first.
 
 use std::sync::{
-    Arc,
+    Arc, Mutex, MutexGuard, PoisonError,
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
@@ -13,6 +13,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     admissions::Totals,
     command::Hello,
+    continuity::Continuity,
     emitted::Inbox,
     event::Event,
     journal::Journal,
@@ -36,6 +37,7 @@ pub(crate) struct Registry {
     tasks: TaskTracker,
     closing: CancellationToken,
     admitting: CancellationToken,
+    continuity: Mutex<Continuity>,
     journal: Journal,
     room_index: Arc<RoomIndex>,
     placement: Placement,
@@ -56,15 +58,24 @@ impl Registry {
         }
     }
 
-    /// Adds a link, and ends an earlier link of the same worker.
+    /// Ends a worker's link, if it has one, and completes when that has been removed.
+    pub(crate) async fn end_link_of(&self, worker: &str) {
+        let mut changes = self.subscribe();
+        while let Some(earlier) = self.links().into_iter().find(|link| link.hello().id == worker) {
+            earlier.end(WorkerLinkEnd::Replaced, "a newer link of this worker replaced this one");
+            // The sender is a field of `self`, so the wait cannot fail.
+            let _ = changes.changed().await;
+        }
+    }
+
+    pub(crate) fn continuity(&self) -> MutexGuard<'_, Continuity> {
+        self.continuity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds the link of a worker that has none.
     pub(crate) fn insert(&self, hello: Hello, max_payload: usize) -> Arc<Link> {
         let link = Arc::new(Link::new(LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)), hello, max_payload));
-        self.links.send_modify(|links| {
-            for earlier in links.extract_if(.., |earlier| earlier.hello().id == link.hello().id) {
-                earlier.end(WorkerLinkEnd::Replaced, "a newer link of this worker replaced this one");
-            }
-            links.push(link.clone());
-        });
+        self.links.send_modify(|links| links.push(link.clone()));
         link
     }
 

@@ -122,6 +122,12 @@ impl<'a> Batches<'a> {
         &self.unapplied
     }
 
+    /// As [`Batches::flush`] for a link that has ended, which need not wait for its budgets.
+    pub(super) async fn finish(mut self) {
+        self.bytes = 0;
+        self.flush().await;
+    }
+
     /// Passes the batches to the shards.
     pub(super) async fn flush(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);

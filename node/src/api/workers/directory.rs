@@ -70,6 +70,9 @@ pub(crate) struct WorkerReport {
     /// The number of this node's new clients that it has refused in a row. Present only if it evidently refuses all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) refusing: Option<u32>,
+    /// The number of its last broadcast or bulk operation on this link. Absent while it misses its pings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) position: Option<u64>,
 }
 
 impl WorkerReport {
@@ -88,6 +91,7 @@ impl WorkerReport {
             connections: link.connections(),
             queued_bytes: link.queued_bytes(),
             refusing: node.workers.refusals_of(link),
+            position: (!link.is_silent()).then(|| link.visible()),
         }
     }
 }

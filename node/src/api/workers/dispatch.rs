@@ -18,7 +18,7 @@ use crate::{
     worker::{
         ProtocolError,
         batch::{Input, JointReply, Share, Shared},
-        command::{Action, Command, Edit, Publish, Query},
+        command::{Action, Broadcast, Command, Edit, Publish, Query, Target},
         link::Link,
     },
 };
@@ -51,6 +51,8 @@ pub(super) struct Dispatcher<'a> {
     queries: UnboundedSender<(Query, Share)>,
     /// The position of the next frame, or 0.
     position: u64,
+    /// An earlier link may have carried the next frame.
+    is_resent: bool,
     /// The number of flushes before the end of the last [`Dispatcher::flush_at`].
     reported_flushes: u64,
 }
@@ -74,6 +76,7 @@ impl<'a> Dispatcher<'a> {
             queried: Budget::new(QUERIES),
             queries,
             position: 0,
+            is_resent: false,
             reported_flushes: 0,
         }
     }
@@ -84,14 +87,50 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Handles a command whose frame has `bytes` bytes, or adds it to the batches of the shards that it concerns.
-    pub(super) async fn dispatch(&mut self, mut command: Command, bytes: usize) -> Result<(), ProtocolError> {
+    pub(super) async fn dispatch(&mut self, command: Command, bytes: usize) -> Result<(), ProtocolError> {
+        let (position, is_resent) = (std::mem::take(&mut self.position), std::mem::take(&mut self.is_resent));
+        let is_visible = matches!(command, Command::Broadcast(_) | Command::Publish(_) | Command::Bulk(_));
+        if !is_resent {
+            self.route(position, command, bytes).await?;
+        } else if self.link.hello().start.lacks(position) {
+            self.context.metrics.worker_operations_resent.inc();
+            if matches!(command, Command::Connection(..)) {
+                self.route_resent_emit(position, command, bytes);
+            } else {
+                self.route(position, command, bytes).await?;
+            }
+        }
+        // Only now, because the link can end while the command waits for a budget.
+        if position > 0 {
+            self.link.note_position(position, is_visible);
+        }
+        Ok(())
+    }
+
+    /// The connection of a resent `EMIT` ended with its link, so the event goes to its socket at whichever worker.
+    fn route_resent_emit(&mut self, position: u64, mut command: Command, bytes: usize) {
+        let (journal, hello) = (self.context.workers.journal(), self.link.hello());
+        journaling::record(journal, hello.source(), position, &mut command);
+        // A `PARK` follows the events of a socket that the worker has lost, so any later one is for another node.
+        if let Command::Connection(_, Action::Emit { socket, packet, .. }) = command
+            && hello.start.is_late(position)
+        {
+            journal.advance(hello.source(), position);
+            let target =
+                Target { namespace: packet.namespace().into(), rooms: vec![socket], except: Vec::new(), local: false };
+            let broadcast = Broadcast { target, volatile: false, position, seq: 0, packet };
+            self.batches.push_shared(&Shared::Broadcast(Arc::new(broadcast)));
+            self.batches.add_bytes(COMMAND_BYTES + bytes);
+        }
+    }
+
+    async fn route(&mut self, position: u64, mut command: Command, bytes: usize) -> Result<(), ProtocolError> {
         let (context, link, batches) = (self.context, &self.link, &mut self.batches);
-        let position = std::mem::take(&mut self.position);
         journaling::record(context.workers.journal(), link.hello().source(), position, &mut command);
         exporting::export(context, &link.hello().id, &command);
         match command {
-            Command::Position(next) => {
-                self.position = next;
+            Command::Position(next) | Command::Resent(next) => {
+                (self.position, self.is_resent) = (next, matches!(command, Command::Resent(_)));
                 return Ok(());
             }
             Command::Park { socket, .. } => batches.push_parked(position, &socket),
@@ -143,6 +182,9 @@ impl<'a> Dispatcher<'a> {
             Command::Sync { request } => {
                 batches.push_shared(&Shared::Sync(JointReply::empty(link.clone(), request)));
             }
+            Command::SyncConnection { request, conn } => {
+                batches.push(conn.shard(), Input::Sync(conn, JointReply::empty(link.clone(), request)));
+            }
             Command::Stop(window) => {
                 link.set_stopping();
                 Vetting(context).review();
@@ -156,6 +198,11 @@ impl<'a> Dispatcher<'a> {
     /// Passes the batches to the shards.
     pub(super) async fn flush(&mut self) {
         self.batches.flush().await;
+    }
+
+    /// Passes on what remains when the link has ended. The worker's next link does not repeat it.
+    pub(super) async fn finish(self) {
+        self.batches.finish().await;
     }
 
     /// Dispatches an emitter's command under a position, which may be 0 for none.

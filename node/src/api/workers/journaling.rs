@@ -23,7 +23,7 @@ pub(super) fn record(journal: &Journal, source: u64, position: u64, command: &mu
     {
         journal.append(namespace, if position > 0 { Entry { source, position, ..entry } } else { entry });
     }
-    if position > 0 && !matches!(command, Command::Connection(..)) {
+    if position > 0 && !matches!(command, Command::Connection(..) | Command::BroadcastAck { .. }) {
         journal.advance(source, position);
     }
 }

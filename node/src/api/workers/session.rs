@@ -3,6 +3,7 @@
 //!
 //! Invariants:
 //! - The shards learn of a link before its first command, and of its end after its last.
+//! - A worker's link is removed before its next one is registered, so the node knows where that must continue.
 //! - Whatever a worker sends, and however slowly it reads, only its own link ends. The exception is a flood of bulk
 //!   operations: their notifications cannot be dropped, and can overflow the queue of a worker that reads too slowly.
 
@@ -44,6 +45,7 @@ pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }
     };
     hello.addresses = Some((remote.ip(), local.ip()));
     tracing::info!(worker = hello.id, name = hello.name, %remote, standby = hello.standby, "worker linked");
+    context.workers.end_link_of(&hello.id).await;
     let assignment = context.workers.placement().assign(&hello.id);
     let runtime = context.threads.runtime(assignment.shard());
     transport.move_to(&runtime);
@@ -58,11 +60,12 @@ pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }
 }
 
 /// Registers a link, unless its worker is refused.
-fn open(context: &Context, hello: Hello, transport: &mut Transport) -> Result<Arc<Link>, End> {
+fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Result<Arc<Link>, End> {
     let (id, profile) = (hello.id.clone(), hello.profile.clone());
     let register = || {
         // Written directly, because other tasks can queue frames as soon as the link is registered.
         transport.push(Event::Welcome(&welcome(context)));
+        context.workers.continuity().link(&mut hello, context.workers.is_complete());
         begin_journal(context, &hello);
         context.workers.insert(hello, context.settings().session.max_payload)
     };
@@ -99,6 +102,7 @@ async fn run(
 
 /// Unregisters a link whose last command has been passed on.
 fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
+    context.workers.continuity().unlink(&link.hello().id, link.reached(), clock::now());
     context.workers.remove(link.id());
     context.workers.journal().unlink(link.hello().source(), clock::wall_us());
     if link.unconfirmed() > 0 && reason != WorkerLinkEnd::Shutdown {

@@ -81,7 +81,7 @@ impl Transport {
         link.set_socket(self.stream.duplicate());
         let (mut input, mut output) = tokio::io::split(&mut self.stream);
         let ((edits, edit_queue), (queries, query_queue)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let dispatcher = Dispatcher::new(context, link.clone(), edits, queries);
+        let mut dispatcher = Dispatcher::new(context, link.clone(), edits, queries);
         let (reason, message) = tokio::select! {
             biased;
             (reason, message) = link.ended() => (reason, message.to_owned()),
@@ -94,9 +94,10 @@ impl Transport {
             } => end,
             end = edits::run(context, link, edit_queue) => end,
             end = queries::run(context, link, query_queue) => end,
-            end = self.reader.run(context, link, &mut input, dispatcher) => end,
+            end = self.reader.run(context, link, &mut input, &mut dispatcher) => end,
         };
         link.end(reason, message);
+        dispatcher.finish().await;
         link.set_socket(None);
         let mut last = Vec::new();
         link.take_output(&mut last);
@@ -145,11 +146,11 @@ impl Reader {
         context: &Context,
         link: &Link,
         input: &mut (impl AsyncRead + Unpin),
-        mut dispatcher: Dispatcher<'_>,
+        dispatcher: &mut Dispatcher<'_>,
     ) -> End {
         let mut since_yield = 0;
         loop {
-            let decoded = self.dispatch_buffered(&mut dispatcher).await;
+            let decoded = self.dispatch_buffered(dispatcher).await;
             // The commands before a malformed frame still take effect.
             dispatcher.flush().await;
             if let Err(error) = decoded {

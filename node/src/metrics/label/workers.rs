@@ -36,6 +36,14 @@ label! {
 }
 
 label! {
+    /// Why a worker's connection may have missed events.
+    #[non_exhaustive]
+    WorkerGap as "cause" {
+        Link = "link", "A worker or an emitter could not resend what it had sent while it had no link to this node.";
+    }
+}
+
+label! {
     /// Why a message of a history room was delivered without one of its two orders.
     WorkerWait as "reason" {
         Commit = "no_commit", "The room's owner refused it or was late, or a cycle was broken.";

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use protocol::engine::session::CloseReason;
 
 use super::{cancellation::cancel_all, connections::Ending, host::Host};
-use crate::{formats::conn_key::ConnKey, shard::disconnect::DisconnectReason};
+use crate::{formats::conn_key::ConnKey, metrics::WorkerGap, shard::disconnect::DisconnectReason};
 
 /// How long a worker may take to park a session. It first lets the handlers of the client's last events finish.
 const PARK_WAIT: Duration = Duration::from_secs(2);
@@ -23,6 +23,18 @@ pub(crate) fn close(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, 
     // A polling session stays until its client has fetched the rest. Neither its rooms nor its worker wait for that.
     gateway.remove_sockets(key, DisconnectReason::Closed(reason), now);
     detach(gateway, key, reason, now);
+}
+
+/// Closes a connection that may have missed events. Its client recovers them elsewhere, or gets a new session.
+///
+/// The close is not graceful: a socket that stayed would record a position beyond the gap.
+pub(crate) fn close_after_gap(gateway: &mut impl Host, key: ConnKey, gap: WorkerGap, now: Instant) {
+    let cause = match gap {
+        WorkerGap::Link => "the client may have missed broadcasts while a worker had no link to its node",
+    };
+    gateway.env().context.metrics.worker_gap_closes.of(gap).inc();
+    gateway.connections().notify_cause(key, cause);
+    close(gateway, key, CloseReason::Rebalanced, now);
 }
 
 /// As [`close`], but the worker keeps the connection until it has received what the client has written.

@@ -12,7 +12,7 @@ use protocol::engine::session::CloseReason;
 
 use super::{
     balancer::Balancer,
-    closing::close,
+    closing::{close, close_after_gap},
     executor::{Executor, release_frames},
     handover,
     host::LinkHost,
@@ -28,12 +28,12 @@ use super::{
 };
 use crate::{
     logging::log_limit::warn_limited,
-    metrics::WorkerDrop,
+    metrics::{WorkerDrop, WorkerGap},
     shard::socket_ref::SocketRef,
     worker::{
         ConnId,
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
-        command::{Action, HandoverReply, Verdict},
+        command::{Action, HandoverReply, Start, Verdict},
         link::{Link, LinkId},
     },
 };
@@ -84,8 +84,17 @@ impl<'a, G: LinkHost> Driver<'a, G> {
         let (hello, env) = (link.hello(), self.gateway.env());
         let (shard, retention) = (env.shard, env.context.workers.journal().retention());
         self.gateway.sessions_mut().received.refresh();
-        if hello.position > self.gateway.sessions().received.of(hello.source()) {
-            self.handle_missed_operations(&link);
+        if hello.start == Start::Gap {
+            for key in self.gateway.connections().keys().collect::<Vec<_>>() {
+                warn_limited!(
+                    worker = hello.name,
+                    "closing the connections that missed broadcasts while a worker had no link"
+                );
+                close_after_gap(self.gateway, key, WorkerGap::Link, self.now);
+            }
+        } else if hello.position > self.gateway.sessions().received.of(hello.source()) {
+            // The missing operations concern no connected client. Later recoveries must not depend on them.
+            Tracker::new(self.gateway, self.now).renew_all();
         }
         let received = &mut self.gateway.sessions_mut().received;
         received.expire(retention, self.now);
@@ -99,7 +108,7 @@ impl<'a, G: LinkHost> Driver<'a, G> {
     }
 
     fn unlink(&mut self, id: LinkId) {
-        self.gateway.order_mut().sequencer_mut().unlink(id);
+        self.gateway.order_mut().unlink(id);
         let Some(link) = self.gateway.peers_mut().unlink(id, self.now) else { return };
         self.gateway.stickiness_mut().note_unlinked(&link);
         let (peers, source) = (self.gateway.peers(), link.hello().source());
@@ -109,24 +118,6 @@ impl<'a, G: LinkHost> Driver<'a, G> {
         Balancer::new(self.gateway, self.now).note_workers_changed();
         let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
         self.schedule(&link, Step::Shared(Shared::Stop(self.now + window.min(CLOSE_WINDOW_MAX))), None);
-    }
-
-    /// Handles a worker that has sent operations while it had no link to this node.
-    fn handle_missed_operations(&mut self, link: &Link) {
-        let received = self.gateway.sessions().received.of(link.hello().source());
-        if !link.hello().partial || link.hello().visible.is_some_and(|position| position <= received) {
-            // They concern no client, or are lost as in a crash. Later recoveries must not depend on them.
-            return Tracker::new(self.gateway, self.now).renew_all();
-        }
-        // The clients can recover them from another node's journal, and otherwise learn that they have a gap.
-        // The close is not graceful: a socket that stayed would record a position beyond the gap.
-        for key in self.gateway.connections().keys().collect::<Vec<_>>() {
-            warn_limited!(
-                worker = link.hello().name,
-                "closing the connections that missed broadcasts while a worker had no link"
-            );
-            close(self.gateway, key, CloseReason::Rebalanced, self.now);
-        }
     }
 
     fn receive(&mut self, link: &Arc<Link>, input: Input, lease: &Lease) {
@@ -159,6 +150,11 @@ impl<'a, G: LinkHost> Driver<'a, G> {
                 }
             }
             Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, lease),
+            Input::Sync(conn, _reply) => {
+                if let Some(key) = self.gateway.connections().find(link.id(), conn) {
+                    self.schedule(link, Step::Sync { key, _reply }, Some(lease));
+                }
+            }
             Input::Shared(shared) => {
                 if let Some((position, _)) = shared.numbered() {
                     self.gateway.sessions_mut().received.advance(source, position);

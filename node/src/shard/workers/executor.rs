@@ -22,7 +22,7 @@ use super::{
     operation::Step,
     restorer::Restorer,
     resume::{Departures, Phase},
-    selection::room_key,
+    selection::{audience, room_key},
     sequencer::Release,
     subscription::HistoryJoin,
     tracker::Tracker,
@@ -33,6 +33,7 @@ use crate::{
     metrics::{WorkerMove, WorkerWait},
     shard::{
         disconnect::{DisconnectReason, DisconnectScope},
+        recovery::missed::publisher_of,
         socket_ref::SocketRef,
     },
     worker::{
@@ -62,7 +63,7 @@ impl<G: LinkHost> Executor<'_, G> {
             Step::Shared(Shared::Marker(publish)) => self.deliver_marker(&publish),
             Step::Shared(Shared::Stop(end)) => self.begin_closing(end.saturating_duration_since(self.now)),
             // These only had to wait.
-            Step::AwaitJoin { .. } | Step::Shared(Shared::Sync(_)) => {}
+            Step::AwaitJoin { .. } | Step::Sync { .. } | Step::Shared(Shared::Sync(_)) => {}
         }
     }
 
@@ -187,7 +188,13 @@ impl<G: LinkHost> Executor<'_, G> {
             stored: stored.and_then(|frame| Message::of_frame(frame).stored),
             source: (*position > 0).then(|| (self.link.hello().source(), *position)),
         };
-        self.gateway.delivery().broadcast(target, link, message, skip);
+        let mut skip = skip.to_vec();
+        if let Some(at) = message.source.filter(|_| self.link.hello().start.is_late(*position)) {
+            let selector = self.gateway.selector();
+            let recovered = audience(target).into_iter().flat_map(|room| selector.recovered_past(&room, at));
+            skip.extend(recovered.filter_map(|id| selector.clients.connection_of_socket(&id)));
+        }
+        self.gateway.delivery().broadcast(target, link, message, &skip);
     }
 
     fn broadcast_with_ack(&mut self, broadcast: &Broadcast, timeout: Duration, reply: &JointReply) {
@@ -279,12 +286,15 @@ impl<G: LinkHost> Executor<'_, G> {
 
 /// Delivers the oldest frames of a room, up to the first that waits for a marker.
 pub(super) fn release_frames(gateway: &mut impl RoomHost, room: &RoomKey, now: Instant) {
-    while let Some(Release { frame, only, timed_out }) = gateway.order_mut().sequencer_mut().release(room, now) {
+    while let Some(Release { mut frame, only, timed_out }) = gateway.order_mut().sequencer_mut().release(room, now) {
         if timed_out {
             gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Marker).inc();
             warn_limited!("delivering a message of a history room before its worker's link has brought the marker");
         }
         let Some(mut keys) = only else {
+            if let Some(at) = publisher_of(&frame).filter(|at| at.1 > gateway.sessions().received.of(at.0)) {
+                Arc::make_mut(&mut frame).except.extend(gateway.selector().recovered_past(room, at));
+            }
             gateway.fanout().append_frame(&frame, unordered_source(&frame));
             continue;
         };

@@ -1,6 +1,9 @@
 //! A worker's command as the scheduler sees it: what it touches, and when it is ready.
 
-use std::{sync::Weak, time::Instant};
+use std::{
+    sync::{Arc, Weak},
+    time::Instant,
+};
 
 use mesh::room::RoomKey;
 use tokio::sync::OwnedSemaphorePermit;
@@ -17,7 +20,7 @@ use crate::{
     formats::conn_key::ConnKey,
     shard::{audience::EVERYONE, connection::clients::Clients, env::Env, room::Rooms},
     worker::{
-        batch::{Lease, Share, Shared},
+        batch::{JointReply, Lease, Share, Shared},
         command::{Action, Admit, Broadcast, BulkAction, Publish, Target},
         link::LinkId,
     },
@@ -37,6 +40,11 @@ pub(super) enum Step {
         key: ConnKey,
         room: RoomKey,
         join: Weak<OwnedSemaphorePermit>,
+    },
+    /// Dropping it sends the reply.
+    Sync {
+        key: ConnKey,
+        _reply: Arc<JointReply>,
     },
     Shared(Shared),
 }
@@ -94,6 +102,7 @@ impl World<Operation> for Snapshot<'_> {
                 let changes = changed_rooms(*key, action, self.recipients.selector.connections);
                 Footprint { connection: Some(*key), changes, ..Footprint::default() }
             }
+            Step::Sync { key, .. } => Footprint { connection: Some(*key), ..Footprint::default() },
             Step::AwaitJoin { key, room, .. } => {
                 Footprint { connection: Some(*key), changes: vec![room.clone()], ..Footprint::default() }
             }
@@ -115,7 +124,7 @@ impl World<Operation> for Snapshot<'_> {
         match &operation.step {
             Step::AwaitJoin { join, .. } => join.strong_count() == 0,
             Step::Shared(Shared::Marker(publish)) => self.is_marker_ready(publish),
-            Step::Connection(..) | Step::Shared(_) => true,
+            Step::Connection(..) | Step::Sync { .. } | Step::Shared(_) => true,
         }
     }
 

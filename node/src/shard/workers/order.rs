@@ -18,12 +18,15 @@ use crate::{
     formats::{conn_key::ConnKey, positions::Positions},
     worker::{
         batch::{Share, Shared},
+        command::Start,
         link::{Link, LinkId},
     },
 };
 
 struct Queue {
     link: Arc<Link>,
+    /// The link that this one continues, whose operations run first.
+    earlier: Option<LinkId>,
     scheduler: Scheduler<Operation>,
 }
 
@@ -52,8 +55,18 @@ pub(crate) struct Order {
 /// Links and their operations.
 impl Order {
     pub(super) fn link(&mut self, link: Arc<Link>) {
-        self.sequencer.link(link.id(), link.hello().id.clone(), link.hello().number);
-        self.queues.insert(link.id(), Queue { link, scheduler: Scheduler::default() });
+        let (hello, mut earlier, mut before) = (link.hello(), None, None);
+        if let Start::Continued { .. } = hello.start {
+            earlier = self.waiting().filter(|queue| queue.link.hello().id == hello.id).map(|it| it.link.id()).max();
+            before = self.sequencer.resume_after(&hello.id);
+        }
+        self.sequencer.link(link.id(), hello.id.clone(), before.unwrap_or(hello.number));
+        self.queues.insert(link.id(), Queue { link, earlier, scheduler: Scheduler::default() });
+    }
+
+    pub(super) fn unlink(&mut self, link: LinkId) {
+        let may_resend = self.queues.get(&link).is_some_and(|queue| queue.link.hello().backlog.is_some());
+        self.sequencer.unlink(link, may_resend);
     }
 
     pub(super) fn forget(&mut self, link: LinkId) {
@@ -73,6 +86,9 @@ impl Order {
         recipients: Recipients<'_>,
         now: Instant,
     ) -> Option<Operation> {
+        if self.queues.get(&link)?.earlier.is_some_and(|earlier| self.has_waiting(earlier)) {
+            return None;
+        }
         let scheduler = &mut self.queues.get_mut(&link)?.scheduler;
         let shard = Snapshot { recipients, sequencer: &self.sequencer, link, now };
         match pick {

@@ -57,6 +57,15 @@ impl<'a> Selector<'a> {
         self.rooms.find(room).and_then(|id| self.rooms.get(id)).is_some_and(|room| room.recoverable().next().is_some())
     }
 
+    /// The ids of the members whose sessions have a worker's operations up to this position, as after a recovery from
+    /// another node's journal.
+    pub(super) fn recovered_past(self, room: &RoomKey, (source, position): (u64, u64)) -> Vec<ByteString> {
+        let sockets = self.members(room).filter_map(|key| self.clients.get(key)?.socket(room.namespace()));
+        let past =
+            sockets.filter(|socket| socket.recovery.as_ref().is_some_and(|it| it.positions.of(source) >= position));
+        past.map(|socket| socket.id.clone()).collect()
+    }
+
     /// The members of a target's excepted rooms.
     pub(super) fn excluded(self, target: &Target) -> Keys {
         target.except.iter().flat_map(|name| self.members(&room_key(&target.namespace, name))).collect()

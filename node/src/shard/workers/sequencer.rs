@@ -37,13 +37,24 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// The most frames of one worker that are remembered as delivered before their markers.
 const EARLY_MAX: usize = 65_536;
 
+/// Whether more markers can arrive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Supply {
+    Linked,
+    /// The link has ended, and the worker resends its markers if it links again. The first timeout ends the wait.
+    Awaited,
+    Ended,
+}
+
 /// The markers of one link.
 struct Publisher {
     worker: String,
     /// Markers with numbers in `before + 1..=last` have arrived.
     before: u64,
     last: u64,
-    linked: bool,
+    /// The highest number of a frame that has passed without its marker.
+    passed: u64,
+    supply: Supply,
     /// The markers that are not delivered, each with its room and deadline.
     open: BTreeMap<u64, (RoomKey, Instant)>,
     /// The numbers and rooms of frames that were delivered before their markers arrived.
@@ -114,27 +125,41 @@ pub(super) struct Sequencer {
 impl Sequencer {
     /// Adds a link whose markers start after the number `before`.
     pub(super) fn link(&mut self, link: LinkId, worker: String, before: u64) {
-        let (open, early, unconfirmed, extended) = Default::default();
-        self.publishers
-            .insert(link, Publisher { worker, before, last: before, linked: true, open, early, unconfirmed, extended });
+        if let Some(earlier) = self.newest(&worker) {
+            earlier.supply = Supply::Ended;
+        }
+        let (supply, (passed, open, early, unconfirmed, extended)) = (Supply::Linked, Default::default());
+        let publisher = Publisher { worker, before, last: before, passed, supply, open, early, unconfirmed, extended };
+        self.publishers.insert(link, publisher);
     }
 
-    /// Expects no more markers from a link. Its earlier ones are remembered until [`Sequencer::forget`].
-    pub(super) fn unlink(&mut self, link: LinkId) {
+    /// The number after which a worker's resent markers can deliver their messages, unless it has been forgotten.
+    pub(super) fn resume_after(&mut self, worker: &str) -> Option<u64> {
+        self.newest(worker).map(|publisher| publisher.last.max(publisher.passed))
+    }
+
+    /// Records the end of a link. Its markers are remembered until [`Sequencer::forget`].
+    pub(super) fn unlink(&mut self, link: LinkId, may_resend: bool) {
         if let Some(publisher) = self.publishers.get_mut(&link) {
-            publisher.linked = false;
+            let is_awaited = may_resend && publisher.passed <= publisher.last;
+            publisher.supply = if is_awaited { Supply::Awaited } else { Supply::Ended };
         }
+    }
+
+    fn newest(&mut self, worker: &str) -> Option<&mut Publisher> {
+        self.publishers.values_mut().rfind(|publisher| publisher.worker == worker)
     }
 
     pub(super) fn forget(&mut self, link: LinkId) {
         self.publishers.remove(&link);
     }
 
-    /// Registers a marker. Returns false if its message has been delivered already.
+    /// Registers a marker. Returns false if its frame delivers the message, or has done so.
     pub(super) fn open_marker(&mut self, link: LinkId, number: u64, room: RoomKey, now: Instant) -> bool {
         let Some(publisher) = self.publishers.get_mut(&link) else { return false };
         publisher.last = publisher.last.max(number);
-        let is_new = publisher.early.remove(&number).is_none_or(|delivered| delivered != room);
+        let is_new =
+            number > publisher.before && publisher.early.remove(&number).is_none_or(|delivered| delivered != room);
         if is_new {
             publisher.open.insert(number, (room, now + TIMEOUT));
         }
@@ -221,7 +246,7 @@ impl Sequencer {
     fn marker_of(&self, frame: &Frame) -> Marker {
         let Some((worker, number)) = parse_publish_id(&frame.id) else { return Marker::None };
         let mut links = self.publishers.iter().filter(|(_, it)| it.worker == worker && number > it.before);
-        match links.find(|(_, publisher)| number <= publisher.last || publisher.linked) {
+        match links.find(|(_, publisher)| number <= publisher.last || publisher.supply != Supply::Ended) {
             Some((link, publisher)) if number > publisher.last => Marker::Expected(*link, number),
             Some((link, publisher)) if publisher.open.contains_key(&number) => Marker::Open(*link, number),
             Some((link, _)) => Marker::Delivered(*link, number),
@@ -275,7 +300,21 @@ impl Sequencer {
             }
             Marker::Expected(..) | Marker::Open(..) => return None,
         };
-        Some(Release { frame: self.pop_oldest(room)?.frame, only, timed_out })
+        let frame = self.pop_oldest(room)?.frame;
+        self.note_passed(&frame);
+        Some(Release { frame, only, timed_out })
+    }
+
+    /// Records that clients may have a frame, so that a resent marker must not deliver its message again.
+    fn note_passed(&mut self, frame: &Frame) {
+        if let Some((worker, number)) = parse_publish_id(&frame.id)
+            && let Some(publisher) = self.newest(worker).filter(|publisher| number > publisher.last)
+        {
+            publisher.passed = publisher.passed.max(number);
+            if publisher.supply == Supply::Awaited {
+                publisher.supply = Supply::Ended;
+            }
+        }
     }
 
     /// Takes the history that the reply to a subscription holds, and returns how many of its frames are in the past.
@@ -289,6 +328,7 @@ impl Sequencer {
             None => matches!(self.marker_of(frame), Marker::Expected(..) | Marker::Open(..)),
         });
         let past = past.unwrap_or(history.len());
+        history[..past].iter().for_each(|frame| self.note_passed(frame));
         for frame in history[past..].iter().filter(|frame| queued.is_none_or(|(_, newest)| frame.n > newest)) {
             self.push(frame.clone(), now);
         }

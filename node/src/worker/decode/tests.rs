@@ -60,6 +60,8 @@ fn samples() -> Vec<Vec<u8>> {
         body(92, &[long, &text("id"), long, event]),
         body(93, &[root, &text("id"), long, long, word, &text("state")]),
         body(94, &[word]),
+        body(105, &[long]),
+        body(106, &[word, long]),
     ]
 }
 

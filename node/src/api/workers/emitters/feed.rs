@@ -27,7 +27,7 @@ use crate::{
     worker::{
         REVISION,
         batch::WorkerMessage,
-        command::{Command, Hello},
+        command::{Command, Hello, Start},
         emitted::Operations,
         link::Link,
     },
@@ -117,7 +117,7 @@ impl Applier<'_> {
 
     fn link(&mut self, first: &Batch) -> Arc<Link> {
         let (context, place) = (self.context, first.header.place);
-        let partial = place.after > self.position && first.had_clients;
+        let start = if place.after > self.position && first.had_clients { Start::Gap } else { Start::Fresh };
         self.position = self.position.max(place.after);
         let link = context.workers.unlisted(Hello {
             id: String::from_utf8_lossy(&place.feed.to_be_bytes()).into_owned(),
@@ -125,7 +125,7 @@ impl Applier<'_> {
             revision: REVISION,
             number: self.position,
             position: self.position,
-            partial,
+            start,
             ..Hello::default()
         });
         context.workers.journal().link(link.hello().source(), self.position);

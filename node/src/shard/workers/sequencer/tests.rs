@@ -130,3 +130,31 @@ fn a_marker_does_not_time_out_while_earlier_frames_keep_arriving() {
     sequencer.close_marker(A, 1, &r);
     assert!(!sequencer.is_overdue(A, 2, now + TIMEOUT) && sequencer.is_overdue(A, 2, now + 2 * TIMEOUT));
 }
+
+/// Links the worker `a` again.
+fn relink(sequencer: &mut Sequencer) -> LinkId {
+    let before = sequencer.resume_after("a").unwrap();
+    sequencer.link(LinkId(2), "a".into(), before);
+    LinkId(2)
+}
+
+#[test]
+fn a_frame_waits_for_the_marker_that_its_worker_resends() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.unlink(A, true);
+    sequencer.push(frame("r", 1, "a", 1), now);
+    assert!(sequencer.release(&r, now).is_none());
+    let link = relink(&mut sequencer);
+    assert!(sequencer.open_marker(link, 1, r.clone(), now) && sequencer.close_marker(link, 1, &r).is_some());
+}
+
+#[test]
+fn a_long_break_delays_one_frame_and_repeats_none() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.unlink(A, true);
+    sequencer.push(frame("r", 1, "a", 1), now);
+    sequencer.push(frame("r", 2, "a", 2), now + TIMEOUT);
+    assert!(sequencer.release(&r, now + TIMEOUT).is_some() && sequencer.release(&r, now + TIMEOUT).is_some());
+    let link = relink(&mut sequencer);
+    assert_eq!([1, 2, 3].map(|number| sequencer.open_marker(link, number, r.clone(), now)), [false, false, true]);
+}
