@@ -139,10 +139,11 @@ export class Closer {
   async #unlink(): Promise<void> {
     const { cluster, engine, keys, statuses } = this.#parts;
     if (!this.isClosing) this.#stop(0);
-    if (!cluster.isLinked) cluster.stopDialling();
+    if (!cluster.isLinked && cluster.behind.length === 0) cluster.stopDialling();
     await nextTurn();
     await until(() => !engine.hasWork && !statuses.hasWork, keys.holdsAny ? HANDLER_MS : ABRUPT_HANDLERS_MS);
     statuses.stop();
+    await cluster.relinked();
     cluster.stopDialling();
     await this.#parts.flush();
     this.#parts.stop();

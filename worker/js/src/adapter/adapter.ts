@@ -17,6 +17,7 @@ import type { Codec } from "../parser.js";
 import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
 import type { Broadcaster } from "./broadcaster.js";
+import { LazyPromise } from "./lazy.js";
 import type { Migration } from "./migration.js";
 import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
 import type { Peers } from "./peers.js";
@@ -65,14 +66,16 @@ export class StarlingAdapter extends Adapter {
     return Promise.resolve(this.#services.peers.count + 1);
   }
 
-  override addAll(id: string, rooms: Set<Room>): void {
+  override addAll(id: string, rooms: Set<Room>): Promise<void> | void {
     this.#sendChange(id, "join", rooms);
     this.joined(id, rooms);
+    return this.#applied(id);
   }
 
-  override del(id: string, room: Room): void {
+  override del(id: string, room: Room): Promise<void> | void {
     this.#sendChange(id, "leave", [room]);
     this.left(id, [room]);
+    return this.#applied(id);
   }
 
   override delAll(id: string): void {
@@ -244,6 +247,13 @@ export class StarlingAdapter extends Adapter {
       const bulk = change === "join" ? frames.bulkJoin : frames.bulkLeave;
       this.#sendBulk(bulk({ namespace: this.nsp.name, rooms: [id], except: [] }, 0, namesOf(rooms)));
     }
+  }
+
+  /** Resolves when the socket's node has applied its joins and leaves, is silent or is gone. It never rejects. */
+  #applied(id: string): Promise<void> | undefined {
+    const connection = admittedConnection(this.nsp.sockets.get(id));
+    connection?.link.writeEarly();
+    return connection && new LazyPromise(() => connection.link.syncConnection(connection.conn));
   }
 
   async #request(call: string, query: Query, timeout = this.requestsTimeout): Promise<unknown[]> {

@@ -1,7 +1,8 @@
 // Sends broadcasts: one frame per node, whatever the number of recipients.
 //
 // Invariant: all messages for history rooms are submitted through one link until its node is silent, gone or refuses
-// them in a shutdown, so their owners store them in the order of issue.
+// them in a shutdown, so their owners store them in the order of issue. Without any link they wait, for as long as the
+// backlog keeps their markers.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
@@ -79,9 +80,11 @@ export class Broadcaster {
   broadcastWithAck(target: Target, flags: number, packet: Packet, timeout: number, listener: AckListener): void {
     this.checkLinked();
     const links = this.#cluster.links;
-    if (links.length === 0) return;
     const request = nextRequest();
     const frame = frames.broadcastAck(request, milliseconds(timeout), target, flags, packet);
+    const numbered = flags & VOLATILE ? undefined : frames.at(this.#cluster.positions.nextWithAcks(), frame);
+    if (numbered) this.#cluster.backlog.keep(numbered);
+    if (links.length === 0) return;
     const uncounted = new Set(links);
     let [recipients, acks] = [0, 0];
     const count = (link: Link, atLink: number) => {
@@ -118,7 +121,7 @@ export class Broadcaster {
         }
         if (uncounted.size === 0 && acks >= recipients) finish();
       });
-      link.send(frame);
+      link.send((link.continues && numbered) || frame);
     }
   }
 
@@ -146,13 +149,13 @@ export class Broadcaster {
   /** Submits the messages that have no reply through another link, if that is needed and possible. */
   linksChanged(): void {
     const previous = this.#submitter;
-    if (previous && !this.#cluster.preferred.includes(previous)) this.#resubmit(previous);
+    if (!previous || !this.#cluster.preferred.includes(previous)) this.#resubmit(previous);
   }
 
   /** Warns about the first of the broadcasts and bulk operations that reach no node. */
   checkLinked(): void {
     const wasUnlinked = this.#wasUnlinked;
-    this.#wasUnlinked = !this.#cluster.isLinked;
+    this.#wasUnlinked = !this.#cluster.isLinked && !this.#cluster.isKeeping;
     if (wasUnlinked || !this.#wasUnlinked) return;
     const message =
       "broadcasts and bulk operations are lost while no node is linked: await useStarling first, or use an Emitter";
@@ -172,12 +175,15 @@ export class Broadcaster {
   #publish(publication: Publication): void {
     const marker = frames.at(publication.number, frames.publish(0, 0, publication));
     this.#number = publication.number;
+    this.#cluster.backlog.keep(marker);
     const submitter = this.#submit(publication, SUBMIT);
     for (const link of this.#cluster.links) if (link !== submitter) link.sendNumbered(marker);
   }
 
   #submit(publication: Publication, flags: number): Link | undefined {
     const link = (this.#submitter ??= randomOf(this.#cluster.preferred));
+    if (!link && this.#cluster.isKeeping)
+      return void this.#unconfirmed.set(publication.number, { publication, request: 0 });
     if (!link) return void this.#settle(publication, "no node is linked");
     const request = nextRequest();
     link.expect(request, (response) => {
@@ -200,10 +206,10 @@ export class Broadcaster {
   }
 
   /** Submits the messages that have no reply again, through `next` or any preferred link. */
-  #resubmit(previous: Link, next?: Link): void {
+  #resubmit(previous: Link | undefined, next?: Link): void {
     this.#submitter = next;
     for (const { publication, request } of [...this.#unconfirmed.values()]) {
-      previous.forget(request);
+      previous?.forget(request);
       this.#submit(publication, SUBMIT | RESUBMIT);
     }
   }

@@ -5,8 +5,9 @@
 
 import { setMaxListeners } from "node:events";
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { performance, sleep } from "../timers.js";
+import { clearInterval, performance, setInterval, sleep } from "../timers.js";
 import type { TlsOptions } from "../types.js";
+import { atMost, until } from "../wait.js";
 import type {
   ConnectionFrame,
   Eviction,
@@ -18,9 +19,11 @@ import type {
 } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
 import { everyAddress, originOf, type Seeds } from "./address.js";
+import { Backlog } from "./backlog.js";
 import { dial } from "./dial.js";
+import { Gate } from "./gate.js";
 import { bucketOf } from "./interest.js";
-import { Link, TICK_MS } from "./link.js";
+import { Link, nextRequest, TICK_MS } from "./link.js";
 import { Positions } from "./positions.js";
 import { tlsFor } from "./tls.js";
 
@@ -29,6 +32,8 @@ const BACKOFF_MS = { first: 50, max: 1000 };
 const START_TICKS = 8;
 /** While no node is reachable, every this many attempts are reported. */
 const REPORT_ATTEMPTS = 30;
+/** How long a worker that closes waits for the links over which it must resend operations. */
+const RELINK_MS = 3000;
 
 export interface ClusterOptions {
   seeds: Seeds;
@@ -55,7 +60,7 @@ export interface ClusterHandler {
 
 /** What a node has reported on its link. */
 interface View {
-  /** Undefined until a link to the configured URL gets WELCOME. */
+  /** With revision 1, undefined until a link to the configured URL gets WELCOME. */
   node: Member["node"] | undefined;
   members: Member[];
   workers: string[];
@@ -63,12 +68,17 @@ interface View {
   revised: string[];
   /** Whether every thread of the node knows the worker, so that no handshake is refused for lack of one. */
   ready: boolean;
+  /** Whether a SYNC that confirms the backlog awaits its reply. */
+  confirming?: boolean;
   /** Completes the attempt to link; undefined once the link is established. */
   settle: ((error?: unknown) => void) | undefined;
 }
 
 export class Cluster {
   readonly positions = new Positions();
+  readonly backlog: Backlog;
+  readonly #gate = new Gate();
+  readonly #timer = setInterval(() => this.#tick(), TICK_MS).unref();
   readonly #options: ClusterOptions;
   readonly #handler: ClusterHandler;
   readonly #views = new Map<Link, View>();
@@ -77,6 +87,9 @@ export class Cluster {
   readonly #stopped = new AbortController();
   #lastMembers: Member[] = [];
   #lastWorkers: string[] = [];
+  /** The nodes that were shutting down when their last links ended. */
+  readonly #drained = new Set<Member["node"]>();
+  #wasIntact = false;
   #guarded = false;
   #started = false;
   #silenced = false;
@@ -87,6 +100,7 @@ export class Cluster {
   constructor(options: ClusterOptions, handler: ClusterHandler) {
     this.#options = options;
     this.#handler = handler;
+    this.backlog = new Backlog(this.positions, options.bufferMax);
     setMaxListeners(0, this.#stopped.signal);
   }
 
@@ -134,6 +148,18 @@ export class Cluster {
     return this.#views.size > 0 && !this.#ended;
   }
 
+  /** Whether an operation that finds no link is kept for the next one. */
+  get isKeeping(): boolean {
+    return !this.#stopped.signal.aborted && this.backlog.isIntact;
+  }
+
+  /** The names of the nodes that may be running, have no link, and have not confirmed all broadcasts. */
+  get behind(): string[] {
+    const linked = [...this.#views.values()].map((view) => view.node);
+    const absent = this.#lastMembers.filter(({ node }) => !linked.includes(node) && !this.#drained.has(node));
+    return absent.filter(({ node }) => this.backlog.lacks(node, "visible")).map(({ name }) => name);
+  }
+
   reaches(link: Link, worker: string): boolean {
     return this.#views.get(link)?.workers.includes(worker) ?? false;
   }
@@ -147,6 +173,7 @@ export class Cluster {
   /** As `sendToAll`, for an operation that a client must not miss. */
   sendNumbered(frame: Buffer, rooms: readonly string[] = []): void {
     const numbered = frames.at(this.positions.nextShared(), frame);
+    this.backlog.keep(numbered);
     const buckets = rooms.map(bucketOf);
     for (const link of this.#views.keys()) link.sendNumbered(numbered, !link.interest.mayHave(buckets));
   }
@@ -164,6 +191,14 @@ export class Cluster {
     this.#started = true;
   }
 
+  /** Waits briefly for the nodes that are `behind`, and reports those that remain so. */
+  async relinked(): Promise<void> {
+    // After a long computation, only this shows that a link has ended.
+    await atMost(RELINK_MS, this.sync());
+    await until(() => this.behind.length === 0 || !this.isKeeping, RELINK_MS);
+    this.#reportBehind();
+  }
+
   /** Reports no more problems with links, because the worker is closing. */
   silence(): void {
     this.#silenced = true;
@@ -173,6 +208,8 @@ export class Cluster {
   stopDialling(): void {
     this.silence();
     this.#stopped.abort();
+    clearInterval(this.#timer);
+    this.#handler.workersChanged();
   }
 
   /** Ends all links after the frames that were sent. */
@@ -253,20 +290,26 @@ export class Cluster {
       throw new Error("the address leads to another node; give each its own server.admin_listen or server.admin_url");
     }
     const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
-    const link = Object.assign(new Link(socket, origin, handler, bufferMax, report), { revision });
+    const link = Object.assign(new Link(socket, origin, { ...handler, gate: this.#gate }, bufferMax, report), {
+      revision,
+    });
+    const kept = reached === undefined ? undefined : this.backlog.linked(reached);
+    const { resumption, resent = [] } = (link.continues && kept) || {};
     const partial = this.positions.linked(reached ?? node, this.links) && this.#started;
     const history = {
       position: this.positions.shared,
       visible: this.positions.visible,
       peers: this.#lastWorkers,
       partial,
+      ...(resumption && { backlog: resumption }),
     };
     await new Promise<void>((resolve, reject) => {
       // HELLO names the last broadcast before this link, so the link must get every later one.
       link.send(frames.hello({ ...this.#handler.hello(), ...history }));
       this.#handler.linked(link);
+      for (const run of resent) link.send(run);
       this.#views.set(link, {
-        node,
+        node: reached ?? node,
         members: [],
         workers: [],
         revised: [],
@@ -278,6 +321,36 @@ export class Cluster {
     await link.sync();
     const view = this.#views.get(link);
     if (view) view.ready = true;
+  }
+
+  #tick(): void {
+    this.backlog.tick();
+    // Until a node has listed the others, its confirmation would drop what they need.
+    for (const [link, view] of this.#views) if (!view.settle) this.#confirm(link, view);
+    const wasIntact = this.#wasIntact;
+    this.#wasIntact = this.backlog.isIntact;
+    if (!wasIntact || this.#wasIntact) return;
+    this.#reportBehind();
+    this.#handler.workersChanged();
+  }
+
+  #confirm(link: Link, view: View): void {
+    if (view.node === undefined || view.confirming || !this.backlog.lacks(view.node, "last")) return;
+    const [confirm, request] = [this.backlog.confirmation(view.node), nextRequest()];
+    if (!link.continues) return confirm();
+    view.confirming = true;
+    link.expect(request, (response) => {
+      link.forget(request);
+      view.confirming = false;
+      if (!(response instanceof StarlingError)) confirm();
+    });
+    link.send(frames.sync(request));
+  }
+
+  #reportBehind(): void {
+    if (this.behind.length === 0) return;
+    const message = `broadcasts for the clients of ${this.behind.join(", ")} may be lost: no new link came in time`;
+    this.#options.report(new StarlingError("node_unreachable", message));
   }
 
   /** Whether another node is listed under the same address. */
@@ -308,6 +381,7 @@ export class Cluster {
       this.#handler.welcome(link, frame.body.settings);
     } else if (frame.kind === "cluster") {
       this.#lastMembers = view.members = frame.body.nodes;
+      for (const { node } of view.members) this.backlog.listed(node);
       view.workers = frame.body.workers;
       view.revised = frame.body.revised ?? [];
       link.draining = frame.body.draining ?? false;
@@ -325,6 +399,10 @@ export class Cluster {
     const { node, members, settle } = this.#views.get(link)!;
     this.#views.delete(link);
     this.positions.lost(node, this.links);
+    if (node !== undefined) {
+      this.backlog.unlinked(node);
+      this.#drained[link.draining ? "add" : "delete"](node);
+    }
     if (members.length === 1 && (!link.responsive || reason.code === "overflow")) this.positions.lostOnlyNode();
     if (settle) settle(reason);
     else this.#warn(reason);

@@ -1,7 +1,8 @@
 // One link to one node: batching, flow control, heartbeats and requests.
 //
 // Invariants: frames are sent and handled in order; the frames of one pass of the event loop leave in one write unless
-// they are many; `closed` is called once, after the last frame was handled, and never from within `send`.
+// they are many or change rooms; `closed` is called once, after the last frame was handled, and never from within
+// `send`.
 //
 // A turn is one callback of the event loop, with its ticks and microtasks. It handles the frames of one connection
 // only, as a stock server's read does, so an `async` handler that waits for no I/O finishes before another client's.
@@ -12,6 +13,7 @@ import { clearImmediate, clearInterval, setImmediate, setInterval, setTimeout, s
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames, POSITION_BYTES } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
+import type { Gate } from "./gate.js";
 import { Interest } from "./interest.js";
 
 /** The credit that a node gets for client packets, in bytes. */
@@ -28,8 +30,11 @@ const SUSPECT_TICKS = { revised: 6, unrevised: 12 };
 const SILENT_TICKS_MAX = 40;
 /** The most turns in one pass of the event loop for frames that are left over from the previous one. */
 const TURNS_MAX = 256;
+/** The most writes in one pass that do not wait for its end, so that a loop of joins still shares its writes. */
+const EARLY_WRITES_MAX = 16;
 
 export interface LinkHandler {
+  readonly gate: Gate;
   /** Returns false to get the same frame again in the next turn. */
   frame(link: Link, frame: NodeFrame): boolean;
   responsivenessChanged(link: Link): void;
@@ -81,6 +86,7 @@ export class Link {
   readonly #heartbeat = setInterval(() => this.#tick(), TICK_MS);
   #batch: Buffer[] = [];
   #batchBytes = 0;
+  #earlyWrites = 0;
   #lazyTimer: NodeJS.Timeout | undefined;
   #turn = 0;
   /** The connection whose frames have been handled in this turn. */
@@ -106,6 +112,7 @@ export class Link {
     this.#handler = handler;
     this.#bufferMax = bufferMax;
     this.#report = report;
+    handler.gate.add(this);
     if (Link.#open.add(this).size === 1) process.on("exit", Link.#flushAll);
     socket.on("data", (chunk: Buffer) => {
       this.#silentTicks = 0;
@@ -118,6 +125,7 @@ export class Link {
       clearInterval(this.#heartbeat);
       if (Link.#open.delete(this) && Link.#open.size === 0) process.off("exit", Link.#flushAll);
       this.#state = "ended";
+      handler.gate.abandon(this);
       this.#schedule();
     });
   }
@@ -130,6 +138,11 @@ export class Link {
   /** Whether the node knows users, which came with revision 4. */
   get hasUsers(): boolean {
     return this.revision >= 4;
+  }
+
+  /** Whether the node takes the operations of an earlier link, which came with revision 5. */
+  get continues(): boolean {
+    return this.revision >= 5;
   }
 
   /** Rises with each frame that changes which sockets or users a room has. */
@@ -227,6 +240,24 @@ export class Link {
     await this.request(frames.sync(request), request);
   }
 
+  /** As `sync`, for the frames that concern one connection. The gate holds back the nodes' frames meanwhile. */
+  syncConnection(conn: number): Promise<void> {
+    if (!this.#responsive || this.#state !== "open") return Promise.resolve();
+    const request = nextRequest();
+    this.send(this.continues ? frames.syncConnection(request, conn) : frames.sync(request));
+    return this.#handler.gate.wait(this, conn, request);
+  }
+
+  /** Writes the frames now, before the application can notify another process. */
+  writeEarly(): void {
+    if (this.#earlyWrites++ < EARLY_WRITES_MAX) this.#flush();
+  }
+
+  /** Goes on with the frames that the gate has held. */
+  proceed(): void {
+    if (this.#inbox.length > 0) this.#schedule(1);
+  }
+
   /** Whether the node has HTTP requests open at this worker, which it reports only after STOP. */
   async hasPages(): Promise<boolean> {
     const request = nextRequest();
@@ -269,10 +300,15 @@ export class Link {
 
   readonly #endPass = (): void => {
     this.#lastTurn = undefined;
+    this.#earlyWrites = 0;
     this.#endTurn();
     this.#flush();
     const waiting = this.#inbox.length - this.#handled;
-    if (waiting > 0) {
+    if (waiting > 0 && this.#handler.gate.holds(this, this.#inbox[this.#handled]!)) {
+      // The reply that opens the gate must be read, so the inbox may never become empty.
+      this.#socket.resume();
+      if (this.#handled > waiting) this.#handled -= this.#inbox.splice(0, this.#handled).length;
+    } else if (waiting > 0) {
       // The node cannot be judged silent while this worker does not read.
       this.#silentTicks = 0;
       this.#socket.pause();
@@ -297,6 +333,7 @@ export class Link {
     let [turns, conn] = [0, this.#turnConn];
     this.#splitter.push(chunk);
     for (let frame; (frame = this.#decode());) {
+      if (frame.kind === "reply" && this.#handler.gate.takeReply(frame.request)) continue;
       this.#inbox.push(frame);
       if (!("conn" in frame)) continue;
       if (conn !== undefined && conn !== frame.conn) turns++;
@@ -309,6 +346,7 @@ export class Link {
   /** Handles frames up to the first one that must wait for the next turn. */
   #receive(): void {
     for (let frame; (frame = this.#inbox[this.#handled]); this.#handled++) {
+      if (this.#handler.gate.holds(this, frame)) break;
       if ("conn" in frame && (this.#turnConn ??= frame.conn) !== frame.conn) break;
       if (!this.#handle(frame)) break;
       if (frame.kind === "data" || frame.kind === "enter") this.#consumed += frame.size;
@@ -374,6 +412,7 @@ export class Link {
 
   #close(): void {
     this.#state = "closed";
+    this.#handler.gate.remove(this);
     this.#reportDropped();
     this.#handler.closed(this, this.#reason());
     for (const responder of this.#requests.values()) responder(this.#reason());

@@ -3,10 +3,20 @@
 import type { Member } from "../wire/inbound.js";
 import type { Link } from "./link.js";
 
+/** The positions of the last operations at one moment. */
+export interface Mark {
+  readonly last: number;
+  /** Of those in every node's journal. */
+  readonly shared: number;
+  /** Of those that another worker's connected client could miss. */
+  readonly visible: number;
+}
+
 export class Positions {
   #last = 0;
   #shared = 0;
   #visible = 0;
+  #withAcks = 0;
   #hasLinked = false;
   #lostOnlyNode = false;
   /** For each node without a link, the other links that were open when it lost that. */
@@ -20,6 +30,16 @@ export class Positions {
   /** The position of the last one of those that a connected client could miss. */
   get visible(): number {
     return this.#visible;
+  }
+
+  get mark(): Mark {
+    return { last: this.#last, shared: this.#shared, visible: Math.max(this.#visible, this.#withAcks) };
+  }
+
+  /** The position for a broadcast with acks, which no journal has. */
+  nextWithAcks(): number {
+    if (this.#hasLinked) this.#withAcks = this.#last + 1;
+    return this.next();
   }
 
   /** The position for an operation that one node receives. */

@@ -69,7 +69,9 @@ export class HeldSessions {
     if (!held) return;
     const { link, conn } = connectionOf(socket);
     const position = this.#cluster.positions.next();
-    link.sendNumbered(frames.at(position, frames.emit(conn, held.id, held.last, packet)));
+    const numbered = frames.at(position, frames.emit(conn, held.id, held.last, packet));
+    this.#cluster.backlog.keep(numbered);
+    link.sendNumbered(numbered);
     held.emits.push({ position, previous: held.last, packet: copyOf(packet) });
     held.last = position;
     connectionOf(socket).noteOutput();
@@ -116,6 +118,7 @@ export class HeldSessions {
 
   #sendPark(frame: Buffer): void {
     const numbered = frames.at(this.#cluster.positions.nextShared({ visible: false }), frame);
+    this.#cluster.backlog.keep(numbered);
     for (const link of this.#cluster.links) if (link.revised) link.sendNumbered(numbered);
   }
 

@@ -51,6 +51,15 @@ export interface LinkHistory {
   visible: number;
   peers: string[];
   partial: boolean;
+  backlog?: Resumption;
+}
+
+/** Describes the operations that follow HELLO because the node has not confirmed them. */
+export interface Resumption {
+  /** The position of the last operation for all nodes that is not among them. */
+  after: number;
+  /** The position of the last visible one that was dropped without the node's confirmation, or 0. */
+  lost: number;
 }
 
 /** What a worker has sent for a socket whose session the cluster holds. */
@@ -122,6 +131,7 @@ export const frames = {
   relay: (receiver: string, message: Packet) => w.begin(81).str(receiver).nestedPacket(message).finish(),
   relayToRedis: (namespace: string, args: unknown[]) => w.begin(81).str(`redis:${namespace}`).json(args).finish(),
   sync: (request: number) => w.begin(82).u32(request).finish(),
+  syncConnection: (request: number, conn: number) => w.begin(106).u32(request).u64(conn).finish(),
   replay(conn: number, namespace: string, packets: readonly Packet[]) {
     w.begin(83).u64(conn).str(namespace).u32(packets.length);
     for (const packet of packets) w.packet(packet);
@@ -167,6 +177,12 @@ export const frames = {
   handled: (request: number, event: number, user: string, succeeded: boolean) =>
     w.begin(104).u32(request).u64(event).str(user).u8(Number(succeeded)).finish(),
 };
+
+/** Turns each POSITION in a run of results of `frames.at` into RESENT, in place. */
+export function markResent(run: Buffer): Buffer {
+  for (let at = 0; at < run.length; at += POSITION_BYTES + 4 + run.readUInt32BE(at + POSITION_BYTES)) run[at + 4] = 105;
+  return run;
+}
 
 /** Clamps a duration to what a `u32` field and `setTimeout` accept. */
 export function milliseconds(value: number): number {

@@ -208,6 +208,8 @@ async def _run_job(worker: Worker, job: Job) -> None:
     if not worker.serving.done():
         await asyncio.wrap_future(worker.serving)
     for call in job.calls:
+        for hold in worker.sockets.gate.before_packet(job.scope):
+            await asyncio.wrap_future(hold)
         try:
             result = call()
             if inspect.iscoroutine(result):

@@ -17,6 +17,8 @@ log = logging.getLogger("starling_worker")
 _GRACE_SECONDS = 5
 # The end of the grace period is for the nodes to confirm the output, even if handlers still run.
 _FLUSH_SECONDS = 1
+# How long the close waits for the links over which the worker must resend operations.
+_RELINK_SECONDS = 3
 
 
 class Closing:
@@ -31,6 +33,7 @@ class Closing:
         self._deadline: float | None = None
         self._flushes: list[Future[Reply]] | None = None
         self._had_pages = False
+        self._relink_by: float | None = None
         self._ends_links = False
         self._is_unlinking = False
 
@@ -66,7 +69,8 @@ class Closing:
                 if link.silent and link.ready:
                     log.warning("Closing without the silent node at %s, which may miss the last events", link.address)
                     link.fail(StarlingError("timeout", "the node is silent"))
-        if busy or ((self._dispatcher.endings or self._statuses.is_busy()) and seconds_left > _FLUSH_SECONDS):
+        has_work = self._dispatcher.endings or self._statuses.is_busy() or self._awaits_link()
+        if busy or (has_work and seconds_left > _FLUSH_SECONDS):
             self._flushes = None
         elif self._flushes is None:
             self._flushes = self._links.sync()
@@ -82,8 +86,15 @@ class Closing:
             if self._ends_links:
                 self._unlink()
 
+    def _awaits_link(self) -> bool:
+        if self._is_unlinking or not self._links.is_behind():
+            return False
+        self._relink_by = self._relink_by or time.monotonic() + _RELINK_SECONDS
+        return time.monotonic() < self._relink_by
+
     def _unlink(self) -> None:
         self._is_unlinking = True
+        self._links.stop_keeping()
         for link in self._links:
             link.fail(StarlingError("closed", "the worker has stopped"))
         is_overdue = self._deadline is not None and time.monotonic() >= self._deadline

@@ -1,5 +1,6 @@
 """Counts each connection's running event handlers. With `resume` it starts them in order, also after a move."""
 
+import asyncio
 import threading
 import time
 from collections.abc import Callable
@@ -32,11 +33,16 @@ class Handlers:
         connection = self._sockets.connections[eio_sid]
         connection.last_start = time.monotonic()
         if self._server.is_asyncio_based():
-            task = self._start(target, *args, **kwargs)
+            task = self._start(self._run_task, connection, lambda: target(*args, **kwargs))
             self._count(connection, 1)
             task.add_done_callback(lambda _: self._count(connection, -1))
             return task
         return self._start_thread(connection, lambda: target(*args, **kwargs))
+
+    async def _run_task(self, connection: Connection, handler: Callable[[], Any]) -> None:
+        for hold in self._sockets.gate.before_handler(connection.scope):
+            await asyncio.wrap_future(hold)
+        await handler()
 
     def _start_thread(self, connection: Connection, handler: Callable[[], object]) -> Any:
         # Tasks and greenlets start in the order of their creation. Threads that are created in a burst do not.
@@ -54,6 +60,8 @@ class Handlers:
 
         def run() -> None:
             try:
+                for hold in self._sockets.gate.before_handler(connection.scope):
+                    hold.result()
                 handler()
             finally:
                 finished.set()

@@ -29,6 +29,7 @@ class Link:
     The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
     After `on_output` it writes at once if the output is `urgent`, and otherwise after `LAZY_SECONDS` or the next call.
     `on_upgrade` receives the number of a node of revision 2, and can raise an error to end the link before `HELLO`.
+    `backlog_for` then returns the `backlog` of `HELLO` for that node, and the frames that are resent.
     """
 
     def __init__(self, address: Address, options: Options, hello: Json) -> None:
@@ -36,6 +37,7 @@ class Link:
         self.tls = options.tls
         self.server_name = _tls.server_name(address, options.seeds)
         self.node: object = None
+        self.reached: int | None = None
         self.revision: int | None = None
         self.resumes = False
         self.recovers = False
@@ -47,13 +49,15 @@ class Link:
         self.on_output: Callable[[], object] = lambda: None
         self.on_failure: Callable[[], object] = lambda: None
         self.on_upgrade: Callable[[int], object] = lambda _: None
+        self.backlog_for: Callable[[int], tuple[Json, bytes]] | None = None
         self.upgrade_request = _upgrade.request(address, options.key)
         self._resume = options.resume
         self._recover = options.recover
         self._limit = options.max_buffer
         self._response: bytes | None = b""
         self._splitter = Splitter()
-        self._output = bytearray(_outgoing.hello({**hello, "window": _WINDOW}))
+        self._hello = {**hello, "window": _WINDOW}
+        self._output = bytearray()
         self._consumed = 0
         self._ticks = 0
         self._last_input = 0
@@ -80,6 +84,11 @@ class Link:
     def has_users(self) -> bool:
         """Whether the node has the frames for users and presence."""
         return (self.revision or 1) >= 4
+
+    @property
+    def continues(self) -> bool:
+        """Whether the node takes the operations of an earlier link."""
+        return (self.revision or 1) >= 5
 
     def send_change(self, frame: bytes) -> None:
         """Sends a frame that changes the members of a room or their users. A later query waits until it has effect."""
@@ -157,7 +166,12 @@ class Link:
     def _accept(self, accepted: _upgrade.Accepted) -> None:
         if accepted.node is not None:
             self.on_upgrade(accepted.node)
-        self.revision = accepted.revision
+        self.reached, self.revision, resent = accepted.node, accepted.revision, b""
+        if self.reached is not None and self.backlog_for:
+            backlog = self.backlog_for(self.reached)
+            if self.continues:
+                self._hello["backlog"], resent = backlog
+        self._output[:0] = _outgoing.hello(self._hello) + resent
         self.resumes = self._resume and self.revision > 1
         self.recovers = self._recover and self.revision > 1
         if self.revision == 1:

@@ -1,7 +1,8 @@
 """The links to all nodes, and the operations that are sent on every link.
 
 Invariant: all events for history rooms are submitted through one link until that link is removed or avoided. Its
-unconfirmed events are then resubmitted first, so the rooms' owners store all events in the order of issue.
+unconfirmed events are then resubmitted first, so the rooms' owners store all events in the order of issue. Without any
+link they wait, for as long as the backlog keeps their markers.
 """
 
 import logging
@@ -15,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 
 from . import _outgoing
+from ._backlog import Backlog
 from ._errors import StarlingError
 from ._history import unsupported
 from ._incoming import Reply
@@ -46,6 +48,14 @@ class Links:
         self._shared = 0
         self._visible = 0
         self._published = 0
+        self._backlog = Backlog(options.max_buffer)
+        # The links on which the node has listed the cluster, and no `SYNC` for the backlog awaits its reply.
+        self._confirmable: set[Link] = set()
+        # The nodes that were listed last, without those that have shut down.
+        self._members: set[object] = set()
+        self._was_intact = False
+        self._is_dialing = True
+        self._unsubmitted: list[tuple[int, Target, Packet]] = []
         self._was_unlinked = False
         self._submitter: Link | None = None
         # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
@@ -81,13 +91,39 @@ class Links:
             "partial": partial,
             "profile": profile,
         }
-        link = Link(address, self._options, hello)
+        link, dialed = Link(address, self._options, hello), self._backlog.seal()
+        link.backlog_for = lambda node: self._backlog.linked(node, dialed)
         self._links.append(link)
         return link
 
     def remove(self, link: Link) -> None:
         self._links.remove(link)
+        self._confirmable.discard(link)
+        if link.reached is not None:
+            self._backlog.unlinked(link.reached)
+        if link.draining:
+            self._members.discard(link.node)
         self._abandon(link, Until.LINK_END)
+
+    def on_cluster(self, link: Link, cluster: Json) -> None:
+        link.draining = bool(cluster.get("draining"))
+        self._members = {each["node"] for each in cluster["nodes"]}
+        for node in self._members:
+            self._backlog.listed(node)
+        # Before this, the node's confirmation would drop what the others need.
+        if link.reached is not None:
+            self._confirmable.add(link)
+        self._submit_waiting()
+
+    def is_behind(self) -> bool:
+        """Whether a node that may be running has no link, and has not confirmed all broadcasts."""
+        return any(map(self._backlog.lacks_visible, self._members - {link.node for link in self._links if link.ready}))
+
+    def stop_keeping(self) -> None:
+        """Gives up the operations that wait for a new link, because the worker opens no more."""
+        if self._is_dialing:
+            self._is_dialing = False
+            self._give_up()
 
     def tick(self) -> None:
         for link in self._links:
@@ -96,6 +132,12 @@ class Links:
         for link in self._links:
             if link.silent:
                 self._abandon(link, reached)
+        self._backlog.tick()
+        for link in [link for link in self._confirmable if self._backlog.lacks_any(link.reached)]:
+            self._confirm(link)
+        was_intact, self._was_intact = self._was_intact, self._backlog.is_intact
+        if was_intact and not self._was_intact:
+            self._give_up()
 
     def on_reply(self, link: Link, reply: Reply) -> None:
         # A node before 0.3.0 refuses events for history rooms at the end of its graceful shutdown.
@@ -144,7 +186,7 @@ class Links:
 
     def send_all(self, frame: bytes, rooms: Iterable[str] = ()) -> None:
         """Sends a frame to every node. A node without members in any of `rooms` gets it a little later."""
-        position, buckets = self._next_position(), [bucket_of(room) for room in rooms]
+        position, buckets = self._next_position(frame), [bucket_of(room) for room in rooms]
         for link in self._links:
             lazy = not link.interest.may_have(buckets)
             link.send_revised(position, lazy)
@@ -159,11 +201,13 @@ class Links:
     def send_one(self, link: Link, frame: bytes) -> int:
         """Sends an `EMIT`, and returns its position."""
         self._position += 1
+        self._backlog.keep(self._position, frame, shared=False, visible=False)
         link.send(_outgoing.position(self._position) + frame)
         return self._position
 
     def send_park(self, frame: bytes) -> None:
         self._shared = self._position = self._position + 1
+        self._backlog.keep(self._position, frame, shared=True, visible=False)
         numbered = _outgoing.position(self._position) + frame
         for link in self._links:
             link.send_revised(numbered)
@@ -179,17 +223,22 @@ class Links:
         self.on_ack_request()
         request = self.requests.next_id()
         frame = _outgoing.broadcast_ack(request, ACK_SECONDS * 1000, to, packet)
-        candidates = len(self._links)
+        self._position += 1
+        self._backlog.keep(self._position, frame, shared=False, visible=True)
+        # A node without a link receives the event later, so its clients may still acknowledge it.
+        candidates = len(self._links) + self.is_behind()
 
         def on_reply(outcome: Reply | StarlingError) -> None:
             nonlocal candidates
-            if isinstance(outcome, StarlingError) or not outcome.result.get("count"):
+            if outcome.code != LINK_LOST if isinstance(outcome, StarlingError) else not outcome.result.get("count"):
                 candidates -= 1
             if candidates == 0:
                 self.requests.forget_ack(request)
 
         self.requests.expect_ack(request, on_ack, time.monotonic())
         for link in self._links:
+            if link.continues:
+                link.send(_outgoing.position(self._position))
             self.requests.send(link, request, frame, on_reply, Until.LINK_END)
 
     def call_history(self, encode: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
@@ -222,12 +271,41 @@ class Links:
             self._submitter = None
         self.requests.abandon(link, reached)
 
-    def _next_position(self) -> bytes:
-        """The frame that numbers the next operation. Every link must get it."""
-        was_unlinked, self._was_unlinked = self._was_unlinked, not any(link.ready for link in self._links)
-        if self._was_unlinked and not was_unlinked:
+    def _confirm(self, link: Link) -> None:
+        mark, request = self._backlog.seal(), self.requests.next_id()
+
+        def on_reply(outcome: Reply | StarlingError) -> None:
+            if isinstance(outcome, Reply):
+                self._backlog.confirm(link.reached, mark)
+                self._confirmable.add(link)
+
+        if link.continues:
+            self._confirmable.remove(link)
+            self.requests.send(link, request, _outgoing.sync(request), on_reply, Until.LINK_END)
+        else:
+            self._backlog.confirm(link.reached, mark)
+
+    def _is_keeping(self) -> bool:
+        return self._is_dialing and self._backlog.is_intact
+
+    def _give_up(self) -> None:
+        if self.is_behind():
+            log.warning("Broadcasts for the clients of a node may be lost: no new link came in time")
+        self._submit_waiting()
+
+    def _submit_waiting(self) -> None:
+        waiting, self._unsubmitted = self._unsubmitted, []
+        for number, to, packet in waiting:
+            self._submit(number, to, _outgoing.SUBMIT | _outgoing.RESUBMIT, packet)
+
+    def _next_position(self, frame: bytes) -> bytes:
+        """Keeps an operation, and returns the frame that numbers it. Every link must get both."""
+        is_unlinked = not any(link.ready for link in self._links) and not self._is_keeping()
+        if is_unlinked and not self._was_unlinked:
             log.warning(_UNLINKED)
+        self._was_unlinked = is_unlinked
         self._shared = self._visible = self._position = self._position + 1
+        self._backlog.keep(self._position, frame, shared=True, visible=True)
         return _outgoing.position(self._position)
 
     def _send_due_requests(self) -> None:
@@ -246,7 +324,10 @@ class Links:
         """One node submits the event to the room's owner. The others get a marker for its place in the order."""
         number = self._position + 1
         marker = _outgoing.publish(0, number, to, 0, packet)
-        position = self._next_position()
+        # They must be stored first, and no frame may come between a position and its operation.
+        if self._unsubmitted and self.preferred():
+            self._submit_waiting()
+        position = self._next_position(marker)
         for link in self._links:
             link.send_revised(position)
         self._published = number
@@ -266,7 +347,9 @@ class Links:
             self._settle(number, outcome.message if isinstance(outcome, StarlingError) else None)
 
         link = self._submitter = self._submitter or self.preferred()
-        if link is None:
+        if link is None and self._is_keeping():
+            self._unsubmitted.append((number, to, packet))
+        elif link is None:
             log.warning("An event for room %r may not have been stored: no node is linked", *to.rooms)
             self._settle(number, "no node is linked")
         else:

@@ -3,6 +3,8 @@
 import asyncio
 import uuid
 from collections.abc import Callable, Hashable
+from concurrent import futures
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
 import socketio
@@ -13,6 +15,9 @@ from ._jobs import Operations
 from ._sockets import Sockets
 
 T = TypeVar("T")
+
+# Longer than a node delays a join. It ends the wait of a caller that blocks the reader of the link.
+_APPLY_SECONDS = 4
 
 
 class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
@@ -79,6 +84,9 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
         elif is_socket_id(sid):
             self._in_child().leave_room(sid, room, namespace)
 
+    def _applying(self, sid: str, namespace: str) -> "AbstractContextManager[futures.Future[None] | None]":
+        return nullcontext() if self._sockets.lock.inherited else self._sockets.applying(sid, namespace)
+
     def _close_room(self, room: Hashable, namespace: str | None) -> None:
         (self._in_child() if self._sockets.lock.inherited else self._sockets).close_room(room, namespace or "/")
 
@@ -96,9 +104,11 @@ class Manager(_Manager, socketio.Manager):  # type: ignore[misc]
 
     def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
         self._enter_room(sid, namespace, room)
+        self._wait_for_node(sid, namespace)
 
     def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
         self._leave_room(sid, namespace, room)
+        self._wait_for_node(sid, namespace)
 
     def close_room(self, room: Hashable, namespace: str | None = None) -> None:
         self._close_room(room, namespace)
@@ -113,6 +123,11 @@ class Manager(_Manager, socketio.Manager):  # type: ignore[misc]
         else:
             self.server.disconnect(sid, namespace)
 
+    def _wait_for_node(self, sid: str, namespace: str) -> None:
+        with self._applying(sid, namespace) as applied:
+            if applied:
+                futures.wait([applied], _APPLY_SECONDS)
+
 
 class AsyncManager(_Manager, socketio.AsyncManager):  # type: ignore[misc]
     async def emit(self, *args: Any, **kwargs: Any) -> None:
@@ -122,9 +137,11 @@ class AsyncManager(_Manager, socketio.AsyncManager):  # type: ignore[misc]
 
     async def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
         await self._call(self._enter_room, sid, namespace, room)
+        await self._wait_for_node(sid, namespace)
 
     async def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
         await self._call(self._leave_room, sid, namespace, room)
+        await self._wait_for_node(sid, namespace)
 
     async def close_room(self, room: Hashable, namespace: str | None = None) -> None:
         await self._call(self._close_room, room, namespace)
@@ -134,6 +151,11 @@ class AsyncManager(_Manager, socketio.AsyncManager):  # type: ignore[misc]
 
     async def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
         await (super().disconnect if ignore_queue else self.server.disconnect)(sid, namespace)
+
+    async def _wait_for_node(self, sid: str, namespace: str) -> None:
+        with self._applying(sid, namespace) as applied:
+            if applied:
+                await asyncio.wait([asyncio.wrap_future(applied)], timeout=_APPLY_SECONDS)
 
     async def _call(self, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
         """In a forked child the method blocks until a node has replied."""

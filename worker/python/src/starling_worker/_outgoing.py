@@ -112,6 +112,10 @@ def sync(request: int) -> bytes:
     return frame(82, u32(request))
 
 
+def sync_connection(request: int, conn: int) -> bytes:
+    return frame(106, u32(request), u64(conn))
+
+
 def credit(amount: int) -> bytes:
     return frame(84, u32(amount))
 
@@ -134,6 +138,10 @@ def resumed(conn: int, namespace: str) -> bytes:
 
 def position(value: int) -> bytes:
     return frame(91, u64(value))
+
+
+def resent(value: int) -> bytes:
+    return frame(105, u64(value))
 
 
 def emit(conn: int, sid: str, previous: int, message: Packet) -> bytes:

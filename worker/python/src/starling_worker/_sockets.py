@@ -9,7 +9,7 @@ handlers, its id is that of another worker's socket.
 
 import contextlib
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Hashable
+from collections.abc import Callable, Collection, Hashable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from typing import Any
@@ -20,6 +20,7 @@ from . import _outgoing
 from ._connection import Admission, Connection, Socket, current_stand_in, released_sids
 from ._convert import encode, is_socket_id, room_from_name, room_name
 from ._errors import StarlingError
+from ._gate import Gate
 from ._history import UNCONFIRMED_JOIN, Joined, parse_joined, position_of, unsupported
 from ._incoming import Membership, Reply
 from ._links import Links
@@ -36,6 +37,7 @@ class Sockets:
     def __init__(self, server: Any, links: Links, lock: Lock) -> None:
         self.connections: dict[str, Connection] = {}
         self.lock = lock
+        self.gate = Gate(lock)
         self.sessions = Sessions(server)
         self.recovery = Recovery(links)
         self._server = server
@@ -183,6 +185,16 @@ class Sockets:
             elif socket.admission is not Admission.PENDING:
                 self.recovery.change_room(socket, room_name(room), joins=False)
 
+    @contextlib.contextmanager
+    def applying(self, sid: str, namespace: str) -> "Iterator[Future[None] | None]":
+        """Yields a future for when the node has applied a socket's joins and leaves, is silent or is gone."""
+        with self.lock:
+            socket, applied = self.find(sid, namespace), None
+            if socket and socket.admission is not Admission.PENDING and not socket.parked:
+                applied = self._sync(socket.connection)
+        with self.gate.changing_rooms(socket.connection.scope) if socket and applied else contextlib.nullcontext():
+            yield applied
+
     def close_room(self, room: Hashable, namespace: str) -> None:
         with self.lock:
             self._server.manager.basic_close_room(room, namespace)
@@ -291,6 +303,15 @@ class Sockets:
         frame = _outgoing.join_history(request, connection.conn, namespace, room, query)
         self._links.requests.send(connection.link, request, frame, on_reply, Until.SILENCE)
         self.recovery.count_change(socket)
+
+    def _sync(self, connection: Connection) -> "Future[None] | None":
+        link, request = connection.link, self._links.requests.next_id()
+        if connection.is_ending or connection.released or link.silent:
+            return None
+        applied: Future[None] = new_future()
+        frame = _outgoing.sync_connection(request, connection.conn) if link.continues else _outgoing.sync(request)
+        self._links.requests.send(link, request, frame, lambda _: applied.set_result(None), Until.SILENCE)
+        return applied
 
     def _own_stand_in(self, sid: Hashable, namespace: str) -> Socket | None:
         socket = self._stand_ins.get((sid, namespace))

@@ -223,11 +223,13 @@ def _tick(worker: Worker) -> None:
 def _run_job(worker: Worker, job: Job) -> None:
     worker.serving.result()
     with job.scope.lock:
-        job.scope.context.run(_make_calls, job)
+        job.scope.context.run(_make_calls, worker, job)
 
 
-def _make_calls(job: Job) -> None:
+def _make_calls(worker: Worker, job: Job) -> None:
     for call in job.calls:
+        for hold in worker.sockets.gate.before_packet(job.scope):
+            hold.result()
         try:
             call()
         except BaseException:

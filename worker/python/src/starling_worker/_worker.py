@@ -184,6 +184,7 @@ class Worker:
         with self.lock:
             now = time.monotonic()
             self._links.tick()
+            self.sockets.gate.tick()
             if self._options.resume or self._options.recover:
                 self.sockets.sessions.tick(self.sockets.connections.values())
             self._links.requests.expire_acks(now)
@@ -314,14 +315,14 @@ class Worker:
         elif link.node is not None:
             log.warning("The link to %s ended, and this worker lost its clients there: %s", link.address, failure)
         elif failure.code != WRONG_NODE and not self._discovery.is_failing(link.address):
-            log.warning("Cannot link to %s, whose clients miss this worker's broadcasts: %s", link.address, failure)
+            log.warning("Cannot link to %s, whose clients wait for this worker's broadcasts: %s", link.address, failure)
 
     def _handle(self, link: Link, frame: Frame) -> list[Job]:
         match frame:
             case Welcome():
                 self._welcome(link, frame.details)
             case Cluster():
-                link.draining = bool(frame.details.get("draining"))
+                self._links.on_cluster(link, frame.details)
                 self._discovery.update(link, frame.details)
                 self._discovered = True
                 self.profiler.note_cluster(frame.details)

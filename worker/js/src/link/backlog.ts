@@ -1,0 +1,114 @@
+// Keeps a worker's numbered operations until every node has confirmed them, so that a new link can resend them.
+//
+// Invariant: an operation that is dropped before a node has confirmed it shows in that node's `lost`.
+
+import type { Member } from "../wire/inbound.js";
+import { markResent, type Resumption } from "../wire/outbound.js";
+import type { Mark } from "./positions.js";
+
+const BYTES_MAX = 32 * 1024 * 1024;
+const SEGMENT_BYTES = 64 * 1024;
+/** How long a node without a link is waited for: 30 s of the worker's running time. */
+const ABSENT_TICKS_MAX = 120;
+const START: Mark = { last: 0, shared: 0, visible: 0 };
+
+type Node = Member["node"];
+
+interface Receiver {
+  confirmed: Mark;
+  /** The last tick at which operations are kept for it. */
+  until: number;
+}
+
+export class Backlog {
+  readonly #positions: { readonly mark: Mark };
+  readonly #bytesMax: number;
+  readonly #receivers = new Map<Node, Receiver>();
+  /** Copies, oldest first. The frames themselves would keep the slabs of all other output alive. */
+  readonly #segments: { frames: Buffer; end: Mark }[] = [];
+  #bytes = 0;
+  #recent: Buffer[] = [];
+  #recentBytes = 0;
+  #dropped = START;
+  #ticks = 0;
+
+  /** All of it must fit into the buffer of a new link, which has `bufferMax` bytes. */
+  constructor(positions: { readonly mark: Mark }, bufferMax: number) {
+    this.#positions = positions;
+    this.#bytesMax = Math.min(BYTES_MAX, bufferMax / 2);
+  }
+
+  /** Whether any node can still receive every operation. */
+  get isIntact(): boolean {
+    return this.#awaited().some(({ confirmed }) => confirmed.last >= this.#dropped.visible);
+  }
+
+  /** Takes the result of `frames.at` for the newest position. Operations before the first link concern no client. */
+  keep(numbered: Buffer): void {
+    if (this.#receivers.size === 0) return;
+    this.#recent.push(numbered);
+    this.#recentBytes += numbered.length;
+    if (this.#recentBytes >= SEGMENT_BYTES) this.#seal();
+  }
+
+  /** Starts to keep operations for a node that has never had a link. */
+  listed(node: Node): void {
+    if (!this.#receivers.has(node)) this.unlinked(node);
+  }
+
+  /** Returns what a new link to the node must state in HELLO, and the frames that follow that. */
+  linked(node: Node): { resumption: Resumption; resent: Buffer[] } {
+    const confirmed = this.#confirmedBy(node);
+    this.#receivers.set(node, { confirmed, until: Infinity });
+    this.#seal();
+    const { shared, visible } = this.#dropped;
+    return {
+      resumption: { after: Math.max(confirmed.shared, shared), lost: visible > confirmed.last ? visible : 0 },
+      resent: this.#segments.filter(({ end }) => end.last > confirmed.last).map(({ frames }) => markResent(frames)),
+    };
+  }
+
+  unlinked(node: Node): void {
+    this.#receivers.set(node, { confirmed: this.#confirmedBy(node), until: this.#ticks + ABSENT_TICKS_MAX });
+  }
+
+  /** Whether the node has not confirmed the last operation of a kind. */
+  lacks(node: Node, kind: keyof Mark): boolean {
+    return this.#positions.mark[kind] > this.#confirmedBy(node).last;
+  }
+
+  /** Returns the function that records that the node has every operation up to this moment. */
+  confirmation(node: Node): () => void {
+    const [mark, receiver] = [this.#positions.mark, this.#receivers.get(node)];
+    this.#seal();
+    return () => void (receiver && (receiver.confirmed = mark));
+  }
+
+  tick(): void {
+    this.#ticks++;
+    this.#seal();
+  }
+
+  #confirmedBy(node: Node): Mark {
+    return this.#receivers.get(node)?.confirmed ?? START;
+  }
+
+  #awaited(): Receiver[] {
+    return [...this.#receivers.values()].filter(({ until }) => this.#ticks <= until);
+  }
+
+  /** Ends the current segment, and drops those that no node needs or that exceed the limit. */
+  #seal(): void {
+    if (this.#recent.length > 0) {
+      this.#segments.push({ frames: Buffer.concat(this.#recent), end: this.#positions.mark });
+      this.#bytes += this.#recentBytes;
+      [this.#recent, this.#recentBytes] = [[], 0];
+    }
+    const confirmed = Math.min(...this.#awaited().map((receiver) => receiver.confirmed.last));
+    for (let oldest; (oldest = this.#segments[0]); this.#segments.shift()) {
+      if (oldest.end.last > confirmed && this.#bytes <= this.#bytesMax) break;
+      this.#bytes -= oldest.frames.length;
+      this.#dropped = oldest.end;
+    }
+  }
+}
