@@ -55,13 +55,12 @@ impl Continuity {
         let reached = known.unwrap_or_default();
         let lacks_visible = hello.visible.unwrap_or(hello.position) > reached.last;
         hello.start = match hello.backlog {
-            _ if !admits_clients => Start::Fresh,
-            Some(Backlog { lost, .. }) if lost > reached.last => Start::Gap,
+            Some(Backlog { lost, .. }) if admits_clients && lost > reached.last => Start::Gap,
             Some(Backlog { after, .. }) => {
                 let upto = std::mem::replace(&mut hello.position, after.max(reached.shared));
                 Start::Continued { after: reached.last.max(after), upto }
             }
-            None if lacks_visible && (known.is_some() || hello.partial) => Start::Gap,
+            None if admits_clients && lacks_visible && (known.is_some() || hello.partial) => Start::Gap,
             None => Start::Fresh,
         };
     }

@@ -111,13 +111,13 @@ impl<'a> Dispatcher<'a> {
     fn route_resent_emit(&mut self, position: u64, mut command: Command, bytes: usize) {
         let (journal, hello) = (self.context.workers.journal(), self.link.hello());
         journaling::record(journal, hello.source(), position, &mut command);
-        // A `PARK` follows the events of a socket that the worker has lost, so any later one is for another node.
+        // The worker sends a `PARK` when it loses a link, so any later event is for another node.
         if let Command::Connection(_, Action::Emit { socket, packet, .. }) = command
             && hello.start.is_late(position)
         {
             journal.advance(hello.source(), position);
             let target =
-                Target { namespace: packet.namespace().into(), rooms: vec![socket], except: Vec::new(), local: false };
+                Target { namespace: packet.namespace().clone(), rooms: vec![socket], except: Vec::new(), local: false };
             let broadcast = Broadcast { target, volatile: false, position, seq: 0, packet };
             self.batches.push_shared(&Shared::Broadcast(Arc::new(broadcast)));
             self.batches.add_bytes(COMMAND_BYTES + bytes);

@@ -1,7 +1,8 @@
 //! Keeps clients away from a node that running workers have not reached, because they would miss broadcasts there.
 //!
 //! Invariants:
-//! - A node admits its first client only when it has a link to every worker that its peers have.
+//! - A node admits its first client only when it has a link to every worker that its peers have, and has passed
+//!   on what they resend. Those operations are for sessions that recover, and not for new clients.
 //! - A node is not ready while it waits for that, or while only its peers have workers.
 //! - A cluster without any worker is ready, so that the first worker can reach it through a balancer.
 
@@ -61,11 +62,13 @@ pub(crate) async fn watch(context: &Context) {
             Some(_) => {}
         }
         context.health.set_missing_workers(missing);
+        let is_behind =
+            !is_complete && links.iter().any(|link| link.hello().start.is_late(link.reached().last.saturating_add(1)));
         if !is_complete && !links.is_empty() {
             // If all nodes have restarted, only the workers know of each other. One may have ended since.
             let has_waited = now >= *first_link.get_or_insert(now) + LINK_TIME;
             let has_peers = links.iter().flat_map(|link| &link.hello().peers).all(|id| is_linked(&links, id));
-            if names.is_empty() && (has_peers || has_waited) {
+            if names.is_empty() && ((has_peers && !is_behind) || has_waited) {
                 // A node with an empty disk must not give clients to a job that its peers know to be one.
                 if !context.workers.facts().is_guarded() && links.iter().any(|link| link.profile().is_some()) {
                     anti_entropy::sync_with_all(context, &Vetting(context)).await;
@@ -75,7 +78,7 @@ pub(crate) async fn watch(context: &Context) {
                 journals::announce_start(context).await;
             }
         }
-        let _ = timeout(POLL_INTERVAL, changes.changed()).await;
+        let _ = timeout(if is_behind { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }, changes.changed()).await;
     }
 }
 

@@ -33,13 +33,13 @@ fn a_link_continues_after_what_the_node_has() {
 }
 
 #[test]
-fn a_node_that_has_started_needs_earlier_operations_only_once_it_admits_clients() {
+fn a_node_that_has_started_has_a_gap_only_once_it_admits_clients() {
     let with = |lost| hello(Some(Backlog { after: 7, lost }));
     assert_eq!(start(Continuity::default(), with(0)), (Start::Continued { after: 7, upto: 20 }, 7));
     assert_eq!(start(Continuity::default(), with(7)), (Start::Gap, 20));
     let mut early = with(7);
     Continuity::default().link(&mut early, false);
-    assert_eq!((early.start, early.position), (Start::Fresh, 20));
+    assert_eq!((early.start, early.position), (Start::Continued { after: 7, upto: 20 }, 7));
 }
 
 #[test]
