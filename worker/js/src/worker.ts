@@ -269,7 +269,11 @@ export class Worker implements Starling {
         };
         return { id: this.id, name, window: WINDOW, standby, ...features, ...position };
       },
-      linked: (link) => this.#closer.linked(link),
+      linked: (link) => {
+        if (link.continues && this.#releaser && !this.#recovery)
+          link.sendEmit = (frame) => this.#cluster.sendEmit(link, frame);
+        this.#closer.linked(link);
+      },
       welcome: (link, settings) => {
         if (link.revised && this.#engine.started && !this.#closer.isClosing) link.send(frames.ready());
         this.#checkRevision(link);

@@ -119,6 +119,7 @@ export class Node {
 /**
  * Starts `size` nodes and waits until each sees all of them alive. The rest is the same for every node. With `seed`, each
  * node is reached by the others only through a line (`line.mjs`), in `lines`. Where the admin port wants a key, it is `apiKey`.
+ * `environment` may be a list, with an entry for each node.
  */
 export async function startCluster(size, flags = [], environment = {}, binary = starling(), seed = undefined, apiKey = undefined) {
   const folder = mkdtempSync(join(tmpdir(), "starling-e2e-"));
@@ -135,7 +136,7 @@ export async function startCluster(size, flags = [], environment = {}, binary = 
     if (size > 1) all.push("--cluster-key-file", key);
     if (lines.length > 0) all.push("--advertise", reached(index));
     for (const other of ports.keys()) if (other !== index) all.push("--seed", reached(other));
-    return Object.assign(new Node(name, all, own, environment, binary), { key: apiKey });
+    return Object.assign(new Node(name, all, own, Array.isArray(environment) ? environment[index] : environment, binary), { key: apiKey });
   });
   const stop = async () => {
     const ends = await Promise.all(nodes.map((node) => node.child && node.stop()));

@@ -12,7 +12,7 @@ import { users } from "./check/users.mjs";
 
 /** What even a released version that cannot resume must not do while it is replaced. */
 const NEVER = ["exit", "stuck", "foreign", "handled-twice", "handled-out-of-order", "wrong-ack", "other-user"];
-/** What no released version guarantees. */
+/** What the releases before 0.3.0 do not guarantee. */
 const NEW = ["unavailable", "open-twice", "stale-handover", "edit-lost"];
 const MISSING = ["lost", "not-handled", "no-ack"];
 

@@ -9,13 +9,16 @@ import { fileURLToPath } from "node:url";
 import { table } from "../lib/certificates.mjs";
 import { Node, formed, freePorts } from "../lib/cluster.mjs";
 import { freeze } from "../lib/freeze.mjs";
-import { until } from "../lib/wait.mjs";
+import { LinkRelay } from "../lib/link_relay.mjs";
+import { pause, until } from "../lib/wait.mjs";
 import { now } from "./clock.mjs";
 import { offlineAfter, workerOptions } from "./setup.mjs";
 
 export const WAIT_MS = 60_000;
 /** A node's report on its peers can be this old. */
 const REPORT_AGE_MS = 2500;
+/** How long a link loses the worker's frames before both ends see it break. */
+const MUTE_MS = 300;
 const ROUTE_BY = { query: "query:document", namespace: "namespace" };
 const settingsFor = ({ routeBy, tls }) => `
 workers.enabled = true
@@ -38,6 +41,8 @@ export class Fleet {
   /** The processes that have started and have received no signal since. */
   #healthy = new Set();
   #signalled = new WeakSet();
+  /** For each node, if the plan breaks links. */
+  #relays = new Map();
   #unsafeAt = 0;
   #recoveries = new Map();
 
@@ -77,6 +82,10 @@ export class Fleet {
       for (const other of ports.slice(0, count)) if (other !== own) flags.push("--seed", `127.0.0.1:${other.mesh}`);
       return new Node(name, flags, own, {});
     });
+    for (const node of this.#options.breaksLinks ? this.#nodes : []) {
+      this.#relays.set(node, await LinkRelay.start(() => node.admin));
+      node.environment.STARLING_SERVER__ADMIN_URL = this.#relays.get(node).url;
+    }
     const workers = this.#nodes.slice(0, 3).map((node) => this.#startWorkerAt(node, version));
     await Promise.all([...workers, ...this.#nodes.slice(0, count).map((node) => this.startNode(node, version))]);
   }
@@ -124,7 +133,7 @@ export class Fleet {
 
   async linkWorker(worker, node = this.nodes[worker.index % this.nodes.length]) {
     this.#record.additions.push({ target: worker.name, from: now() });
-    await this.command(worker, { command: "link", url: node.admin });
+    await this.command(worker, { command: "link", url: this.#relays.get(node)?.url ?? node.admin });
     this.#healthy.add(worker);
     return worker;
   }
@@ -174,6 +183,24 @@ export class Fleet {
       member.child.kill("SIGCONT");
       this.#healthy.add(member);
     });
+  }
+
+  /** Breaks a worker's links to these nodes for `ms`. The fault lasts until the worker has linked again. */
+  unlink(worker, nodes, ms) {
+    const relays = nodes.map((node) => this.#relays.get(node));
+    return this.fault(nodes.length === this.nodes.length ? "isolate" : "unlink", worker, async () => {
+      relays.forEach((relay) => relay.mute(worker.name));
+      await pause(MUTE_MS);
+      relays.forEach((relay) => relay.cut(worker.name));
+      await pause(ms);
+      relays.forEach((relay) => relay.restore(worker.name));
+      await this.linked(worker);
+    });
+  }
+
+  /** Waits until a worker has this many links. */
+  linked(worker, count = this.nodes.length) {
+    return until(async () => (await this.linksOf(worker)).length === count, WAIT_MS, () => `${worker.name} to have ${count} links`);
   }
 
   /** Loses a process as with its machine: its connections stay open while `during` runs. */
@@ -229,10 +256,7 @@ export class Fleet {
       return now() > this.#unsafeAt + REPORT_AGE_MS;
     };
     await until(isSafe, WAIT_MS, () => "the cluster to be safe to lose a node");
-    for (const worker of this.workers) {
-      const isLinked = async () => (await this.linksOf(worker)).length === this.nodes.length;
-      await until(isLinked, WAIT_MS, () => `${worker.name} to link to every node`);
-    }
+    for (const worker of this.workers) await this.linked(worker);
   }
 
   /** The complete entries of all workers' journals. */

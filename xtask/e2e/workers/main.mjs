@@ -39,7 +39,8 @@ async function runTrial() {
   const dir = mkdtempSync(join(parent, "starling-workers-"));
   console.log(`${setup.language} workers, ${clients} clients, seed ${seed}, in ${dir}: ${options}`);
   const [python, inFlight] = [process.env.PYTHON ?? "python3", options.number("in-flight", 1000)];
-  const record = await new Trial({ ...setup, python, seed, clients, current, inFlight, closeWindow: 2000, dir }).run(first, plan);
+  const breaksLinks = plan.some((step) => step.breaksLinks);
+  const record = await new Trial({ ...setup, breaksLinks, python, seed, clients, current, inFlight, closeWindow: 2000, dir }).run(first, plan);
   if (report(record, options.number("examples", 2))) {
     // This listener runs after those that kill the processes.
     process.once("exit", () => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }));

@@ -12,7 +12,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --sign-in event       Users sign in by an event, and the application keeps that in a closure. Needs a level without resume
   --route-by KIND       Each group of clients edits one document, whose key is in the query or is the namespace
   --round-trip MS       The delay of the clients' networks (0)
-  --presence WHEN       Compare the list of online users after each step, or only the last; off for released versions (each)
+  --presence WHEN       Compare the list of online users after each step, or only the last; off for releases without it (each)
   --seed N              The order of the steps, and their targets (1)
   --clients N           (1000)
   --steps N             The number of steps (each kind once)
@@ -97,8 +97,7 @@ export class Options {
     if (signIn === "event" && level.resume) throw new Error("--sign-in event needs --level default or recover: a closure does not resume");
     const routeBy = this.choice("route-by", [undefined, "query", "namespace"]);
     const when = this.choice("presence", ["each", "last", "off"]);
-    // No release has presence.
-    const presence = when === "off" || this.#values.upgrade ? undefined : when;
+    const presence = when === "off" || (this.#values.upgrade && !RELEASES[this.#values.from]?.complete) ? undefined : when;
     return { language, ...level, ownRecovery, signIn, routeBy, presence, roundTrip: this.number("round-trip", 0) };
   }
 }

@@ -23,8 +23,9 @@ export const LEVELS = {
   resume: { resume: true, recovery: false },
 };
 
-/** Neither release has `recover`, so their Node.js workers use socket.io's own option. */
+/** Only a `complete` release has `recover`, presence and handovers of keys. The Node.js workers of the others use socket.io's own option. */
 export const RELEASES = {
+  bae7c4d: { canResume: true, complete: true },
   "9366ae7": { canResume: true },
   be47f4b: { canResume: false },
 };
@@ -45,6 +46,6 @@ export const offlineAfter = ({ inFlight }) => inFlight + 3000;
  * @returns {{resume: boolean, recover: boolean, ownRecovery: boolean}}
  */
 export function workerOptions({ language, resume, recovery, ownRecovery }, release = undefined) {
-  if (release) return { resume: resume && RELEASES[release].canResume, recover: false, ownRecovery: recovery && language === "js" };
+  if (release && !RELEASES[release].complete) return { resume: resume && RELEASES[release].canResume, recover: false, ownRecovery: recovery && language === "js" };
   return { resume, recover: recovery && !ownRecovery, ownRecovery: recovery && ownRecovery };
 }

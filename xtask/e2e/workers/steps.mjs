@@ -104,10 +104,21 @@ async function scaleWorkers(trial) {
 async function loseWorker(trial) {
   const { fleet } = trial;
   const worker = trial.oneOf(fleet.workers);
-  const isUnlinked = async () => (await fleet.linksOf(worker)).length === 0;
-  await fleet.lose(worker, () => until(isUnlinked, WAIT_MS, () => `the nodes to end the links of ${worker.name}`));
+  await fleet.lose(worker, () => fleet.linked(worker, 0));
   await fleet.startWorker();
 }
+
+/** Freezes a worker until the nodes have ended its links, as a long computation does. */
+function outlastTimeout(trial) {
+  const { fleet } = trial;
+  const worker = trial.oneOf(fleet.workers);
+  return fleet.fault("isolate", worker, () => fleet.freeze(worker, () => fleet.linked(worker, 0)).then(() => fleet.linked(worker)));
+}
+
+const breakLink = (trial, ms) => trial.fleet.unlink(trial.oneOf(trial.fleet.workers), [trial.oneOf(trial.fleet.nodes)], ms);
+
+/** Clients recover at the node that lacks the link, from the journals of the others, before the worker resends. */
+const dropDuringBreak = (trial) => Promise.all([breakLink(trial, 2500), offline(trial, trial.someClients(), () => pause(1000))]);
 
 /** Stops all workers, calls `meanwhile`, and links new ones a second later. */
 async function restartAllWorkers({ fleet }, meanwhile = () => {}) {
@@ -169,6 +180,11 @@ export const STEPS = {
   "kill-worker": { run: killWorker },
   "freeze-worker": { run: (trial) => trial.fleet.freeze(trial.oneOf(trial.fleet.workers), () => pause(3000)) },
   "lose-worker": { run: loseWorker },
+  "outlast-timeout": { run: outlastTimeout },
+  "reset-link": { breaksLinks: true, run: (trial) => breakLink(trial, 50) },
+  "break-link": { breaksLinks: true, run: (trial) => breakLink(trial, trial.oneOf([1000, 5000])) },
+  "break-all-links": { breaksLinks: true, run: (trial) => trial.fleet.unlink(trial.oneOf(trial.fleet.workers), trial.fleet.nodes, 1000) },
+  "drop+break-link": { breaksLinks: true, double: true, run: dropDuringBreak },
   "scale-workers": { run: scaleWorkers },
   "no-worker": { run: (trial) => offline(trial, trial.someClients(), () => restartAllWorkers(trial)) },
   "restart-workers": { run: (trial) => restartAllWorkers(trial, () => trial.someClients().forEach((client) => client.open())) },
@@ -216,14 +232,15 @@ export function randomPlan(seed, count, setup) {
 
 /**
  * Replaces each process of a release while a quarter of the clients are offline, and then checks the traffic of that mix of versions.
- * A step is `released` while such a process runs, and `mixed` while it replaces one that cannot resume.
+ * A step is `released` while a process of an incomplete release runs, and `mixed` while it replaces one that cannot resume.
  */
 export function upgradePlan(order, release) {
   const nodes = [0, 1, 2].map((index) => ["upgrade-node", (trial) => restartNode(trial, trial.fleet.nodes[index])]);
   const workers = Array(3).fill(["upgrade-worker", (trial) => replaceWorker(trial, trial.fleet.workers[0])]);
   const steps = order === "nodes-first" ? [...nodes, ...workers] : [...workers, ...nodes];
+  const released = !RELEASES[release].complete;
   return steps.flatMap(([name, replace], index) => [
-    { name, released: true, mixed: !RELEASES[release].canResume, run: (trial) => offline(trial, trial.someClients(), () => replace(trial)) },
-    { name: "traffic", released: index < steps.length - 1, ...STEPS.traffic },
+    { name, released, mixed: !RELEASES[release].canResume, run: (trial) => offline(trial, trial.someClients(), () => replace(trial)) },
+    { name: "traffic", released: released && index < steps.length - 1, ...STEPS.traffic },
   ]);
 }

@@ -289,6 +289,11 @@ export class Connection extends EventEmitter {
       if (entry) this.exit(entry.namespace);
       this.link.noteChange();
     }
+    if (this.link.sendEmit && flags === 0 && (type === PacketType.EVENT || type === PacketType.BINARY_EVENT)) {
+      const entry = this.entry(packets.namespaceOf(packet.text));
+      if (entry?.admitted && packets.idOf(packet.text) === undefined)
+        return this.link.sendEmit(frames.emit(this.conn, entry.id, 0, packet));
+    }
     this.link.send(frames.write(this.conn, flags, packet), flags === VOLATILE);
   }
 

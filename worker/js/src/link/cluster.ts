@@ -178,6 +178,21 @@ export class Cluster {
     for (const link of this.#views.keys()) link.sendNumbered(numbered, !link.interest.mayHave(buckets));
   }
 
+  /** Sends an EMIT to its socket's node, and returns its position. */
+  sendEmit(link: Link, frame: Buffer): number {
+    const position = this.positions.next();
+    const numbered = frames.at(position, frame);
+    this.backlog.keep(numbered);
+    link.sendNumbered(numbered);
+    return position;
+  }
+
+  sendPark(frame: Buffer): void {
+    const numbered = frames.at(this.positions.nextShared({ visible: false }), frame);
+    this.backlog.keep(numbered);
+    for (const link of this.#views.keys()) if (link.revised) link.sendNumbered(numbered);
+  }
+
   async sync(): Promise<void> {
     await Promise.all(this.links.map((link) => link.sync()));
   }
@@ -407,6 +422,8 @@ export class Cluster {
     if (settle) settle(reason);
     else this.#warn(reason);
     this.#handler.closed(link);
+    // A node delivers a resent EMIT only if an operation for all nodes follows it.
+    if (link.continues && this.positions.mark.last > this.positions.shared) this.sendPark(frames.emptyPark());
     this.#handler.workersChanged();
     if (this.#views.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
     this.#discover();

@@ -75,6 +75,8 @@ export class Link {
   revision = 1;
   /** Whether the node is shutting down. */
   draining = false;
+  /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
+  sendEmit: ((frame: Buffer) => void) | undefined;
   readonly interest = new Interest();
   readonly #socket: Socket;
   readonly #handler: LinkHandler;

@@ -68,10 +68,7 @@ export class HeldSessions {
     const held = this.#sessions.get(socket);
     if (!held) return;
     const { link, conn } = connectionOf(socket);
-    const position = this.#cluster.positions.next();
-    const numbered = frames.at(position, frames.emit(conn, held.id, held.last, packet));
-    this.#cluster.backlog.keep(numbered);
-    link.sendNumbered(numbered);
+    const position = this.#cluster.sendEmit(link, frames.emit(conn, held.id, held.last, packet));
     held.emits.push({ position, previous: held.last, packet: copyOf(packet) });
     held.last = position;
     connectionOf(socket).noteOutput();
@@ -100,12 +97,12 @@ export class HeldSessions {
       backup?.sendNumbered(frames.at(position, frames.emit(0, held.id, previous, packet)));
     // A node that has closed the connection keeps the socket until now.
     connectionOf(socket).link.noteChange();
-    this.#sendPark(frames.park(socket.nsp.name, held.id, held, Buffer.from(state)));
+    this.#cluster.sendPark(frames.park(socket.nsp.name, held.id, held, Buffer.from(state)));
   }
 
   /** Ends a session that this worker cannot restore. */
   discard(namespace: string, id: string, claim: number): void {
-    this.#sendPark(frames.park(namespace, id, { claim, last: 0, changes: 0 }, Buffer.alloc(0)));
+    this.#cluster.sendPark(frames.park(namespace, id, { claim, last: 0, changes: 0 }, Buffer.alloc(0)));
   }
 
   forget(socket: Socket): void {
@@ -114,12 +111,6 @@ export class HeldSessions {
     this.#bytes -= held.bytes;
     if (this.#byId.get(held.id) === socket) this.#byId.delete(held.id);
     this.#sessions.delete(socket);
-  }
-
-  #sendPark(frame: Buffer): void {
-    const numbered = frames.at(this.#cluster.positions.nextShared({ visible: false }), frame);
-    this.#cluster.backlog.keep(numbered);
-    for (const link of this.#cluster.links) if (link.revised) link.sendNumbered(numbered);
   }
 
   #dropWhile(held: Held, condition: (position: number) => boolean): void {

@@ -158,6 +158,8 @@ export const frames = {
       .u32(changes >>> 0)
       .bytes(state)
       .finish(),
+  /** It names no socket, and only takes up a position. */
+  emptyPark: (): Buffer => frames.park("/", "", { claim: 0, last: 0, changes: 0 }, Buffer.alloc(0)),
   adopt: (conn: number, namespace: string, pid: string) => w.begin(110).u64(conn).str(namespace).str(pid).finish(),
   profile: (profile: Profile) => w.begin(111).json(profile).finish(),
   drain: (conn: number) => w.begin(112).u64(conn).finish(),

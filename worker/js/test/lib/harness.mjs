@@ -49,11 +49,12 @@ export function next(emitter, event) {
 }
 
 /** Starts a cluster for the tests of the enclosing suite. The returned array holds its nodes while they run. */
-export function sharedNodes(size, settings = "", apiKey = undefined) {
+export function sharedNodes(size, settings = "", apiKey = undefined, environment = {}) {
   const nodes = [];
   let cluster;
   before(async () => {
-    cluster = await startCluster(size, ["--config", saved(SETTINGS + settings)], {}, undefined, undefined, apiKey);
+    const flags = ["--config", saved(SETTINGS + settings)];
+    cluster = await startCluster(size, flags, environment, undefined, undefined, apiKey);
     nodes.push(...cluster.nodes);
   });
   afterEach(cleanUp);

@@ -48,6 +48,7 @@ class Links:
         self._shared = 0
         self._visible = 0
         self._published = 0
+        self._emitted = 0
         self._backlog = Backlog(options.max_buffer)
         # The links on which the node has listed the cluster, and no `SYNC` for the backlog awaits its reply.
         self._confirmable: set[Link] = set()
@@ -73,6 +74,9 @@ class Links:
         profile: Json | None = None,
         closing: bool = False,
     ) -> Link:
+        if self._emitted > self._shared:
+            # A node delivers a resent `EMIT` only if an operation for all nodes follows it. This one names no socket.
+            self.send_park(_outgoing.park("/", "", 0, 0, 0, b""))
         hello = {
             "id": self.id,
             "name": self._options.name,
@@ -200,7 +204,7 @@ class Links:
 
     def send_one(self, link: Link, frame: bytes) -> int:
         """Sends an `EMIT`, and returns its position."""
-        self._position += 1
+        self._emitted = self._position = self._position + 1
         self._backlog.keep(self._position, frame, shared=False, visible=False)
         link.send(_outgoing.position(self._position) + frame)
         return self._position

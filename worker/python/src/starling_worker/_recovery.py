@@ -25,7 +25,7 @@ _EARLY_BYTES = 64 << 20
 
 
 class Recovery:
-    """The caller holds the worker's lock. A socket that is not recoverable gets plain writes."""
+    """The caller holds the worker's lock. A socket that can neither recover nor resume gets plain writes."""
 
     def __init__(self, links: Links) -> None:
         self._links = links
@@ -38,6 +38,9 @@ class Recovery:
         is_pending = socket.admission is Admission.PENDING
         if session and is_pending and not socket.restoring:
             self._delay(connection, session, packet, has_ack)
+        elif session is None and connection.link.resumes and connection.link.continues and not (is_pending or has_ack):
+            # The socket outlives its link, so the event must be kept for the next one.
+            self._links.send_one(connection.link, _outgoing.emit(connection.conn, socket.sid, 0, packet))
         elif session is None or has_ack:
             connection.link.send(_outgoing.write(connection.conn, packet))
         elif is_pending or session.parked or connection.released:

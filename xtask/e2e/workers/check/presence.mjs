@@ -3,7 +3,7 @@
 // record.presence  {offlineAfter, events: [{user, online, source, at}], comparisons: [{at, missing, extra}], visitors}, where a visitor
 //                  is like a client, one for each tab. It is absent if the trial has no presence
 
-import { indexBy } from "./record.mjs";
+import { LINK_ENDS, indexBy } from "./record.mjs";
 
 /** How long after a crash or a freeze the nodes may still repeat events. */
 const REPEATS_MS = 15_000;
@@ -21,7 +21,7 @@ function* absences(tabs) {
 /** Whether a process has crashed or frozen since the list was last compared, so that any event may be true or repeated. */
 function isAfterFailure({ faults, presence: { comparisons } }, time) {
   const since = Math.min(comparisons.findLast(({ at }) => at <= time)?.at ?? -Infinity, time - REPEATS_MS);
-  return faults.some(({ kind, from, to }) => ["kill", "freeze"].includes(kind) && from <= time && to >= since);
+  return faults.some(({ kind, from, to }) => [...LINK_ENDS, "freeze"].includes(kind) && from <= time && to >= since);
 }
 
 export function* presence(record) {

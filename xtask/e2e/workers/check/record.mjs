@@ -4,7 +4,8 @@
 // routed     whether the nodes have `route_by`; a client's group is then its key
 // inFlight   how long an event may be on its way; a fault may destroy what was sent this long before it
 // steps      {name, from, double, mixed, released}; a step lasts until the next one starts
-// faults     {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client
+// faults     {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client; unlink or isolate of a
+//            worker, which loses one link or all
 // additions  {target, from}: a worker begins to link
 // newcomers  {at, nodes, workers, total, refused}: new clients that arrived while one of the workers was broken
 // lags       {from, to}: the clients' process did not run
@@ -19,6 +20,9 @@
 
 /** How long after a worker's start its keys may still move to it. */
 const KEYS_MOVE_MS = 15_000;
+
+/** The faults that end a worker's link without notice, so that the packets of its own clients can be lost on the way. */
+export const LINK_ENDS = ["kill", "unlink", "isolate"];
 
 /** Returns a function from a key to the items that have it. */
 export function indexBy(items, keyOf) {
@@ -58,7 +62,7 @@ export function indexed(record) {
     const { node, endedAt, reason } = connection;
     if (endedAt === undefined || reason === "io client disconnect" || stepAt(endedAt).released) return false;
     const causes = causesOfEnd(client, connection);
-    const hasFailed = (target) => isHit(target, ["kill", "freeze", "drop"], endedAt);
+    const hasFailed = (target) => isHit(target, [...LINK_ENDS, "freeze", "drop"], endedAt);
     const isPlanned = ({ kind }) => kind === "stop" || kind === "move";
     return causes.length > 0 && causes.every(isPlanned) && ![client.name, node, lastWorkerOf(client, connection)].some(hasFailed);
   };

@@ -1,7 +1,7 @@
 // Checks the requests of a client: each is handled once and in order, and is acknowledged. A graceful close may cost
 // the pending acks, but no request that the client has written.
 
-import { indexBy } from "./record.mjs";
+import { LINK_ENDS, indexBy } from "./record.mjs";
 
 /** After a close, a node waits 500 ms for a polling client's last request, and 2 s for a WebSocket's. Some of that is left for the network. */
 const LAG_MAX_MS = { polling: 300, websocket: 1500 };
@@ -27,7 +27,7 @@ export function* requests(record, client) {
       if (ack !== undefined && ack !== n) yield violation("wrong-ack", `got the ack of ${ack}`);
       if (ack !== undefined) continue;
       const isReliable = (handled?.at ?? at) < record.reliableUntil(connection);
-      if (handled && isReliable && !record.isHit(handled.source, ["kill"], handled.at)) yield violation("no-ack", `was handled by ${where(handled)}`);
+      if (handled && isReliable && !record.isHit(handled.source, LINK_ENDS, handled.at)) yield violation("no-ack", `was handled by ${where(handled)}`);
       if (handled || wentToKilledWorker(record, client, connection, at)) continue;
       if (isReliable) yield violation("not-handled", "reached no handler");
       else if (isGraceful && writtenAt) yield violation("lost-at-close", `was written ${Math.round(connection.endedAt - writtenAt)} ms before the close`);
@@ -38,10 +38,11 @@ export function* requests(record, client) {
 /** Whether the node may have forwarded a request of this time to a worker before it saw that worker's link end. */
 function wentToKilledWorker(record, client, { node }, at) {
   const admissions = record.admissionsOf(client.name);
-  return admissions.some(({ source }, index) => {
-    const kill = record.faultsOf(source).find(({ kind }) => kind === "kill");
+  return admissions.some(({ source, at: admittedAt }, index) => {
     const movedAt = admissions[index + 1]?.at ?? Infinity;
-    if (!kill || movedAt < kill.from || at < kill.from - record.inFlight || at > movedAt) return false;
-    return at <= kill.to + record.inFlight / 4 || record.isHit(node, ["freeze"], at);
+    return record.faultsOf(source).some(({ kind, from, to }) => {
+      if (!LINK_ENDS.includes(kind) || admittedAt > to || movedAt < from || at < from - record.inFlight || at > movedAt) return false;
+      return at <= to + record.inFlight / 4 || record.isHit(node, ["freeze"], at);
+    });
   });
 }

@@ -1,5 +1,7 @@
 // Checks a client's disconnects and recoveries, and the state with which workers resume or recover its socket.
 
+import { LINK_ENDS } from "./record.mjs";
+
 /** How often a worker saves `data`. */
 const SAVE_MS = 1000;
 
@@ -39,7 +41,7 @@ export function* admissions(record, client) {
       yield { kind: "identity", at, text: `${source} admitted the ${previous ? "known" : "unknown"} id ${id} with recovered = ${recovered}` };
     }
     if (!recovered || !previous) continue;
-    const crash = record.faultsOf(previous.source).find(({ kind, from }) => kind === "kill" && from < at);
+    const crash = record.faultsOf(previous.source).find(({ kind, from, to }) => LINK_ENDS.includes(kind) && from < at && to >= previous.at);
     // After a recovery, the old worker may still handle requests that were on their way.
     const broken = client.connections.find((old) => old.id === id && old.endedAt > previous.at && old.endedAt < at);
     const brokenAt = broken && !record.endedGracefully(client, broken) ? (record.causeOfEnd(client, broken)?.from ?? broken.endedAt) : Infinity;
