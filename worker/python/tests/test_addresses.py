@@ -11,6 +11,7 @@ from starling_worker import Emitter, StarlingError, use_starling
 from starling_worker._application import Application
 from starling_worker._options import Options, parse_seeds
 from starling_worker._profile import Profiler
+from starling_worker._site import Site
 
 
 def dead_url():
@@ -88,4 +89,5 @@ def test_http_port_is_checked_and_sent(monkeypatch):
     with pytest.raises(ValueError, match="http_port must be a port"):
         use_starling(SERVERS[1](), dead_url(), http_port=0)
     options = Options(parse_seeds(dead_url()), None, "test", False, 1, {}, http_port=8000)
-    assert Profiler(Application.inspect(SERVERS[1]()), options, lambda: False).profile()["http_port"] == 8000
+    application = Application.inspect(SERVERS[1]())
+    assert Profiler(application, options, Site(application, options), lambda: False).profile()["http_port"] == 8000

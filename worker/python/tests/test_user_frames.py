@@ -117,7 +117,7 @@ def test_older_node_gets_no_new_frame():
     ],
 )
 def test_other_users_session_is_never_admitted(revision, handler, expected, caplog):
-    rig = serving(revision, recover=True)
+    rig, seen = serving(revision, recover=True), []
 
     @rig.on_connect()
     def connect(sid, environ):
@@ -125,15 +125,22 @@ def test_other_users_session_is_never_admitted(revision, handler, expected, capl
             rig.first.changes += 1
             rig.sio.enter_room(sid, "lobby")
             count(rig)
+        session = rig.sio.get_session(sid)
+        seen.append(dict(session))
         with contextlib.suppress(BaseException if "swallows" in handler else Exception):
-            rig.starling.identify(sid, "bob")
+            try:
+                rig.starling.identify(sid, "bob")
+            finally:
+                seen.append(session | rig.sio.get_session(sid))
         return "refuses" not in handler
 
-    state, pid = blob(_state.encode({"identity": ["ann", ""]})), packet(Packet('0{"pid":"AAAAAAAAAAAAAAAAAAAAAA"}'))
+    state = blob(_state.encode({"identity": ["ann", ""], "socketio": {"role": "admin"}}))
+    pid = packet(Packet('0{"pid":"AAAAAAAAAAAAAAAAAAAAAA"}'))
     rig.receive(
         frame(3, u64(1), document(REQUEST)), frame(19, u64(1), text("/"), text("id"), u64(4), texts([]), state, pid)
     )
     assert [kind for kind in kinds(rig.first) if kind != 91] == [ACCEPT, *expected]
+    assert seen == [{"role": "admin"}, {}]
     assert not rig.sio.manager.rooms and "exception" not in caplog.text
 
 

@@ -6,11 +6,12 @@ from collections.abc import Coroutine, Mapping, Sequence
 from ssl import SSLContext
 from typing import Any, Protocol, overload
 
-from . import _asyncio, _readiness, _supervisor, _threaded, _tls
+from . import _asyncio, _readiness, _site, _supervisor, _threaded, _tls
 from ._application import Application
 from ._asyncio import AsyncStarling
 from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
+from ._http.werkzeug import allow_in_terminal as _allow_in_terminal
 from ._jobs import Emitter
 from ._options import Options, clean_key, parse_seeds, port_option, switch_option
 from ._presence import Count, Presence, PresentUser
@@ -57,6 +58,7 @@ def use_starling(
     serve_clients: bool | None = ...,
     path: str | None = ...,
     http_port: int | None = ...,
+    require_guards: bool = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -78,6 +80,7 @@ def use_starling(
     serve_clients: bool | None = ...,
     path: str | None = ...,
     http_port: int | None = ...,
+    require_guards: bool = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -98,6 +101,7 @@ def use_starling(
     serve_clients: bool | None = None,
     path: str | None = None,
     http_port: int | None = None,
+    require_guards: bool = False,
     timeout: float | None = None,
     max_buffer: int = 256 << 20,
     environ: Mapping[str, object] | None = None,
@@ -123,9 +127,11 @@ def use_starling(
         serve_clients: Whether this worker gets clients. By default a server without handlers gets none, once the
             cluster has had a worker with handlers.
         path: The path at which clients reach this server. The nodes refuse a worker whose path differs from the
-            others'. Set it with Sanic, Tornado or a framework's mount prefix, where it cannot be detected.
+            others'. Outside `starling run`, set it with Sanic, Tornado or a framework's mount prefix.
         http_port: The port of this process's pages, for nodes with `workers.serve_http`. The default is
             `STARLING_HTTP_PORT`.
+        require_guards: Refuse a client whose handshake cannot pass through the HTTP server and its middleware,
+            because that redirects it or does not run. By default such a client is admitted with a warning.
         timeout: How many seconds to wait for the first link. By default there is no limit.
         max_buffer: How many bytes of output may wait for one node before the worker ends that link.
         environ: Further entries for the environ of every connection.
@@ -152,16 +158,26 @@ def use_starling(
         recover=switch_option("STARLING_RECOVER", recover),
         recovery_window=recovery_window,
         supervised=supervised,
+        require_guards=require_guards,
     )
     ready_port = port_option("STARLING_READY_PORT")
     application = Application.inspect(sio, path)
     worker = Worker(application, options, timeout)
-    if supervised:
-        try:
-            _supervisor.attach(worker, options.http_port)
-        except BaseException:
-            worker.abandon_start()
-            raise
-    if ready_port:
-        _readiness.Probe(ready_port, worker.is_ready, worker.stopped.done).start()
-    return _asyncio.start(worker) if application.server.is_asyncio_based() else _threaded.start(worker)
+    if supervised and sio is not application.server:
+        _allow_in_terminal(sio)
+
+    def announce(worker: Worker) -> None:
+        if supervised:
+            try:
+                _supervisor.attach(worker)
+            except BaseException:
+                worker.abandon_start()
+                raise
+        if ready_port:
+            _readiness.Probe(ready_port, worker.is_ready, worker.stopped.done).start()
+
+    announce(worker)
+    return _asyncio.start(worker) if application.server.is_asyncio_based() else _threaded.start(worker, announce)
+
+
+_site.prepare_command()

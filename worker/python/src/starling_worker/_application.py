@@ -22,6 +22,12 @@ _SEAMS = (
     "packet_class",
     "reason",
     "eio._cors_allowed_origins",
+    "eio._cors_headers",
+    "eio._generate_sid_cookie",
+    "eio._handle_connect",
+    "eio._ok",
+    "eio._trigger_event",
+    "eio._unauthorized",
     "eio.generate_id",
     "eio.sockets",
     "eio.transports",
@@ -70,7 +76,6 @@ class Application:
             ("ping_timeout", eio.ping_timeout, node["ping_timeout_ms"] / 1000),
             ("max_http_buffer_size", eio.max_http_buffer_size, node["max_payload"]),
             ("allow_upgrades", eio.allow_upgrades and "websocket" in eio.transports, True),
-            ("cookie", eio.cookie, None),
         ]
         origins = eio.cors_allowed_origins
         if origins and not callable(origins):

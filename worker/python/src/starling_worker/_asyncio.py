@@ -151,10 +151,11 @@ class AsyncStarling:
         """
         if not self._worker.lock.inherited:
             self._worker.stop(window)
-            await self.wait()
+            await asyncio.wrap_future(self._worker.stopped)
 
     async def wait(self) -> None:
         """Waits until the worker has closed. This keeps a process without a web server running."""
+        self._worker.site.note_waiting()
         await asyncio.wrap_future(self._worker.stopped)
 
     async def _query(self, query: Query, room: Hashable) -> Json:
@@ -201,6 +202,7 @@ async def _tick(worker: Worker) -> None:
             if worker.is_ready() and worker.sockets.connections:
                 log.warning("The event loop ended without `await starling.close()`: client events may be lost")
             raise
+        worker.update_site()
         _advance(worker, worker.tick())
 
 

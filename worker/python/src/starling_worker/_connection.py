@@ -13,7 +13,7 @@ from ._identity import Identity
 from ._incoming import Closed, Data, Disconnected, Moved, Open, Release, Restore, Verify
 from ._keys import Hold
 from ._link import Link
-from ._wire import Packet
+from ._wire import Json, Packet
 
 Queued = Open | Data | Restore | Verify | Disconnected | Closed | Moved
 
@@ -138,6 +138,10 @@ class Connection:
     next_recoverable: Recoverable | None = None
     """The session of the socket that the current CONNECT packet creates."""
     cookie_session: CookieSession | None = None
+    unchecked: Json | None = None
+    """The handshake of a connection that has moved here, until its first socket shows whether middleware must run."""
+    additions: str | None = None
+    """What HTTP middleware has changed in the request, if that can be saved."""
     environ_size: int = 0
     """The number of entries in the environ after the last connect handler."""
     holds: Sequence[tuple[str, Hold]] = ()

@@ -5,7 +5,6 @@ own context, so a context variable that one of its handlers sets never reaches a
 """
 
 import time
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
@@ -13,6 +12,7 @@ from typing import Any, NamedTuple
 from . import _outgoing
 from ._connection import Connection, Queued, Scope
 from ._endings import Endings
+from ._guards import Guards
 from ._incoming import (
     Cause,
     Claim,
@@ -59,10 +59,10 @@ class _Eviction(NamedTuple):
 
 
 class Dispatcher:
-    def __init__(self, server: Any, links: Links, sockets: Sockets, environ: Mapping[str, object]) -> None:
+    def __init__(self, server: Any, links: Links, sockets: Sockets, guards: Guards) -> None:
         self._keys = Keys()
         self.endings = Endings(self._keys)
-        self.steps = Steps(server, sockets, self.endings, environ)
+        self.steps = Steps(server, sockets, self.endings, guards)
         self._server = server
         self._sockets = sockets
         self._lock = sockets.lock

@@ -3,13 +3,38 @@
 import io
 import sys
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import parse_qs, unquote
 
 from ._wire import Json
 
 RESUMED = "starling.resumed"
 RECOVERED = "starling.recovered"
 TRIAL = "starling.trial"
+SCOPE = "asgi.scope"
+AIOHTTP = "aiohttp.request"
+# Identifies a replayed handshake when it arrives in Engine.IO.
+TICKET_HEADER = "starling-ticket"
+TICKET = "HTTP_STARLING_TICKET"
+
+# Engine.IO's drivers for asyncio have constants for these.
+_ADDRESSES = ("REMOTE_ADDR", "SERVER_NAME", "SERVER_PORT", "wsgi.url_scheme")
+# These would keep an ended request's buffers in memory.
+_STREAMS = ("asgi.receive", "asgi.send", "wsgi.input", "wsgi.early_hints", "eventlet.input")
+
+
+def opens_websocket(request: Json) -> bool:
+    """After a move, the request's `transport` is the current one, and no longer that of the handshake."""
+    return parse_qs(str(request["url"]).partition("?")[2]).get("transport", [""])[0] == "websocket"
+
+
+def merge_arrived(built: dict[str, Any], arrived: dict[str, Any], has_peer: bool) -> dict[str, Any]:
+    """The environ of a request that has passed through the server. A header that middleware has removed stays so."""
+    dropped = {TICKET, *_STREAMS, *(() if has_peer else _ADDRESSES)}
+    environ = {key: value for key, value in built.items() if not key.startswith("HTTP_")}
+    environ.update((key, value) for key, value in arrived.items() if key not in dropped)
+    if scope := environ.get(SCOPE):
+        environ[SCOPE] = {**scope, "headers": [each for each in scope["headers"] if each[0] != TICKET_HEADER.encode()]}
+    return environ
 
 
 def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
@@ -52,8 +77,8 @@ def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
         "wsgi.run_once": False,
     }
     if async_mode == "asgi":
-        websocket = request["transport"] == "websocket"
-        environ["asgi.scope"] = {
+        websocket = opens_websocket(request)
+        environ[SCOPE] = {
             "type": "websocket" if websocket else "http",
             "asgi": {"version": "3.0"},
             "http_version": "1.1",

@@ -95,6 +95,7 @@ class Options:
     http_port: int | None = field(default=None, kw_only=True)
     supervised: bool = field(default=False, kw_only=True)
     recover: bool = field(default=False, kw_only=True)
+    require_guards: bool = field(default=False, kw_only=True)
     recovery_window: float = field(default=120, kw_only=True)
 
     def __post_init__(self) -> None:

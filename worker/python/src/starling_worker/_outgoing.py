@@ -40,12 +40,12 @@ def profile(details: Json) -> bytes:
     return frame(111, document(details))
 
 
-def accept(conn: int) -> bytes:
-    return frame(66, u64(conn), document({"headers": []}))
+def accept(conn: int, headers: Collection[tuple[str, str]]) -> bytes:
+    return frame(66, u64(conn), document({"headers": headers}))
 
 
-def refuse(conn: int, status: int, body: str) -> bytes:
-    return frame(67, u64(conn), document({"status": status, "headers": [["Content-Type", "text/plain"]], "body": body}))
+def refuse(conn: int, status: int, headers: Collection[tuple[str, str]], body: str) -> bytes:
+    return frame(67, u64(conn), document({"status": status, "headers": headers, "body": body}))
 
 
 def write(conn: int, message: Packet) -> bytes:

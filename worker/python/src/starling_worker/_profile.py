@@ -8,10 +8,11 @@ from weakref import WeakKeyDictionary
 from . import _outgoing
 from ._application import Application
 from ._convert import as_list
+from ._http import peer, ports
 from ._link import Link
-from ._mounts import mounted_path
 from ._notices import Notices
 from ._options import Options
+from ._site import Role, Site
 from ._wire import Json
 
 # An application may add handlers, and mount the server on a path, a little after it has linked.
@@ -27,15 +28,15 @@ _UNKNOWN_PATH = (
 
 
 class Profiler:
-    def __init__(self, application: Application, options: Options, has_status_handlers: Callable[[], bool]) -> None:
-        self.on_path: Callable[[], None] = lambda: None
+    def __init__(
+        self, application: Application, options: Options, site: Site, has_status_handlers: Callable[[], bool]
+    ) -> None:
         self._application = application
         self._has_status_handlers = has_status_handlers
         self._is_supervised = options.supervised
         self._server = application.server
         self._clients = options.serve_clients
-        self._http_port = options.http_port
-        self._path = application.path or mounted_path(self._server)
+        self._site = site
         self._node_path: str | None = None
         self._guarded = False
         self._serving_since: float | None = None
@@ -45,19 +46,30 @@ class Profiler:
 
     def profile(self) -> Json:
         handlers = bool(self._server.handlers or self._server.namespace_handlers)
-        profile = {"handlers": handlers, "path": self._path, "clients": self._clients, "guarded": self._guarded}
+        site = self._site
+        if site.role is Role.JOB:
+            return {"handlers": False, "clients": False, "guarded": self._guarded}
+        profile: Json = {"handlers": handlers, "path": site.path, "clients": self._clients, "guarded": self._guarded}
         if self._has_status_handlers():
             profile["presence"] = True
-        return profile | ({"http_port": self._http_port} if self._http_port else {})
+        if self._is_supervised and site.replays:
+            profile["replays"] = True
+        if self._is_supervised and site.has_peer:
+            profile["peer_token"] = peer.TOKEN
+        return profile | ({"http_port": site.http_port} if site.http_port else {})
 
     def settings(self) -> Json:
-        """What the node of `starling run` adopts. The worker itself applies a function that checks origins."""
+        """What the node of `starling run` adopts. It uses `origins` only while a worker replays no handshakes."""
         eio = self._server.eio
         origins = eio.cors_allowed_origins
-        if origins is not None:
-            origins = ["*"] if callable(origins) or not origins else as_list(origins)
+        # The worker applies a function itself. An empty list turns Engine.IO's check off.
+        origins = [] if origins is None else ["*"] if callable(origins) or origins == [] else as_list(origins)
+        transports = {} if len(eio.transports) > 1 else {"transports": list(eio.transports)}
+        own = {"own": ports.requested()} if ports.can_move() and self._site.role is Role.SERVING else {}
         return {
-            "path": self._path and "/" + self._path.strip("/"),
+            **transports,
+            **own,
+            "path": self._site.path and "/" + self._site.path.strip("/"),
             "origins": origins,
             "max_payload": int(min(eio.max_http_buffer_size, 2**53)),
             "ping_interval_ms": round(eio.ping_interval * 1000),
@@ -84,26 +96,24 @@ class Profiler:
         self._serving_since = self._serving_since or time.monotonic()
         if not self._is_set_up and time.monotonic() > self._serving_since + _SETUP_SECONDS:
             self._is_set_up = True
-            if self._path is None:
-                self._path = mounted_path(self._server)
-                if self._path:
-                    self.on_path()
+            self._site.search_mounts()
             self._compare_paths()
             # Without any web framework, python-socketio still selects one of these modes.
-            if self._path is None and self._server.async_mode in sys.modules.keys() & {"sanic", "tornado"}:
+            is_hidden = self._server.async_mode in sys.modules.keys() & {"sanic", "tornado"}
+            if is_hidden and self._site.path is None and not self._is_supervised:
                 self._notices.once(_UNKNOWN_PATH)
         profile = self.profile()
         for link in links:
             if self._sent.get(link) != profile:
                 self._sent[link] = profile
                 link.send_revised(_outgoing.profile(profile))
-        if self._is_set_up and self._guarded and self._clients is None and not profile["handlers"]:
+        if self._is_set_up and self._guarded and profile["clients"] is None and not profile["handlers"]:
             self._notices.once(_NO_CLIENTS)
 
     def _compare_paths(self) -> None:
-        if self._path is None or self._node_path is None:
+        if self._site.path is None or self._node_path is None:
             return
-        ours, theirs = self._path.strip("/"), self._node_path.strip("/")
+        ours, theirs = self._site.path.strip("/"), self._node_path.strip("/")
         if ours != theirs:
             self._notices.once(
                 f"A setting differs from that of a node: path is {ours!r} here and {theirs!r} on the node. "

@@ -16,6 +16,7 @@ from ._connection import Admission, Connection, Socket, current_stand_in, releas
 from ._environ import TRIAL
 from ._incoming import Restore, Verify
 from ._notices import Notices
+from ._sessions import saved_additions
 from ._sockets import Sockets
 from ._steps import MOVE_REASON, Call, Calls, Steps
 
@@ -32,10 +33,15 @@ class Restorer:
         sockets = self._sockets
         if connection.stand_in:
             current_stand_in.set(connection)
+        additions = saved_additions(frame) if connection.unchecked else None
+        is_open = yield from self._steps.open_moved(connection, additions)
         # The socket can return to this worker before its disconnect handler has finished.
         yield from self._steps.wait_while(lambda: sockets.is_taken(frame.sid, frame.namespace))
         with self._lock:
             if connection.closing:
+                return
+            if not is_open:
+                self._fail(connection, frame, "the application has refused its handshake")
                 return
             if sockets.is_taken(frame.sid, frame.namespace):
                 self._fail(connection, frame, "the handlers of its previous socket are still running")
@@ -58,7 +64,7 @@ class Restorer:
     def verify(self, connection: Connection, frame: Verify) -> Calls:
         """The stand-in has its own id and environ, so its handlers change neither the session nor the connection."""
         steps, link, user = self._steps, connection.link, ""
-        if not connection.closing:
+        if (yield from steps.open_moved(connection)) and not connection.closing:
             trial = Connection(link, connection.conn, steps.random_id(), connection.upgraded, stand_in=True)
             with self._lock:
                 environ = _flask_session.copy_environ(self._server.environ.get(connection.eio_sid, {}))

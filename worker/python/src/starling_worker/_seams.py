@@ -7,6 +7,7 @@ from typing import Any
 import socketio
 
 from ._application import Application
+from ._arrivals import Arrivals
 from ._dispatch import Dispatcher
 from ._emitter import Emitter
 from ._errors import StarlingError
@@ -26,6 +27,7 @@ def install(
     emitter: Emitter,
     in_child: Callable[[], Operations],
     dispatcher: Dispatcher,
+    arrivals: Arrivals,
     on_test_client: Callable[[], None],
 ) -> Callable[[], None]:
     """Returns a function that restores the server. After a test client has attached, the server is a stock one."""
@@ -53,7 +55,8 @@ def install(
         (server, "packet_class", packet_class),
         (server, "_send_packet", send_packet if is_async else sockets.send_packet),
         (server.eio, "generate_id", dispatcher.steps.generate_id),
-        (server.eio, "handlers", {**server.eio.handlers, "connect": _refuse_direct_client}),
+        (server.eio, "_handle_connect", arrivals.handle_connect_async if is_async else arrivals.handle_connect),
+        (server.eio, "_cors_allowed_origins", arrivals.cors_allowed_origins),
         (server, "start_background_task", Handlers(server, sockets, dispatcher.endings).start_background_task),
     ]
     originals = [(owner, name, getattr(owner, name)) for owner, name, _ in changes]
@@ -103,8 +106,3 @@ def forbid_late_connect_handlers(server: Any) -> None:
 def _assign(changes: list[tuple[Any, str, Any]]) -> None:
     for owner, name, value in changes:
         setattr(owner, name, value)
-
-
-def _refuse_direct_client(_eio_sid: str, _environ: object) -> str:
-    """A client of the application's own port would miss every broadcast, so Engine.IO replies 401 with this text."""
-    return "This server runs behind Starling. Connect to a Starling node."

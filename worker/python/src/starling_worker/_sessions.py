@@ -18,6 +18,14 @@ def is_saved(connection: Connection) -> bool:
     return connection.link.resumes or connection.link.recovers
 
 
+def saved_additions(frame: Restore) -> str | None:
+    """A recovering client has a new handshake, for which the result of the old one does not count."""
+    try:
+        return None if frame.recovers else _state.decode(frame.state).get("request")
+    except ValueError:
+        return None
+
+
 class Sessions:
     """The caller holds the worker's lock, except for `touch`: waiting for the lock would reorder handler threads."""
 
@@ -64,6 +72,8 @@ class Sessions:
             saved["flask"] = dict(flask)
         if connection.cookie_session:
             saved["cookie"] = connection.cookie_session.digests
+        if connection.additions is not None:
+            saved["request"] = connection.additions
         if socket.recoverable:
             saved["claim"] = socket.recoverable.claim
         if socket.identity:
@@ -89,6 +99,16 @@ class Sessions:
         connection.sessions[frame.namespace] = saved.get("socketio", {})
         connection.saved_identity = Identity(*saved["identity"]) if "identity" in saved else None
         return claim
+
+    def empty(self, socket: Socket) -> None:
+        """Removes another user's data, also from a session to which the connect handler already has a reference."""
+        connection = socket.connection
+        sessions = [connection.sessions.pop(socket.namespace, None)]
+        if len(connection.sockets) == 1:
+            sessions.append(self._server.environ.get(connection.eio_sid, {}).pop(_flask_session.COPY, None))
+        for session in sessions:
+            if isinstance(session, dict | list | set):
+                session.clear()
 
     def undo_restore(self, connection: Connection, namespace: str) -> None:
         """After a refusal the client can connect on the same transport again, perhaps as another user."""

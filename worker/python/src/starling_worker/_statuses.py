@@ -63,6 +63,9 @@ class Statuses:
     def has_handlers(self) -> bool:
         return any(self._handlers.values())
 
+    def copy_handlers(self, other: "Statuses") -> None:
+        self._handlers = other._handlers
+
     def is_busy(self) -> bool:
         """Whether a handler is running, or a node may still accept a report."""
         return bool(self._next or (self._reports and self._receivers()))

@@ -5,7 +5,7 @@ awaits it, without the lock.
 """
 
 import time
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
@@ -21,10 +21,12 @@ from ._connection import (
 )
 from ._endings import Endings
 from ._engine import AsyncEngineSocket, EngineSocket
-from ._environ import RECOVERED, RESUMED, TRIAL, build_environ
+from ._environ import RECOVERED, RESUMED, TRIAL
+from ._guards import Accepted, Guards
 from ._identity import Declined
 from ._incoming import Data
 from ._private_id import new_private_id, split_private_id
+from ._replay import Response
 from ._sessions import is_saved
 from ._sockets import Sockets
 from ._wire import Json, Packet
@@ -65,13 +67,13 @@ def _until_declined() -> Iterator[None]:
 
 
 class Steps:
-    def __init__(self, server: Any, sockets: Sockets, endings: Endings, environ: Mapping[str, object]) -> None:
+    def __init__(self, server: Any, sockets: Sockets, endings: Endings, guards: Guards) -> None:
         self.random_id: Callable[[], str] = server.eio.generate_id
         self._server = server
         self._sockets = sockets
         self._lock = sockets.lock
         self._endings = endings
-        self._environ = environ
+        self._guards = guards
 
     def generate_id(self) -> str:
         """Replaces `eio.generate_id`, so that a new socket gets the id that its node has reserved."""
@@ -80,39 +82,66 @@ class Steps:
         return sid or self.random_id()
 
     def handshake(self, connection: Connection, request: Json) -> Calls:
-        server = self._server
-        environ: dict[str, Any] = {}
-        # This refusal stands if the check raises an exception.
-        refusal: str | None = "Bad Request"
-
-        def check() -> None:
-            nonlocal refusal
-            environ.update(build_environ(request, server.async_mode), **self._environ)
-            environ[TRIAL] = connection.stand_in
-            refusal = self._refusal(environ, request["transport"])
-            if not refusal and _flask_session.APP in environ and is_saved(connection):
-                connection.cookie_session = _flask_session.CookieSession(environ)
-
-        yield check
-        if refusal:
+        if request.get("resumed"):
+            connection.unchecked, frame = request, _outgoing.accept(connection.conn, [])
+        elif isinstance(verdict := (yield from self._open(connection, request, None)), Accepted):
+            frame = _outgoing.accept(connection.conn, verdict.headers)
+        else:
             with self._lock:
-                connection.link.send(_outgoing.refuse(connection.conn, 400, f'"{refusal}"'))
+                connection.link.send(_outgoing.refuse(connection.conn, verdict.status, verdict.headers, verdict.body))
                 self.forget(connection)
             return
-        yield self.register(connection, environ)
         with self._lock:
-            connection.link.send(_outgoing.accept(connection.conn))
+            connection.link.send(frame)
 
-    def register(self, connection: Connection, environ: dict[str, Any]) -> Call:
-        """Returns the call that gives the connection to the server."""
+    def open_moved(self, connection: Connection, additions: str | None = None) -> Generator[Call, None, bool]:
+        """Completes the handshake of a connection that has moved here. Returns false if the application refuses it."""
+        request, connection.unchecked = connection.unchecked, None
+        if request and not connection.closing:
+            yield from self._open(connection, request, additions)
+        return connection.eio_sid in self._server.environ
+
+    def _open(
+        self, connection: Connection, request: Json, additions: str | None
+    ) -> Generator[Call, None, Accepted | Response]:
+        verdict = yield from self._guards.check(connection, request, additions)
+        if isinstance(verdict, Response):
+            return verdict
+        environ, connection.additions = verdict.environ | {TRIAL: connection.stand_in}, verdict.additions
+        if _flask_session.APP in environ and is_saved(connection):
+            yield lambda: setattr(connection, "cookie_session", _flask_session.CookieSession(environ))
+            if connection.cookie_session is None:
+                return Response.text(400, '"Bad Request"')
+        self._add_engine_socket(connection)
+        # An application can replace Engine.IO's connect handler, and refuse a client there.
+        connect, results = partial(self._server.eio._trigger_event, "connect", connection.eio_sid, environ), [False]
+
+        async def connect_async() -> None:
+            results.append(await connect())
+
+        yield connect_async if self._server.is_asyncio_based() else lambda: results.append(connect())
+        if results[-1] is None or results[-1] is True:
+            return verdict
+        self._server.environ.pop(connection.eio_sid, None)
+        refusal = self._server.eio._unauthorized(results[-1] or None)
+        return Response(401, refusal["headers"] + verdict.headers, refusal["response"].decode())
+
+    def _add_engine_socket(self, connection: Connection) -> None:
         engine_socket = AsyncEngineSocket if self._server.is_asyncio_based() else EngineSocket
         self._server.eio.sockets[connection.eio_sid] = engine_socket(self._server, connection, self._sockets)
+
+    def register(self, connection: Connection, environ: dict[str, Any]) -> Call:
+        """Returns the call that gives a stand-in connection to the server."""
+        self._add_engine_socket(connection)
         return partial(self._server._handle_eio_connect, connection.eio_sid, environ)
 
     def deliver(self, connection: Connection, frame: Data) -> Calls:
         server, eio_sid = self._server, connection.eio_sid
         if connection.closing:
             pass
+        elif frame.reserved_sid and not (yield from self.open_moved(connection)):
+            with self._lock:
+                connection.link.send(_outgoing.close(connection.conn))
         elif frame.reserved_sid:
             yield from self.connect(
                 connection, frame.reserved_sid, frame.packet, 0 if connection.link.recovers else None
@@ -203,12 +232,3 @@ class Steps:
         connection.closing = True
         for table in (self._sockets.connections, server.eio.sockets, server.environ, server._binary_packet):
             table.pop(connection.eio_sid, None)
-
-    def _refusal(self, environ: dict[str, Any], transport: str) -> str | None:
-        """Applies the restrictions that the application has configured. The node has applied its own."""
-        eio, origin = self._server.eio, environ.get("HTTP_ORIGIN")
-        if origin and eio.cors_allowed_origins:
-            allowed = eio._cors_allowed_origins(environ)
-            if allowed is not None and origin not in allowed:
-                return "Not an accepted origin."
-        return None if transport in eio.transports else "Invalid transport"

@@ -8,32 +8,37 @@ import contextlib
 import json
 import os
 import socket
-import time
 from collections.abc import Callable
 
 from . import _forks
 from ._errors import StarlingError
+from ._site import Role
 from ._wire import Json
 from ._worker import Worker
 
 _REPLY_SECONDS = 30
-_POLL_SECONDS = 0.05
 _MAX_LINE = 4 << 10
-_LOOPBACK = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 def is_supervised() -> bool:
     return bool(os.environ.get("STARLING_RUN"))
 
 
-def attach(worker: Worker, http_port: int | None) -> None:
-    """Blocks until the node has the application's settings. The worker reports itself ready once its pages listen."""
-    supervisor = _Supervisor(worker.id, worker.profiler.settings())
-    worker.profiler.on_path = lambda: supervisor.send_settings(worker.profiler.settings())
-    _forks.spawn(supervisor.serve, lambda window: worker.drain(window).result())
-    if http_port:
-        worker.hold_ready()
-        _forks.spawn(_wait_for_pages, worker, http_port)
+def attach(worker: Worker) -> None:
+    """Blocks until the node has the application's settings. A process that gets no clients sends none."""
+    supervisor: _Supervisor | None = None
+
+    def announce() -> None:
+        nonlocal supervisor
+        if worker.site.role is Role.JOB:
+            return
+        if supervisor is None:
+            supervisor = _Supervisor(worker.id, worker.profiler.settings())
+            _forks.spawn(supervisor.serve, lambda window: worker.drain(window).result())
+        supervisor.send_settings(worker.profiler.settings())
+
+    announce()
+    worker.on_update = announce
 
 
 class _Supervisor:
@@ -41,6 +46,7 @@ class _Supervisor:
         """Blocks until the supervisor has accepted the settings."""
         port, _, self._token = os.environ["STARLING_RUN"].partition(":")
         self._worker_id = worker_id
+        self._settings: Json | None = None
         try:
             self._stream = socket.create_connection(("127.0.0.1", int(port)), _REPLY_SECONDS)
             self._lines = self._stream.makefile("rb")
@@ -54,7 +60,9 @@ class _Supervisor:
         self._stream.settimeout(None)
 
     def send_settings(self, settings: Json) -> None:
-        self._send(json.dumps({"token": self._token, "worker": self._worker_id, "settings": settings}))
+        if settings != self._settings:
+            self._settings = settings
+            self._send(json.dumps({"token": self._token, "worker": self._worker_id, "settings": settings}))
 
     def serve(self, drain: Callable[[float], None]) -> None:
         """Calls `drain` with the window in seconds. The connection stays open until the process ends."""
@@ -69,12 +77,3 @@ class _Supervisor:
         # The supervisor has ended, and the process ends with it.
         with contextlib.suppress(OSError):
             self._stream.sendall(f"{line}\n".encode())
-
-
-def _wait_for_pages(worker: Worker, port: int) -> None:
-    host = os.environ.get("STARLING_HTTP_HOST", "").strip("[]")
-    while not worker.stopped.done():
-        with contextlib.suppress(OSError), socket.create_connection((_LOOPBACK.get(host, host), port), 1):
-            worker.release_ready()
-            return
-        time.sleep(_POLL_SECONDS)

@@ -15,6 +15,7 @@ from typing import overload
 from . import _forks, _reloader, _signals, _users
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
+from ._http import gunicorn
 from ._identity import parse_identity
 from ._link import LAZY_SECONDS, TICK_SECONDS, Link
 from ._presence import (
@@ -151,10 +152,11 @@ class Starling:
         """
         if not self._worker.lock.inherited:
             self._worker.stop(window)
-            self.wait()
+            _wait(self._worker.stopped)
 
     def wait(self) -> None:
         """Blocks until the worker has closed. This keeps a process without a web server running."""
+        self._worker.site.note_waiting()
         _wait(self._worker.stopped)
 
     def _query(self, query: Query, room: Hashable) -> Json:
@@ -163,7 +165,26 @@ class Starling:
         return self._worker.query(query, room).result()
 
 
-def start(worker: Worker) -> Starling:
+def start(worker: Worker, announce: Callable[[Worker], None]) -> Starling:
+    """`announce` is for the further workers that Gunicorn's children get if their parent has loaded the application."""
+    _start(worker)
+    starling = Starling(worker)
+
+    def start_in_child() -> None:
+        if not worker.stopped.done():
+            starling._worker = worker.for_child()
+            announce(starling._worker)
+            _start(starling._worker)
+            starling._worker.serve()
+
+    gunicorn.on_preload(worker.site.become_job, start_in_child)
+    cancel = _reloader.close_in_watcher(partial(starling.close, window=0))
+    worker.stopped.add_done_callback(lambda _: cancel())
+    worker.serve()
+    return starling
+
+
+def _start(worker: Worker) -> None:
     _forks.spawn(_tick, worker)
     try:
         futures.wait([worker.started], _signals.AFTER_SECONDS)
@@ -177,11 +198,6 @@ def start(worker: Worker) -> Starling:
     if multiprocessing.parent_process():
         # Such a child ends without running the handlers of `atexit`.
         multiprocessing.util.Finalize(None, flush, exitpriority=0)
-    starling = Starling(worker)
-    cancel = _reloader.close_in_watcher(partial(starling.close, window=0))
-    worker.stopped.add_done_callback(lambda _: cancel())
-    worker.serve()
-    return starling
 
 
 def _wait(future: "futures.Future[None]") -> None:
@@ -217,6 +233,7 @@ def _tick(worker: Worker) -> None:
     _advance(worker, [])
     while not worker.stopped.done():
         time.sleep(TICK_SECONDS)
+        worker.update_site()
         _advance(worker, worker.tick())
 
 

@@ -23,6 +23,7 @@ def identify(sockets: Sockets, sid: str, namespace: str, identity: Identity) -> 
                 identity = saved
             elif identity.user != saved.user:
                 connection.declined = True
+                sockets.sessions.empty(socket)
                 raise Declined
         previous, socket.identity = socket.identity, identity
         if identity != previous and socket.admission is not Admission.PENDING:

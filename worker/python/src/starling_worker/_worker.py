@@ -3,8 +3,10 @@
 One lock guards all state, including that of the links and sockets.
 """
 
+import dataclasses
 import logging
 import math
+import os
 import time
 from collections.abc import Callable, Hashable, Iterable
 from concurrent.futures import Future
@@ -18,6 +20,7 @@ from ._discovery import WRONG_NODE, Discovery
 from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
+from ._guards import Guards
 from ._history import check_position, replacement
 from ._incoming import (
     Ack,
@@ -47,6 +50,7 @@ from ._queries import Queries
 from ._requests import new_future
 from ._seeds import SeedFailures
 from ._sender import TIMEOUT_SECONDS, Sender
+from ._site import Role, Site
 from ._sockets import Sockets
 from ._statuses import Statuses
 from ._wire import Json
@@ -80,13 +84,13 @@ class Worker:
         self.application = application
         self._links = Links(options)
         self.id = self._links.id
-        self._is_held = False
+        self.site = Site(application, options)
+        self.on_update: Callable[[], None] = lambda: None
         self._discovery = Discovery(options.seeds)
         self.dialer = Dialer(_CONNECT_SECONDS)
         self.sockets = Sockets(application.server, self._links, self.lock)
-        self._dispatcher = Dispatcher(
-            application.server, self._links, self.sockets, {**application.environ, **options.environ}
-        )
+        guards = Guards(application, options, self.site)
+        self._dispatcher = Dispatcher(application.server, self._links, self.sockets, guards)
         self._start_by = time.monotonic() + (math.inf if timeout is None else timeout)
         self._remind_at = time.monotonic() + _FIRST_REMINDER_SECONDS
         self._signalled = False
@@ -98,7 +102,7 @@ class Worker:
         self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
         self._options = options
-        self.profiler = Profiler(application, options, self.statuses.has_handlers)
+        self.profiler = Profiler(application, options, self.site, self.statuses.has_handlers)
         self._outages = Outages()
         self._notices = Notices()
         emitter = Emitter(application.server, self._links, self.sockets)
@@ -112,8 +116,11 @@ class Worker:
 
         self.child_sender = child_sender
         self._restore_server = _seams.install(
-            application, self.sockets, emitter, in_child, self._dispatcher, self._yield_to_test_client
+            application, self.sockets, emitter, in_child, self._dispatcher, guards.arrivals, self._yield_to_test_client
         )
+        self.site.start()
+        self.stopped.add_done_callback(lambda _: self.site.stop())
+        self._is_held = self.site.role is Role.STARTING
 
     def new_links(self) -> list[Link]:
         """The links that the driver must open now. It calls this after each other event, before it starts jobs."""
@@ -131,19 +138,35 @@ class Worker:
     def serve(self) -> None:
         """Lets the jobs run. The driver calls this once, after `started`."""
         with self.lock:
+            self.site.note_serving()
             _seams.forbid_late_connect_handlers(self.application.server)
             self.profiler.send_changes(self._links)
             self._release_jobs()
             self._send_ready(self._links)
 
-    def hold_ready(self) -> None:
-        """Delays `READY` until `release_ready`."""
-        self._is_held = True
-
-    def release_ready(self) -> None:
+    def update_site(self) -> None:
+        """Sends `READY` once the HTTP server has started. The driver calls this before a tick, without the lock."""
+        if self.lock.inherited or not self.serving.done() or self._closing.has_begun:
+            return
+        try:
+            self.site.update()
+            self.on_update()
+        except Exception as error:  # noqa: BLE001
+            self._notices.count(f"Cannot inspect or announce the HTTP server: {error!r}")
+            return
         with self.lock:
-            self._is_held = False
-            self._send_ready(self._links)
+            if self._is_held and self.site.role is not Role.STARTING:
+                self.profiler.send_changes(self._links)
+                self._is_held = False
+                self._send_ready(self._links)
+
+    def for_child(self) -> "Worker":
+        """A worker for the same server in a forked child, which cannot use this one."""
+        self._restore_server()
+        name = f"{self._options.name.removesuffix(f'-{os.getppid()}')}-{os.getpid()}"
+        worker = Worker(self.application, dataclasses.replace(self._options, name=name), None)
+        worker.statuses.copy_handlers(self.statuses)
+        return worker
 
     def is_ready(self) -> bool:
         with self.lock:

@@ -1,0 +1,70 @@
+"""Receives replayed handshakes inside Engine.IO, after the application's middleware and Engine.IO's own checks.
+
+Invariant: a request of the application's own port never gets a session, because it would miss every broadcast.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import copy_context
+from typing import Any
+
+from ._environ import TICKET
+from ._replay import ORIGIN_CHECKED, Headers, Replay
+
+# Marks the response to a replay that has arrived in another process on the same port. Its value is the ticket.
+SIBLING_HEADER = "starling-arrived"
+_DIRECT_CLIENT = "This server runs behind Starling. Connect to a Starling node."
+
+
+class Arrivals:
+    def __init__(self, eio: Any) -> None:
+        self._eio = eio
+        self._stock_origins = eio._cors_allowed_origins
+        self._expected: dict[str, Replay] = {}
+
+    def __len__(self) -> int:
+        return len(self._expected)
+
+    @contextmanager
+    def expecting(self, replay: Replay) -> Iterator[None]:
+        self._expected[replay.ticket] = replay
+        try:
+            yield
+        finally:
+            del self._expected[replay.ticket]
+
+    def handle_connect(self, environ: dict[str, Any], *_: object, **__: object) -> object:
+        """Replaces `eio._handle_connect`."""
+        ticket = environ.get(TICKET, "")
+        if replay := self._expected.get(ticket):
+            replay.arrival = dict(environ), copy_context()
+            return self._ok([] if "HTTP_UPGRADE" in environ else self.cookie(replay.sid))
+        if ticket.isascii() and ticket.isalnum():
+            return self._ok([(SIBLING_HEADER, ticket)])
+        return self._eio._unauthorized(_DIRECT_CLIENT)
+
+    def _ok(self, headers: Headers) -> object:
+        response = self._eio._ok()
+        return response | {"headers": response["headers"] + headers}
+
+    async def handle_connect_async(self, environ: dict[str, Any], *_: object, **__: object) -> object:
+        return self.handle_connect(environ)
+
+    def cors_allowed_origins(self, environ: dict[str, Any]) -> Any:
+        """Replaces `eio._cors_allowed_origins`. The ticket has the mode, so that a sibling process knows it too."""
+        return self.origins(environ, environ.get(TICKET, "").startswith(ORIGIN_CHECKED))
+
+    def origins(self, environ: dict[str, Any], node_has_checked: bool) -> Any:
+        """None stands for all. Behind a proxy that ends TLS, a page's scheme can differ from the request's."""
+        allowed = self._stock_origins(environ)
+        if self._eio.cors_allowed_origins is not None or allowed is None:
+            return allowed
+        own = [f"{scheme}://{environ.get('HTTP_HOST')}" for scheme in ("http", "https")]
+        return None if node_has_checked else [*allowed, *own]
+
+    def cookie(self, sid: str) -> Headers:
+        """The cookie of Engine.IO's option, with the id that the application knows, which opens no session."""
+        if not (option := self._eio.cookie):
+            return []
+        attributes = option if isinstance(option, dict) else {"name": option, "path": "/", "SameSite": "Lax"}
+        return [("Set-Cookie", self._eio._generate_sid_cookie(sid, attributes))]

@@ -1,0 +1,142 @@
+"""What a worker needs from an HTTP server, and the means to observe one."""
+
+import asyncio
+import contextlib
+import functools
+import socket
+from collections.abc import Callable, Iterable
+from typing import Any, Protocol
+
+from .. import _forks
+
+Environ = dict[str, Any]
+
+
+class HttpServer:
+    """Wraps the object of a server in this process."""
+
+    name: str
+
+    def __init__(self, server: Any) -> None:
+        self._server = server
+
+    @classmethod
+    def install(cls) -> type:
+        """Makes all such servers apply the header of `peer`, and report their creation. Returns their class."""
+        raise NotImplementedError
+
+    def application(self) -> object:
+        """The outermost application."""
+        raise NotImplementedError
+
+    def listeners(self) -> list[Any]:
+        """The sockets on which it serves now."""
+        raise NotImplementedError
+
+    def accept(self, stream: socket.socket, address: str) -> None:
+        """Gives it a connection, which it closes. Any thread can call this, and it does not block."""
+        raise NotImplementedError
+
+    def is_starting(self) -> bool:
+        """Whether it is loading the application or running its startup hooks."""
+        return False
+
+    def has_websockets(self) -> bool:
+        return True
+
+    def detach(self, environ: Environ) -> None:
+        """Makes an environ usable after the end of its request."""
+
+    def complete(self, environ: Environ, route: list[Any]) -> None:
+        """Adds this process's objects to the environ of a connection that has moved here."""
+
+
+class ThreadedServer(HttpServer):
+    def accept(self, stream: socket.socket, address: str) -> None:
+        def serve() -> None:
+            # The worker closes its end after a timeout, and in the middle of a long refusal.
+            with stream, contextlib.suppress(OSError):
+                self._serve(stream, (address, 0))
+
+        _forks.spawn(serve)
+
+    def _serve(self, stream: socket.socket, peer: tuple[str, int]) -> None:
+        raise NotImplementedError
+
+
+class LoopServer(HttpServer):
+    _loop: asyncio.AbstractEventLoop
+
+    def listeners(self) -> list[Any]:
+        servers = [server for server in self._servers() if server]
+        if servers:
+            self._loop = servers[0].get_loop()
+        return [listener for server in servers for listener in server.sockets or ()]
+
+    def accept(self, stream: socket.socket, address: str) -> None:
+        asyncio.run_coroutine_threadsafe(self._loop.connect_accepted_socket(self._protocol, stream), self._loop)
+
+    def _servers(self) -> Iterable[asyncio.Server | None]:
+        raise NotImplementedError
+
+    def _protocol(self) -> Any:
+        raise NotImplementedError
+
+
+class Observer(Protocol):
+    def add(self, server: HttpServer) -> None: ...
+
+    def place(self, application: object, host: str | None, port: int) -> tuple[str, int] | None: ...
+
+
+observers: list[Observer] = []
+
+
+def place(application: object, host: Any, port: Any) -> tuple[Any, Any]:
+    """Where a server must listen that requests this address."""
+    if isinstance(host, str | None) and str(port).isdecimal():
+        for observer in observers.copy():
+            if address := observer.place(application, host, int(port)):
+                return address
+    return host, port
+
+
+def around(owner: object, name: str) -> Callable[[Callable[..., Any]], None]:
+    """Replaces a function with the decorated one, whose first argument is the original."""
+
+    def replace(wrapper: Callable[..., Any]) -> None:
+        original = getattr(owner, name)
+        setattr(owner, name, functools.wraps(original)(lambda *args, **named: wrapper(original, *args, **named)))
+
+    return replace
+
+
+def report(kind: type[HttpServer], owner: Any, method: str = "__init__") -> type:
+    """Gives each object of a class to the observers when its method has returned. Returns the class."""
+
+    @around(owner, method)
+    def _(original: Any, server: object, /, *args: object, **named: object) -> object:
+        result = original(server, *args, **named)
+        for observer in observers.copy():
+            observer.add(kind(server))
+        return result
+
+    server_class: type = owner
+    return server_class
+
+
+def place_on_loop() -> None:
+    """Applies `place` to the Uvicorn and aiohttp servers that later listen on the running loop."""
+    with contextlib.suppress(RuntimeError):
+        loop_class: type = type(asyncio.get_running_loop())
+        _place_on(loop_class)
+
+
+@functools.cache
+def _place_on(loop_class: Any) -> None:
+    @around(loop_class, "create_server")
+    def _(original: Any, loop: object, protocol_factory: Any, host: Any = None, port: Any = None, **named: Any) -> Any:
+        is_http = getattr(protocol_factory, "__module__", None) in ("uvicorn.server", "aiohttp.web_server")
+        if is_http and not named.get("ssl"):
+            host, port = place(protocol_factory, host, port)
+        return original(loop, protocol_factory, host, port, **named)
