@@ -30,7 +30,7 @@ def start(cluster: Cluster, tmp_path: Path) -> Any:
 
 async def first_status(url: str) -> int:
     async def decided() -> int | None:
-        return status if (status := (await handshake(url, "polling"))[0]) != 503 else None
+        return status if (status := (await handshake(url, "websocket"))[0]) != 503 else None
 
     return await until(decided)
 
@@ -150,7 +150,7 @@ async def test_guard_that_cannot_run_is_named(
         linked(cluster, sio, require_guards=required) as it,
     ):
         waiting = asyncio.create_task(it.wait())
-        assert await first_status(urls[0]) == (status if required else 200)
+        assert await first_status(urls[0]) == (status if required else 101)
     await waiting
     assert cause in caplog.text
 
@@ -162,7 +162,7 @@ async def test_worker_that_requires_guards_waits_for_its_server(cluster: Cluster
         starling._worker.update_site()
         assert not starling._worker.is_ready()
         async with listening(app):
-            assert await first_status(urls[0]) == 200
+            assert await first_status(urls[0]) == 101
 
 
 async def test_every_kind_of_refusal_stands(cluster: Cluster, urls: list[str]) -> None:

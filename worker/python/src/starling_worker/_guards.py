@@ -72,7 +72,8 @@ class Guards:
         replay = yield from self._replay(connection, request, to, isinstance(to, int) or to.server.has_websockets())
         if (response := replay.response) is None:
             cause = f"the HTTP server did not reply to a handshake ({type(replay.error).__name__})"
-            if isinstance(replay.error, ConnectionRefusedError) and not self._options.supervised:
+            is_expected = self._options.supervised and (self._has_arrived or self._site.is_mounted())
+            if isinstance(replay.error, ConnectionRefusedError) and not is_expected:
                 return (yield from self._without_middleware(connection, request, cause, _UNAVAILABLE))
             self._notices.count(f"A client is refused, because {cause}")
             return _UNAVAILABLE

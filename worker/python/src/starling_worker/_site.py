@@ -149,6 +149,11 @@ class Site:
             self._continue_without_server()
         if self._role is Role.SERVING:
             self._report_guards(destination)
+        elif self._is_descendant and self._is_waiting and self._options.serve_clients is None:
+            self._notices.once(
+                "This process gets no clients, because a worker with an HTTP server has started it. "
+                "To give it clients without that server's middleware, pass serve_clients=True"
+            )
 
     def _serves_pages(self, destination: Found | int | None) -> bool:
         if self._has_peer or self._has_port:
