@@ -57,7 +57,6 @@ WARNED_OPTIONS = {
     "ping_interval": 1,
     "ping_timeout": 1,
     "max_http_buffer_size": 1,
-    "cookie": "io",
     "allow_upgrades": False,
 }
 WITHOUT_CALL = {
@@ -67,8 +66,8 @@ WITHOUT_CALL = {
     "async_handlers async_mode namespaces cors_allowed_origins",
     "implemented by python-socketio above the parts that a worker replaces": "session reason reserved_events logger "
     "json is_asyncio_based allow_binary_packets max_binary_attachment_count kwargs manager.name",
-    "applied to the handshake": "transports cors_trust_forwarded_headers",
-    "tunes the replaced transport": "http_compression compression_threshold cors_credentials monitor_clients",
+    "applied to the handshake": "transports cors_trust_forwarded_headers cors_credentials cookie",
+    "tunes the replaced transport": "http_compression compression_threshold monitor_clients",
     "called by the server in the calls above": "manager.connect manager.pre_connect manager.pre_disconnect "
     "manager.initialize manager.set_server manager.trigger_callback manager.basic_enter_room manager.basic_leave_room "
     "manager.basic_close_room manager.basic_disconnect",

@@ -60,10 +60,13 @@ class Guards:
 
     def check(self, connection: Connection, request: Json, additions: str | None) -> _Step[Accepted | Response]:
         """`additions` come from the worker whose middleware has admitted this connection."""
-        while not connection.ended and (self._site.may_get_server() or len(self.arrivals) >= _MAX_REPLAYS):
+        while self._site.may_get_server() or len(self.arrivals) >= _MAX_REPLAYS:
+            # A connection that ends during a move can still have events for the application.
+            if connection.ended and not request.get("resumed"):
+                return _UNAVAILABLE
             yield partial(self._server.sleep, _POLL_SECONDS)
         to = self._site.destination()
-        if connection.ended or self._site.role is Role.JOB:
+        if self._site.role is Role.JOB:
             return _UNAVAILABLE
         if additions is not None:
             return (yield from _call(partial(self._accept_moved, request, to, additions)))
