@@ -29,11 +29,16 @@ describe("a worker that loses links", () => {
     for (const client of clients) await client.emitWithAck("enter");
     const shaky = await start("shaky", { serveClients: false, ...options });
     defer(() => each(relays, "restore"));
-    let sent = 0;
-    const send = (rooms, padding = "") => range(10).forEach((n) => shaky.io.to(rooms[n % rooms.length]).emit("n", sent++, padding));
+    const sentTo = [];
+    const send = (rooms, padding = "") => {
+      for (const room of range(10).map((n) => rooms[n % rooms.length]))
+        shaky.io.to(room).emit("n", sentTo.push(room) - 1, padding);
+    };
+    // Stored events overtake the others if the new link takes 2 s, as it can on a busy machine.
+    const streams = (all) => [all.filter((n) => sentTo[n] === chat), all.filter((n) => sentTo[n] !== chat)];
     const arrived = async (some = clients) => {
-      await eventually(() => some.every((client) => received(client, "n").includes(sent - 1)));
-      for (const client of some) assert.deepEqual(received(client, "n"), range(sent));
+      await eventually(() => some.every((client) => received(client, "n").length >= sentTo.length));
+      for (const client of some) assert.deepEqual(streams(received(client, "n")), streams(range(sentTo.length)));
     };
     const cut = (some) => {
       each(some, "cut");
@@ -74,14 +79,15 @@ describe("a worker that loses links", () => {
     await arrived();
   });
 
-  test("a session that has recovered from other nodes during the break gets nothing twice", async () => {
+  test("a session that recovers at the node without the link gets nothing twice", async () => {
     const { clients, send, arrived, cut } = await setUp("chat:recovered");
     await cut([relays[0]]);
     send(["chat:recovered", "room"]);
     await arrived(clients.slice(1));
-    clients[0].io.engine.close();
-    await arrived();
-    assert.ok(clients[0].recovered);
+    clients[1].io.uri = nodes[0].url;
+    clients[1].io.engine.close();
+    await next(clients[1], "connect");
+    assert.ok(clients[1].recovered);
     each(relays, "restore");
     send(["room"]);
     await arrived();

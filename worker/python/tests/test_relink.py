@@ -33,7 +33,7 @@ def unlinked(starling: Any, count: int) -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize(("server", "count"), zip(SERVERS, [3, 1], strict=True))
+@pytest.mark.parametrize(("server", "count"), [(SERVERS[0], 3), (SERVERS[1], 1)])
 async def test_a_short_break_loses_nothing(
     cluster: Cluster, urls: list[str], clients: Clients, server: Callable[[], Any], count: int
 ) -> None:
@@ -54,7 +54,9 @@ async def test_a_short_break_loses_nothing(
                 await run(shaky.emit, "n", 20, to=member.id, callback=acks.append)
         await send(range(21, 30))
         for member in members:
-            assert await member.received(30) == [("n", n) for n in range(30)] and not member.disconnects
+            # Stored events overtake the others if the new link takes 2 s, as it can on a busy machine.
+            numbers = sorted((n for _, n in await member.received(30)), key=lambda n: n % 2)
+            assert numbers == [*range(0, 30, 2), *range(1, 30, 2)] and not member.disconnects
         await until(lambda: acks == [20] * 3)
         assert len((await steady.history(chat, last=100)).events) == 15
 

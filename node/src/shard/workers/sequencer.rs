@@ -30,6 +30,9 @@ use crate::{
 
 /// How long a marker waits for its frame, or a frame for its marker. A failover of the room's owner takes less.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+/// How much sooner a frame stops waiting for a worker without a link. The markers of other workers that wait behind it
+/// must not time out first, because that would break the room's order.
+const AWAITED_MARGIN: Duration = Duration::from_secs(1);
 /// How long after its marker a frame can still arrive.
 pub(super) const LATE_MAX: Duration = Duration::from_secs(30);
 /// While more bytes of frames are queued, every wait counts as timed out.
@@ -290,7 +293,7 @@ impl Sequencer {
                 let keys = queue.joiners.iter().filter(missed).map(|joiner| joiner.key);
                 (Some(keys.filter(|key| !oldest.skip.contains(key)).collect()), false)
             }
-            Marker::Expected(link, number) if oldest.deadline <= now || self.queued_bytes > QUEUED_BYTES_MAX => {
+            Marker::Expected(link, number) if self.has_waited(oldest, link, now) => {
                 let early = &mut self.publishers.get_mut(&link)?.early;
                 early.insert(number, RoomKey::new(room.namespace(), room.room()));
                 if early.len() > EARLY_MAX {
@@ -303,6 +306,12 @@ impl Sequencer {
         let frame = self.pop_oldest(room)?.frame;
         self.note_passed(&frame);
         Some(Release { frame, only, timed_out })
+    }
+
+    fn has_waited(&self, queued: &Queued, link: LinkId, now: Instant) -> bool {
+        let is_awaited = self.publishers.get(&link).is_some_and(|publisher| publisher.supply == Supply::Awaited);
+        let margin = if is_awaited { AWAITED_MARGIN } else { Duration::ZERO };
+        queued.deadline <= now + margin || self.queued_bytes > QUEUED_BYTES_MAX
     }
 
     /// Records that clients may have a frame, so that a resent marker must not deliver its message again.

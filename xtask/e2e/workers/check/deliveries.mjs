@@ -82,11 +82,11 @@ function* losses(record, { session, room, removal, targets, seen, latest }) {
 }
 
 /**
- * Checks that all sessions received the events of a history room in one order. Steps in which a node fails are exempt,
- * because a node delivers an event without the owner's order when it has waited 3 s for it.
+ * Checks that all sessions received the events of a history room in one order. Steps in which a node fails, or a worker loses
+ * all links, are exempt, because a node delivers an event without the owner's order when it has waited 3 s for it.
  */
 export function* historyOrder(record) {
-  const failures = record.faults.filter(({ kind, target }) => kind !== "stop" && target.startsWith("gw-"));
+  const failures = record.faults.filter(({ kind, target }) => kind === "isolate" || (kind !== "stop" && target.startsWith("gw-")));
   const failovers = new Set(failures.map(({ from }) => record.stepAt(from)));
   const isExempt = ({ at }) => failovers.has(record.stepAt(at)) || failovers.has(record.stepAt(at + record.inFlight));
   const ordered = new Set(record.entries("emit").filter((emit) => isHistory(emit) && !isExempt(emit)));

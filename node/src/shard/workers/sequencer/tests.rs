@@ -153,8 +153,9 @@ fn a_long_break_delays_one_frame_and_repeats_none() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     sequencer.unlink(A, true);
     sequencer.push(frame("r", 1, "a", 1), now);
-    sequencer.push(frame("r", 2, "a", 2), now + TIMEOUT);
-    assert!(sequencer.release(&r, now + TIMEOUT).is_some() && sequencer.release(&r, now + TIMEOUT).is_some());
+    let later = now + TIMEOUT.saturating_sub(AWAITED_MARGIN);
+    sequencer.push(frame("r", 2, "a", 2), later);
+    assert!(sequencer.release(&r, later).is_some() && sequencer.release(&r, later).is_some());
     let link = relink(&mut sequencer);
     assert_eq!([1, 2, 3].map(|number| sequencer.open_marker(link, number, r.clone(), now)), [false, false, true]);
 }
