@@ -60,7 +60,7 @@ describe("one bad node", () => {
     assert.deepEqual(events, events[0] === "joined" ? ["joined", 0, 1, 2] : [0, "joined", 2]);
   });
 
-  test("a node whose clients have missed a worker's broadcasts closes their transports", async () => {
+  test("a node that has missed a worker's broadcast gets it on the next link", async () => {
     const [one, two] = await startTwoWorkers(nodes);
     const [[, socket], [bob], [cat]] = [
       await connectTo(one, nodes[1]),
@@ -69,8 +69,7 @@ describe("one bad node", () => {
     ];
     socket.conn.link.fail("link_lost", "the test has cut it");
     one.io.emit("n", 0);
-    assert.equal((await next(bob, "disconnect"))[0], "transport close");
-    await eventually(() => cat.connected && received(cat, "n").length === 1);
+    await eventually(() => [bob, cat].every((client) => client.connected && received(client, "n").length === 1));
   });
 
   test("a restarted node is not ready until every running worker has linked", async () => {

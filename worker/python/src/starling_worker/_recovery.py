@@ -36,17 +36,17 @@ class Recovery:
     def write(self, socket: Socket, packet: Packet, has_ack: bool = False) -> None:
         session, connection = socket.recoverable, socket.connection
         is_pending = socket.admission is Admission.PENDING
+        outlives_link = session or (connection.link.resumes and connection.link.continues and not is_pending)
         if session and is_pending and not socket.restoring:
             self._delay(connection, session, packet, has_ack)
-        elif session is None and connection.link.resumes and connection.link.continues and not (is_pending or has_ack):
-            # The socket outlives its link, so the event must be kept for the next one.
-            self._links.send_one(connection.link, _outgoing.emit(connection.conn, socket.sid, 0, packet))
-        elif session is None or has_ack:
+        elif has_ack or not outlives_link:
             connection.link.send(_outgoing.write(connection.conn, packet))
-        elif is_pending or session.parked or connection.released:
+        elif connection.link.failure or (session and (is_pending or session.parked or connection.released)):
             # The session is not at this connection, and every node records a broadcast for it.
             target = Target(socket.namespace, [socket.sid])
             self._links.send_all(_outgoing.broadcast(target, 0, packet), target.rooms)
+        elif session is None:
+            self._links.send_one(connection.link, _outgoing.emit(connection.conn, socket.sid, 0, packet))
         else:
             frame = _outgoing.emit(connection.conn, socket.sid, session.last, packet)
             previous, session.last = session.last, self._links.send_one(connection.link, frame)

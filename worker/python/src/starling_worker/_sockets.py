@@ -306,10 +306,10 @@ class Sockets:
 
     def _sync(self, connection: Connection) -> "Future[None] | None":
         link, request = connection.link, self._links.requests.next_id()
-        if connection.is_ending or connection.released or link.silent:
+        if connection.is_ending or connection.released or link.silent or not link.continues:
             return None
         applied: Future[None] = new_future()
-        frame = _outgoing.sync_connection(request, connection.conn) if link.continues else _outgoing.sync(request)
+        frame = _outgoing.sync_connection(request, connection.conn)
         self._links.requests.send(link, request, frame, lambda _: applied.set_result(None), Until.SILENCE)
         return applied
 

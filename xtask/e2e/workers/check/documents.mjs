@@ -8,6 +8,10 @@ const killedAt = (record, source) => record.faultsOf(source).find(({ kind }) => 
 /** A released worker exits without waiting for the `async` handler that closes a document. */
 const releasedExitAt = (record, { source, at }) => (record.stepAt(at).released ? record.faultsOf(source).find(({ kind }) => kind === "stop")?.to : undefined);
 
+/** The fault in which a worker lost all links, and with them its keys, while it had this open. Only the handover number protects the key then. */
+const isolationOf = (record, opening) =>
+  record.faultsOf(opening.source).find(({ kind, from, to }) => kind === "isolate" && opening.at < to && from < (closedAt(record, opening) ?? Infinity));
+
 /** Each opening of a key that follows one in another worker, with that one. */
 export function* handovers(record) {
   const latest = new Map();
@@ -25,7 +29,7 @@ export function* documents(record) {
   for (const { source, key, at, handover } of openings) {
     const earlier = ofKey(key).filter((other) => other.at < at);
     const violation = (kind, text) => ({ kind, at, text: `${source} opened document ${key} ${text}` });
-    const holder = earlier.find((other) => other.source !== source && other.until > at);
+    const holder = earlier.find((other) => other.source !== source && other.until > at && !(isolationOf(record, other)?.from < at && other.until < Infinity));
     if (holder) yield violation("open-twice", `while ${holder.source} had it until ${holder.until === Infinity ? "the end" : record.time(holder.until)}`);
     // A worker that opens a document again may have held its key throughout.
     const newer = earlier.findLast((other) => other.handover > handover || (other.handover === handover && other.source !== source));
@@ -44,6 +48,7 @@ export function* edits(record, client) {
     const { source, at } = handled;
     // A killed worker loses what it has not saved.
     if (killedAt(record, source) !== undefined && closedAt(record, { source, key: client.group, at }) === undefined) continue;
+    if (isolationOf(record, { source, key: client.group, at })) continue;
     yield { kind: "edit-lost", at, text: `edit ${n} of document ${client.group}, which ${source} acknowledged, was not saved` };
   }
 }

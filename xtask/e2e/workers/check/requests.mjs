@@ -22,7 +22,9 @@ export function* requests(record, client) {
       const [handled, again] = handlings(n);
       const violation = (kind, text) => ({ kind, at, text: `request ${n} ${text}` });
       if (again) yield violation("handled-twice", `was handled by ${where(handled)} and by ${where(again)}`);
-      if (handled?.at < previous?.at) yield violation("handled-out-of-order", `was handled by ${where(handled)}, and ${previous.n} by ${where(previous)}`);
+      // A worker still handles what it had received before its link ended.
+      const isLeftOver = previous && previous.source !== handled?.source && record.isHit(previous.source, ["unlink", "isolate"], previous.at);
+      if (handled?.at < previous?.at && !isLeftOver) yield violation("handled-out-of-order", `was handled by ${where(handled)}, and ${previous.n} by ${where(previous)}`);
       previous = handled ?? previous;
       if (ack !== undefined && ack !== n) yield violation("wrong-ack", `got the ack of ${ack}`);
       if (ack !== undefined) continue;
