@@ -161,7 +161,7 @@ impl Slots {
             Control::InterestAdd { room } => self.handle_subscribe(from, &key(room)?),
             Control::InterestDrop { room } => self.slots.unsubscribe(from, &key(room)?, &mut self.cx),
             Control::InterestAck { room, lineage: epoch, head, last } => {
-                let room_state = RoomState { epoch, head, last, is_moved: false };
+                let room_state = RoomState { epoch, head, last, is_moved: false, is_inherited: false };
                 self.handle_subscribe_ack(from, &key(room)?, room_state, now, now_ms);
             }
             Control::Published { slot, shard: MERGED, oseq, .. } => {

@@ -200,6 +200,7 @@ impl Reader<'_> {
             let may_have_moved = position::applies(bounded, known) && log.range(0, bounded.upto + 1).len() == 0;
             if !needs_owner
                 && !may_have_moved
+                && !position::is_foreign(requester, range, known)
                 && let Some(found) = from_memory(log, bounded)
             {
                 return self.finish(room, requester, known, found, now_ms);
@@ -229,6 +230,7 @@ impl Reader<'_> {
         let room = pending.room.clone();
         let Range { after, upto, epoch: of, count, newest, size, oldest_ms } = pending.range;
         let output = match self.slots.get(room.slot()) {
+            Some(Slot::Owner(_)) if let Some(range) = pending.foreign => position::look_up(read, &room, range),
             Some(Slot::Owner(owner)) => {
                 let Range { after, upto, count, .. } = pending.top_up.rest(pending.range);
                 let after = after.max(owner.rooms.get(&room).map_or(0, |room| room.log.floor(size)));
@@ -258,8 +260,13 @@ impl Reader<'_> {
             // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
             return self.handle_read_failure(&pending);
         }
+        if let Some(range) = pending.foreign.take() {
+            let room_state = RoomState { is_inherited: position::is_inherited(range, &found), ..room_state };
+            (pending.range, pending.room_state) = (range.within(room_state), Some(room_state));
+            return self.dispatch(pending);
+        }
         if let Some(page) = pending.unverified.take() {
-            let is_moved = position::has_moved(&pending, &found);
+            let is_moved = position::has_moved(pending.range, &found);
             return self.handle_found(pending, RoomState { is_moved, ..room_state }, page, now_ms);
         }
         let Some(mut found) = pending.top_up.add(found, pending.range) else { return self.dispatch(pending) };
@@ -274,7 +281,7 @@ impl Reader<'_> {
         }
         if position::applies(pending.range, room_state) {
             let read = self.cx.outputs.next_id();
-            self.cx.outputs.push_back(position::look_up(read, &pending));
+            self.cx.outputs.push_back(position::look_up(read, &pending.room, pending.range));
             return self.reads.start(read, PendingRead { unverified: Some(found), ..pending });
         }
         self.handle_found(pending, room_state, found, now_ms);

@@ -137,7 +137,10 @@ impl Slots {
         };
         let reply = scanned.zip(self.readable_head(slot)).map_or(HistoryReply::Unavailable, |(scanned, head)| {
             let is_moved = head.lineage != epoch || self.cx.disk.has_copy_after(slot, n);
-            HistoryReply::Found(RoomState { epoch, head: n, last: n, is_moved }, scan.select(scanned, n))
+            HistoryReply::Found(
+                RoomState { epoch, head: n, last: n, is_moved, is_inherited: false },
+                scan.select(scanned, n),
+            )
         });
         self.send_page(scanner, reply);
     }

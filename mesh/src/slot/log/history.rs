@@ -106,10 +106,10 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    /// Whether the range starts at a valid position of this log. Offsets of another epoch are not comparable, and an
-    /// offset beyond the head must come from an owner that took over from this one.
+    /// Whether the range starts at a valid position of this log. Offsets of another epoch are comparable only if the log
+    /// has inherited them, and an offset beyond the head must come from an owner that took over from this one.
     fn is_known(self, room_state: RoomState) -> bool {
-        self.epoch == room_state.epoch && self.after <= room_state.head
+        (self.epoch == room_state.epoch || room_state.is_inherited) && self.after <= room_state.head
     }
 
     /// Clamps the range to the room's state: bounds from an unknown position are dropped, and frames after the room's
@@ -212,6 +212,8 @@ pub(crate) struct RoomState {
     pub(crate) last: u64,
     /// For a backward read: the frames around its position have moved to other offsets.
     pub(crate) is_moved: bool,
+    /// For a page: its position is from an earlier epoch, whose frames the log still has at their offsets.
+    pub(crate) is_inherited: bool,
 }
 
 /// Builds the reply to `want` from the frames found in `range`.
@@ -244,7 +246,9 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, mut foun
         Want::Page { since, reverse, .. } => {
             // Reading forward without a position returns the newest frames, so nothing follows them.
             history.complete = !found.more || (since.is_none() && !reverse && !is_truncated);
-            history.gap = since.is_some() && (!known || if reverse { room_state.is_moved } else { !contiguous });
+            // The last frames of an earlier epoch may have been lost with it.
+            let may_skip = if reverse { room_state.is_moved } else { !contiguous || room_state.is_inherited };
+            history.gap = since.is_some() && (!known || may_skip);
             if reverse {
                 history.frames.reverse();
             }
@@ -270,7 +274,8 @@ fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
 /// A node's reply to a peer's `Request::History`.
 ///
 /// Layout: `status u8 | epoch u64 | head u64 | last u64 | more u8 | (len u32, frame)*`. Status 0 has no further
-/// fields, and status 2 stands for `RoomState::is_moved`. Earlier versions treat it like 1.
+/// fields. Any other is 1, plus 1 for `RoomState::is_moved` and 2 for `RoomState::is_inherited`. Earlier versions treat a
+/// status that they do not know like 1.
 #[derive(Clone, Debug)]
 pub(crate) enum HistoryReply {
     /// The node owns the slot and has read the range.
@@ -283,7 +288,7 @@ impl HistoryReply {
     pub(crate) fn encode(&self) -> Bytes {
         let HistoryReply::Found(room_state, found) = self else { return Bytes::from_static(&[0]) };
         let mut out = BytesMut::new();
-        out.put_u8(1 + u8::from(room_state.is_moved));
+        out.put_u8(1 + u8::from(room_state.is_moved) + 2 * u8::from(room_state.is_inherited));
         out.put_u64(room_state.epoch);
         out.put_u64(room_state.head);
         out.put_u64(room_state.last);
@@ -307,7 +312,8 @@ impl HistoryReply {
         while bytes.has_remaining() {
             frames.push(Arc::new(Frame::decode(split_frame(&mut bytes)?)?));
         }
-        Ok(HistoryReply::Found(RoomState { epoch, head, last, is_moved: status == 2 }, Found { frames, more }))
+        let (is_moved, is_inherited) = (matches!(status, 2 | 4), matches!(status, 3 | 4));
+        Ok(HistoryReply::Found(RoomState { epoch, head, last, is_moved, is_inherited }, Found { frames, more }))
     }
 }
 

@@ -225,7 +225,7 @@ impl SlotLog {
     /// The epoch, the commit offset and the room's last offset, against which history requests are evaluated.
     pub(crate) fn room_state(&self, key: &RoomKey) -> RoomState {
         let last = self.rooms.get(key).map_or(self.watermark, |room| room.last);
-        RoomState { epoch: self.term.lineage, head: self.head(), last, is_moved: false }
+        RoomState { epoch: self.term.lineage, head: self.head(), last, is_moved: false, is_inherited: false }
     }
 
     /// Starts assigning offsets in `term`.

@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, time::Instant};
 
-use super::top_up::TopUp;
+use super::{position, top_up::TopUp};
 use crate::{
     room::RoomKey,
     slot::{
@@ -29,10 +29,13 @@ pub(crate) struct PendingRead {
     pub(super) attempts: u8,
     /// The result of a backward read, while the store looks up the position that it started from.
     pub(super) unverified: Option<Found>,
+    /// The requested range, until the store has looked up its position, which is from another epoch.
+    pub(super) foreign: Option<Range>,
 }
 
 impl PendingRead {
     pub(crate) fn new(room: RoomKey, requester: Requester, range: Range, room_state: Option<RoomState>) -> PendingRead {
+        let foreign = room_state.is_some_and(|state| position::is_foreign(requester, range, state)).then_some(range);
         let range = room_state.map_or(range, |room_state| range.within(room_state));
         PendingRead {
             room,
@@ -43,6 +46,7 @@ impl PendingRead {
             top_up: TopUp::default(),
             attempts: 0,
             unverified: None,
+            foreign,
         }
     }
 }

@@ -114,7 +114,13 @@ impl Subscription {
     }
 
     pub(crate) fn room_state(&self) -> RoomState {
-        RoomState { epoch: self.epoch.unwrap_or(0), head: self.head, last: self.last, is_moved: false }
+        RoomState {
+            epoch: self.epoch.unwrap_or(0),
+            head: self.head,
+            last: self.last,
+            is_moved: false,
+            is_inherited: false,
+        }
     }
 
     /// Accepts a frame if it directly follows the room's last one.
