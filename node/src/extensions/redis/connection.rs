@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rustls_pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -26,13 +27,15 @@ use super::{
 };
 use crate::{
     config::{Redis, RedisUrl, read_password_file},
-    logging::log_limit::excerpt,
+    logging::log_limit::{excerpt, warn_limited},
     net::http_client::tls,
     runtime::clock,
 };
 
 /// How long Redis may stay unresponsive. It is pinged every second.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one address of a name is tried alone.
+const HEAD_START: Duration = Duration::from_secs(1);
 
 /// How long the final read before a timeout waits for a reply that may already have arrived.
 const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(100);
@@ -43,7 +46,10 @@ const WRITE_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
-    /// A network or TLS error.
+    /// The TCP connection could not be opened.
+    #[error(transparent)]
+    Unreachable(io::Error),
+    /// Any other network error, or a TLS error.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The server does not use the Redis protocol.
@@ -91,21 +97,39 @@ impl Link {
     /// # Errors
     /// Redis is unreachable or rejects the credentials, or a Sentinel cannot be followed.
     pub(crate) async fn open(settings: &Redis, url: &RedisUrl, name: &str, limit: usize) -> Result<Link, LinkError> {
-        let primary = match Link::dial(settings, url, name, limit).await? {
-            Server::Redis(link) => return Ok(link),
-            Server::Sentinel { primary } => primary,
-        };
-        let why = match Link::dial(settings, &primary, name, limit).await {
-            Ok(Server::Redis(link)) => return Ok(link),
+        at_any_address(url, |address| async move {
+            match Link::dial(settings, url, address, name, limit).await? {
+                Server::Redis(link) => Ok(link),
+                Server::Sentinel { primary } => Link::follow(settings, &primary, name, limit).await,
+            }
+        })
+        .await
+    }
+
+    /// Connects to the primary that a Sentinel has reported.
+    async fn follow(settings: &Redis, primary: &RedisUrl, name: &str, limit: usize) -> Result<Link, LinkError> {
+        let why = match at_any_address(primary, |address| Link::dial(settings, primary, address, name, limit)).await {
+            Ok(Server::Redis(mut link)) => match link.query_nested(&[b"ROLE"]).await.as_deref() {
+                Ok([Part::Bytes(role), ..]) if role == "slave" => "it is a replica".to_owned(),
+                // The user's ACL may forbid `ROLE`.
+                Ok(_) | Err(LinkError::Refused(_)) => return Ok(link),
+                Err(error) => error.to_string(),
+            },
             Ok(Server::Sentinel { .. }) => "it is another Sentinel".to_owned(),
             Err(error) => error.to_string(),
         };
-        Err(LinkError::Sentinel(format!("reports the primary {}, which cannot be used: {why}", excerpt(&primary))))
+        Err(LinkError::Sentinel(format!("reports the primary {}, which cannot be used: {why}", excerpt(primary))))
     }
 
-    async fn dial(settings: &Redis, url: &RedisUrl, name: &str, limit: usize) -> Result<Server, LinkError> {
+    async fn dial(
+        settings: &Redis,
+        url: &RedisUrl,
+        address: SocketAddr,
+        name: &str,
+        limit: usize,
+    ) -> Result<Server, LinkError> {
         let opened = timeout(IDLE_TIMEOUT, async {
-            let stream = connect(url, settings.ca_file.as_deref()).await?;
+            let stream = connect(url, address, settings.ca_file.as_deref()).await?;
             let mut link = Link { stream, replies: Replies::new(limit), pinged: None };
             let authenticated = link.authenticate(settings, url).await;
             // A Sentinel often has no password although its primary has one, and then refuses `AUTH`.
@@ -136,11 +160,21 @@ impl Link {
 
     /// The address of the primary if this server is a Sentinel.
     async fn find_primary(&mut self, url: &RedisUrl) -> Result<Option<RedisUrl>, LinkError> {
-        self.replies.flatten_lists(Some(sentinel::PARTS_MAX));
-        let reply = self.query(&[b"SENTINEL", b"MASTERS"]).await;
-        self.replies.flatten_lists(None);
-        match reply {
-            Ok(reply) => sentinel::primary(&reply, url).map(Some).map_err(LinkError::Sentinel),
+        match self.query_nested(&[b"SENTINEL", b"MASTERS"]).await {
+            Ok(reply) => {
+                let (name, listed) = sentinel::primary(&reply, url).map_err(LinkError::Sentinel)?;
+                match self.query(&[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name.as_bytes()]).await {
+                    Ok(reply) => Ok(sentinel::current_address(&reply, url).or(Some(listed))),
+                    Err(LinkError::Refused(why)) => {
+                        warn_limited!(
+                            why,
+                            "the bridge follows failovers late; add +sentinel|get-master-addr-by-name to the Sentinel's ACL"
+                        );
+                        Ok(Some(listed))
+                    }
+                    Err(error) => Err(error),
+                }
+            }
             // Redis checks permissions only for the commands that it has.
             Err(LinkError::Refused(why)) if why.starts_with("NOPERM") => {
                 Err(LinkError::Sentinel("does not allow SENTINEL MASTERS; add +sentinel|masters to its ACL".to_owned()))
@@ -148,6 +182,14 @@ impl Link {
             Err(LinkError::Refused(_)) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// As [`Link::query`], for a reply with nested lists, which are flattened.
+    async fn query_nested(&mut self, args: &[&[u8]]) -> Result<Reply, LinkError> {
+        self.replies.flatten_lists(Some(sentinel::PARTS_MAX));
+        let reply = self.query(args).await;
+        self.replies.flatten_lists(None);
+        reply
     }
 
     async fn set_name(&mut self, name: &str) -> Result<(), LinkError> {
@@ -237,9 +279,28 @@ impl Link {
     }
 }
 
-async fn connect(url: &RedisUrl, ca_file: Option<&Path>) -> Result<Box<dyn Stream>, LinkError> {
-    let addresses: Vec<_> = mesh::dns::lookup(&url.host).await?.into_iter().map(|ip| (ip, url.port).into()).collect();
-    let tcp = TcpStream::connect(&addresses[..] as &[SocketAddr]).await?;
+/// Tries the addresses of a URL in order, and returns the first success. A slow attempt continues beside the next one.
+async fn at_any_address<T, F: Future<Output = Result<T, LinkError>>>(
+    url: &RedisUrl,
+    attempt: impl Fn(SocketAddr) -> F,
+) -> Result<T, LinkError> {
+    let found = timeout(IDLE_TIMEOUT, mesh::dns::lookup(&url.host)).await.map_err(|_| LinkError::TimedOut)??;
+    let (mut addresses, mut attempts) = (found.into_iter(), FuturesUnordered::new());
+    let mut failure = LinkError::Unreachable(io::ErrorKind::AddrNotAvailable.into());
+    loop {
+        attempts.extend(addresses.next().map(|ip| attempt((ip, url.port).into())));
+        match timeout(HEAD_START, attempts.next()).await {
+            Ok(Some(Ok(opened))) => return Ok(opened),
+            // The error of a server explains more than an address at which nothing listens.
+            Ok(Some(Err(error))) if matches!(failure, LinkError::Unreachable(_)) => failure = error,
+            Ok(None) => return Err(failure),
+            Ok(Some(Err(_))) | Err(_) => {}
+        }
+    }
+}
+
+async fn connect(url: &RedisUrl, address: SocketAddr, ca_file: Option<&Path>) -> Result<Box<dyn Stream>, LinkError> {
+    let tcp = TcpStream::connect(address).await.map_err(LinkError::Unreachable)?;
     tcp.set_nodelay(true)?;
     if !url.tls {
         return Ok(Box::new(tcp));

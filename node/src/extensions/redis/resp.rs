@@ -131,6 +131,7 @@ impl Replies {
                     self.buffer.advance(end + 2);
                     self.list = Some((Vec::new(), usize::try_from(number).map_err(|_| NotRedis)?));
                 }
+                b'*' if self.flattens && number == 0 => return Ok(Some(self.line(end, |_| Part::Null))),
                 b'*' if self.flattens && number > 0 => {
                     let (_, count) = self.list.as_mut().ok_or(NotRedis)?;
                     let total = i64::try_from(*count).ok().and_then(|count| count.checked_add(number - 1));
