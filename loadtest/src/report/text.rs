@@ -177,6 +177,13 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
         step.foreign,
         step.disconnects,
     )?;
+    if step.gaps > 0 {
+        let (notices, announced, silent) = (step.gaps, step.lost_announced, step.lost_silently());
+        writeln!(
+            out,
+            "  gaps        {notices} notices announced {announced} lost deliveries; {silent} were lost silently"
+        )?;
+    }
     let order = match step.orders {
         0 => "nothing was received".to_owned(),
         1 => "one identical order at every member".to_owned(),

@@ -83,6 +83,12 @@ pub(crate) struct Step {
     /// Bytes that members read from their sockets per delivery, including framing and TLS; null without deliveries.
     pub(crate) bytes_per_delivery: Option<f64>,
     pub(crate) lost: u64,
+    /// The part of `lost` in whose place the member received `room:gap`.
+    #[serde(default)]
+    pub(crate) lost_announced: u64,
+    /// The `room:gap` notices that members received.
+    #[serde(default)]
+    pub(crate) gaps: u64,
     pub(crate) duplicated: u64,
     pub(crate) reordered: u64,
     /// The most distinct message orders observed in any room; 1 means that all members of each room agree.
@@ -188,6 +194,11 @@ impl Latencies {
 }
 
 impl Step {
+    /// The deliveries that are missing without a `room:gap`.
+    pub(crate) fn lost_silently(&self) -> u64 {
+        self.lost.saturating_sub(self.lost_announced)
+    }
+
     /// Merges the workers' results and evaluates the expectations.
     pub(crate) fn new(settings: &Settings, measured: Measured<'_>) -> Step {
         let Measured { members, pace, span_s, arrival, published, settled, usage, seconds } = measured;
@@ -228,6 +239,8 @@ impl Step {
             deliveries_per_second: published.iter().map(|one| per_second(one.delivered, one.window_ns)).sum(),
             bytes_per_delivery: (delivered > 0).then(|| sum_settled(|one| one.bytes) as f64 / delivered as f64),
             lost: sum_settled(|one| one.lost),
+            lost_announced: sum_settled(|one| one.lost_announced),
+            gaps: sum_settled(|one| one.gaps),
             duplicated: sum_settled(|one| one.duplicated),
             reordered: sum_settled(|one| one.reordered),
             orders: merge::orders(&settled),
@@ -267,6 +280,8 @@ impl Step {
         match metric {
             Metric::Latency(series, quantile) => self.quantile(series, quantile),
             Metric::Count(Counter::Lost) => count(self.lost),
+            Metric::Count(Counter::LostSilently) => count(self.lost_silently()),
+            Metric::Count(Counter::Gaps) => count(self.gaps),
             Metric::Count(Counter::Duplicated) => count(self.duplicated),
             Metric::Count(Counter::Reordered) => count(self.reordered),
             Metric::Count(Counter::Orders) => count(self.orders),

@@ -70,6 +70,8 @@ pub(crate) enum Quantile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counter {
     Lost,
+    LostSilently,
+    Gaps,
     Duplicated,
     Reordered,
     /// Distinct message orders observed in one room: 1 for an ordered room, 0 if no member stayed connected.
@@ -139,8 +141,10 @@ const QUANTILES: [(&str, Quantile); 6] = [
     ("max", Quantile::Max),
 ];
 
-const COUNTERS: [(&str, Counter); 12] = [
+const COUNTERS: [(&str, Counter); 14] = [
     ("lost", Counter::Lost),
+    ("lost_silently", Counter::LostSilently),
+    ("gaps", Counter::Gaps),
     ("duplicated", Counter::Duplicated),
     ("reordered", Counter::Reordered),
     ("orders", Counter::Orders),

@@ -323,6 +323,12 @@ pub(crate) struct ReceiveResult {
     pub(crate) delivered: u64,
     /// Messages that never arrived, summed over the members that stayed.
     pub(crate) lost: u64,
+    /// The part of `lost` in whose place the member received `room:gap`.
+    #[serde(default)]
+    pub(crate) lost_announced: u64,
+    /// The `room:gap` notices that members received.
+    #[serde(default)]
+    pub(crate) gaps: u64,
     /// Messages that a member had already received.
     pub(crate) duplicated: u64,
     /// Messages that came after a later one of the same publisher.

@@ -28,6 +28,8 @@ pub(super) struct Placement {
 
 /// The start of Starling's presence notifications, after the packet type and namespace.
 const PRESENCE_PREFIX: &[u8] = b"[\"room:";
+/// The same for the notice that a member may have missed messages.
+const GAP_PREFIX: &[u8] = b"[\"room:gap\"";
 
 /// Delivery counters and latencies for one measurement.
 #[derive(Debug, Default)]
@@ -61,8 +63,15 @@ impl Receiving {
             return None;
         }
         let Some(marker) = self.finder.find(packet).filter(|marker| self.is_for(spec, placement, marker)) else {
-            let is_notice = memmem::find(packet, PRESENCE_PREFIX).is_some();
-            *(if is_notice { &mut self.result.notices } else { &mut self.result.foreign }) += 1;
+            if memmem::find(packet, GAP_PREFIX).is_some() {
+                self.result.gaps += 1;
+                self.last_ns = now_ns;
+                tracker.expect_gap();
+            } else if memmem::find(packet, PRESENCE_PREFIX).is_some() {
+                self.result.notices += 1;
+            } else {
+                self.result.foreign += 1;
+            }
             return None;
         };
         self.last_ns = now_ns;
@@ -138,6 +147,9 @@ impl Receiving {
         for (placement, tracker) in stayed {
             result.members += 1;
             result.lost += missing(spec, placement, tracker, accounts);
+            result.lost_announced += publishers(spec, placement, accounts)
+                .map(|(rank, it)| tracker.announced(rank, it.sent, &it.refused))
+                .sum::<u64>();
             *result.orders.entry(placement.room).or_default().entry(tracker.order()).or_default() += 1;
         }
         result
@@ -165,8 +177,17 @@ impl Receiving {
 
 /// The number of expected messages that a member has not received.
 pub(super) fn missing(spec: &Spec, placement: Placement, tracker: &Tracker, accounts: &[PublisherTotals]) -> u64 {
-    let of_room = accounts.iter().filter(|account| spec.room_of_publisher(account.publisher) == placement.room);
-    of_room.map(|account| tracker.lost(spec.rank_in_room(account.publisher), account.sent, &account.refused)).sum()
+    publishers(spec, placement, accounts).map(|(rank, it)| tracker.lost(rank, it.sent, &it.refused)).sum()
+}
+
+/// The totals of the publishers in a member's room, each with its rank there.
+fn publishers<'a>(
+    spec: &Spec,
+    placement: Placement,
+    accounts: &'a [PublisherTotals],
+) -> impl Iterator<Item = (usize, &'a PublisherTotals)> {
+    let of_room = accounts.iter().filter(move |account| spec.room_of_publisher(account.publisher) == placement.room);
+    of_room.map(|account| (spec.rank_in_room(account.publisher), account))
 }
 
 #[cfg(test)]

@@ -36,10 +36,19 @@ pub(crate) struct Tracker {
 struct Stream {
     next: u32,
     /// Missing sequence numbers, in ascending order.
-    gaps: Vec<Range<u32>>,
+    gaps: Vec<Gap>,
     forgotten: u64,
     /// No new message has arrived since the member joined with a new session.
     was_away: bool,
+    /// No new message has arrived since a `room:gap`.
+    expects_gap: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Gap {
+    missing: Range<u32>,
+    /// The member received `room:gap` in the place of these messages.
+    is_announced: bool,
 }
 
 impl Tracker {
@@ -66,6 +75,11 @@ impl Tracker {
         self.streams.iter_mut().for_each(|stream| stream.was_away = true);
     }
 
+    /// Records a `room:gap`, which announces what each publisher's next message skips.
+    pub(crate) fn expect_gap(&mut self) {
+        self.streams.iter_mut().for_each(|stream| stream.expects_gap = true);
+    }
+
     /// A hash of the order in which messages arrived since the last reset.
     pub(crate) fn order(&self) -> u64 {
         self.order
@@ -73,38 +87,46 @@ impl Tracker {
 
     /// How many of the first `sent` messages of `publisher` never arrived, excluding those in `refused` (ascending).
     pub(crate) fn lost(&self, publisher: usize, sent: u32, refused: &[u32]) -> u64 {
-        let Some(stream) = self.streams.get(publisher) else { return 0 };
-        let refused_before = |end: u32| refused.partition_point(|seq| *seq < end);
-        let missing =
-            |gap: &Range<u32>| gap.len().saturating_sub(refused_before(gap.end) - refused_before(gap.start)) as u64;
-        stream.gaps.iter().map(missing).sum::<u64>() + stream.forgotten + missing(&(stream.next.min(sent)..sent))
+        self.streams.get(publisher).map_or(0, |stream| stream.forgotten + stream.missing(sent, refused, |_| true))
+    }
+
+    /// How many of the messages in [`Tracker::lost`] were announced by a `room:gap`.
+    pub(crate) fn announced(&self, publisher: usize, sent: u32, refused: &[u32]) -> u64 {
+        self.streams.get(publisher).map_or(0, |stream| stream.missing(sent, refused, |gap| gap.is_announced))
     }
 }
 
 impl Stream {
+    fn missing(&self, sent: u32, refused: &[u32], counts: fn(&Gap) -> bool) -> u64 {
+        let refused_before = |end: u32| refused.partition_point(|seq| *seq < end);
+        let last = Gap { missing: self.next.min(sent)..sent, is_announced: self.expects_gap };
+        let gaps = self.gaps.iter().chain([&last]).filter(|gap| counts(gap)).map(|gap| &gap.missing);
+        gaps.map(|gap| gap.len().saturating_sub(refused_before(gap.end) - refused_before(gap.start)) as u64).sum()
+    }
+
     fn observe(&mut self, seq: u32) -> Receipt {
         if seq == self.next || (seq > self.next && self.was_away) {
-            self.was_away = false;
+            (self.was_away, self.expects_gap) = (false, false);
             self.next = seq.saturating_add(1);
             return Receipt::InOrder;
         }
         if seq > self.next {
-            self.gaps.push(self.next..seq);
+            self.gaps.push(Gap { missing: self.next..seq, is_announced: std::mem::take(&mut self.expects_gap) });
             self.next = seq.saturating_add(1);
             self.forget_surplus();
             return Receipt::Ahead;
         }
-        let at = self.gaps.partition_point(|gap| gap.end <= seq);
-        let Some(gap) = self.gaps.get(at).filter(|gap| gap.contains(&seq)) else { return Receipt::Duplicate };
-        let around = [gap.start..seq, seq + 1..gap.end];
-        self.gaps.splice(at..=at, around.into_iter().filter(|gap| !gap.is_empty()));
+        let at = self.gaps.partition_point(|gap| gap.missing.end <= seq);
+        let Some(gap) = self.gaps.get(at).filter(|gap| gap.missing.contains(&seq)) else { return Receipt::Duplicate };
+        let around = [gap.missing.start..seq, seq + 1..gap.missing.end].map(|missing| Gap { missing, ..*gap });
+        self.gaps.splice(at..=at, around.into_iter().filter(|gap| !gap.missing.is_empty()));
         self.forget_surplus();
         Receipt::Late
     }
 
     fn forget_surplus(&mut self) {
         if self.gaps.len() > GAPS_MAX {
-            self.forgotten += self.gaps.remove(0).len() as u64;
+            self.forgotten += self.gaps.remove(0).missing.len() as u64;
         }
     }
 }

@@ -105,3 +105,18 @@ fn a_presence_notification_is_not_foreign() {
     let settled = member.settle(0, &[]);
     assert_eq!((settled.notices, settled.foreign), (1, 0));
 }
+
+#[test]
+fn a_gap_notice_announces_only_the_messages_in_its_place() {
+    let mut member = Member::new(spec(), PLACEMENT);
+    let notice = br#"42["room:gap",{"room":"r","epoch":"e","offset":1}]"#;
+    for seq in [Some(1), None, Some(5), Some(7), None, Some(8), Some(10), None] {
+        match seq {
+            Some(seq) => _ = member.receive(RUN, 0, seq),
+            None => _ = member.receiving.handle_message(&member.spec, PLACEMENT, &mut member.tracker, notice, 1),
+        }
+    }
+    let settled = member.settle(13, &[3]);
+    assert_eq!((settled.gaps, settled.notices), (3, 0));
+    assert_eq!((settled.lost, settled.lost_announced), (7, 4), "0, 6 and 9 were lost silently");
+}
