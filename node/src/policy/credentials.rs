@@ -2,40 +2,64 @@
 //!
 //! The credentials are the `auth` of a CONNECT, and the query, the cookies and the `Authorization` header of the
 //! handshake. The fields that client libraries add by themselves, and the cookies that the configuration ignores, are
-//! left out.
+//! left out. A session accepts the cookies of its handshake both as they were sent and as the response has changed them,
+//! because not every client keeps cookies.
 //!
 //! Invariant: only a [`CredentialsHash`] is stored. It is keyed with the session's private id, so a reader of the store
 //! cannot test guessed passwords against it.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, num::NonZeroU64, time::SystemTime};
 
-use http::{HeaderName, Request, header};
+use http::{HeaderMap, Request, header};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
-use crate::{config::pattern::Pattern, metrics::Credential, net::query::ENGINE_PARAMETERS};
+use crate::{
+    config::pattern::Pattern,
+    metrics::Credential,
+    net::{
+        cookies::{self, name},
+        query::ENGINE_PARAMETERS,
+    },
+};
 
 /// The fields that a client library adds to `auth` when it requests a session.
 const RECOVERY_FIELDS: [&str; 2] = ["pid", "offset"];
 /// The order of the digests in [`Credentials`] and [`CredentialsHash`].
 const PARTS: [Credential; 4] = [Credential::Auth, Credential::Query, Credential::Cookie, Credential::Authorization];
+const COOKIES: usize = 2;
 
-/// The digests of a handshake's query, cookies and `Authorization` header. Allocates nothing if it has none of them.
+/// The digests of a handshake's query, cookies and `Authorization` header, and of the cookies after its response.
+/// Allocates nothing if it has none of them.
 #[derive(Default)]
-pub(crate) struct HandshakeCredentials(Option<Box<[u64; 3]>>);
+pub(crate) struct HandshakeCredentials(Option<Box<[u64; 4]>>);
 
 impl HandshakeCredentials {
     pub(crate) fn of<T>(request: &Request<T>, ignored_cookies: &[Pattern]) -> HandshakeCredentials {
-        let lines = |name: HeaderName| request.headers().get_all(name).into_iter().map(|line| line.as_bytes());
         let query = request.uri().query().unwrap_or_default().as_bytes().split(|byte| *byte == b'&');
-        let cookies = lines(header::COOKIE).flat_map(|line| line.split(|byte| *byte == b';'));
+        let cookies = digest_cookies(cookies::sent(request), ignored_cookies);
         let digests = [
             digest_pairs(query, |name| ENGINE_PARAMETERS.contains(&name)),
-            digest_pairs(cookies, |name| ignored_cookies.iter().any(|pattern| pattern.matches_shape(name))),
-            digest(lines(header::AUTHORIZATION)),
+            cookies,
+            digest(request.headers().get_all(header::AUTHORIZATION).into_iter().map(|line| line.as_bytes())),
+            cookies,
         ];
-        HandshakeCredentials((digests != [0; 3]).then(|| Box::new(digests)))
+        HandshakeCredentials((digests != [0; 4]).then(|| Box::new(digests)))
+    }
+
+    /// Records the cookies that the client has after the response to its handshake.
+    pub(crate) fn note_response<T>(
+        &mut self,
+        request: &Request<T>,
+        response: &HeaderMap,
+        ignored_cookies: &[Pattern],
+        now: SystemTime,
+    ) {
+        if response.contains_key(header::SET_COOKIE) {
+            let [.., next_cookies] = &mut **self.0.get_or_insert_default();
+            *next_cookies = digest_cookies(cookies::after(request, response, now).into_iter(), ignored_cookies);
+        }
     }
 
     /// The credentials of a CONNECT with this `auth` on the handshake's connection.
@@ -48,20 +72,27 @@ impl HandshakeCredentials {
             }
             Err(_) => digest([auth.as_bytes()]),
         };
-        let [query, cookies, authorization] = self.0.as_deref().copied().unwrap_or_default();
-        Credentials([auth, query, cookies, authorization])
+        let [query, cookies, authorization, next_cookies] = self.0.as_deref().copied().unwrap_or_default();
+        Credentials { sent: [auth, query, cookies, authorization], next_cookies }
     }
 }
 
 /// The digests of all credentials of one CONNECT.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Credentials([u64; 4]);
+pub(crate) struct Credentials {
+    sent: [u64; 4],
+    next_cookies: u64,
+}
 
 impl Credentials {
     /// The form in which the record of the session `pid` holds these credentials.
     pub(crate) fn hash_for(&self, pid: &str) -> CredentialsHash {
-        let keyed = |at: usize| digest([pid.as_bytes(), &at.to_be_bytes()[7..], &self.0[at].to_be_bytes()]);
-        CredentialsHash(std::array::from_fn(keyed))
+        let keyed = |at: usize, part: u64| digest([pid.as_bytes(), &at.to_be_bytes()[7..], &part.to_be_bytes()]);
+        let changed = Some(self.next_cookies).filter(|next| *next != self.sent[COOKIES]);
+        CredentialsHash {
+            sent: std::array::from_fn(|at| keyed(at, self.sent[at])),
+            next_cookies: changed.and_then(|next| NonZeroU64::new(keyed(COOKIES, next))),
+        }
     }
 }
 
@@ -74,18 +105,28 @@ impl fmt::Debug for Credentials {
 
 /// The credentials of a session's client, as its record holds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CredentialsHash([u64; 4]);
+pub(crate) struct CredentialsHash {
+    #[serde(rename = "credentials")]
+    sent: [u64; 4],
+    /// Present if the response to the handshake has changed the cookies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    next_cookies: Option<NonZeroU64>,
+}
 
 impl CredentialsHash {
-    /// The first credential that differs between two hashes for the same session.
-    pub(crate) fn difference(&self, other: &CredentialsHash) -> Option<Credential> {
-        (0..PARTS.len()).find(|at| self.0[*at] != other.0[*at]).map(|at| PARTS[at])
+    /// The first credential that a returning client has sent and that this session does not accept.
+    pub(crate) fn difference(&self, client: &CredentialsHash) -> Option<Credential> {
+        let is_next = |at| at == COOKIES && self.next_cookies.is_some_and(|next| next.get() == client.sent[COOKIES]);
+        (0..PARTS.len()).find(|at| self.sent[*at] != client.sent[*at] && !is_next(*at)).map(|at| PARTS[at])
     }
+}
+
+fn digest_cookies<'a>(pairs: impl Iterator<Item = &'a [u8]>, ignored: &[Pattern]) -> u64 {
+    digest_pairs(pairs, |name| ignored.iter().any(|pattern| pattern.matches_shape(name)))
 }
 
 /// The digest of `name=value` pairs. The order of different names does not matter.
 fn digest_pairs<'a>(pairs: impl Iterator<Item = &'a [u8]>, is_ignored: impl Fn(&str) -> bool) -> u64 {
-    let name = |pair: &'a [u8]| pair.split(|byte| *byte == b'=').next().unwrap_or_default();
     let counts = |pair: &&'a [u8]| !pair.is_empty() && !str::from_utf8(name(pair)).is_ok_and(&is_ignored);
     let mut pairs: Vec<&[u8]> = pairs.map(<[u8]>::trim_ascii).filter(counts).collect();
     pairs.sort_by_key(|pair| name(pair));
@@ -145,6 +186,6 @@ mod tests {
     #[test]
     fn equal_credentials_have_different_hashes_in_two_sessions() {
         let (first, second) = (Credentials::default().hash_for("a"), Credentials::default().hash_for("b"));
-        assert!(first.0.iter().all(|part| !second.0.contains(part)));
+        assert!(first.sent.iter().all(|part| !second.sent.contains(part)));
     }
 }

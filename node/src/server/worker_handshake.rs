@@ -88,6 +88,7 @@ pub(super) async fn offer<B>(
         match timeout_at(deadline, verdict).await {
             Ok(Ok(Verdict::Accept(headers))) => {
                 count(WorkerHandshake::Accepted);
+                new_session.permit.note_response(request, &headers);
                 new_session.worker = Some(offer.conn);
                 return Ok(Some((offer, headers)));
             }

@@ -10,7 +10,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    time::Instant,
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use http::{HeaderMap, HeaderName, Request, header};
@@ -21,6 +21,7 @@ use crate::{
     metrics::RejectReason,
     net::query::Query,
     policy::credentials::HandshakeCredentials,
+    runtime::clock,
     state::{
         ip_limits::{Addresses, Client, Excess, Kind},
         settings::SharedSettings,
@@ -206,6 +207,12 @@ fn is_python(query: &str, headers: &HeaderMap) -> bool {
 impl SessionPermit {
     pub(crate) fn credentials(&self) -> &HandshakeCredentials {
         &self.credentials
+    }
+
+    /// Records the headers of the response to the session's first request, which may set cookies.
+    pub(crate) fn note_response<T>(&mut self, request: &Request<T>, response: &HeaderMap) {
+        let now = UNIX_EPOCH + Duration::from_micros(clock::wall_us());
+        self.credentials.note_response(request, response, &self.permits.live.load().ignored_cookies, now);
     }
 
     /// Records a failed authentication with this `auth` object against the client's address.

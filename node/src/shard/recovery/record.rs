@@ -53,7 +53,7 @@ pub(crate) struct Record {
     pub(crate) node: u16,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(flatten)]
     pub(crate) credentials: Option<CredentialsHash>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rooms: Vec<RecordedRoom>,
