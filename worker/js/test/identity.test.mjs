@@ -98,6 +98,47 @@ describe("identity", () => {
     assert.deepEqual([seen, worker.io.sockets.adapter.rooms.has("private")], [[bob.id], false]);
   });
 
+  test("middleware sees nothing of a session once it has named another user", async () => {
+    let signedIn = "ann";
+    const userOf = ({ data }) => (data.account = { name: signedIn }).name;
+    const worker = await startOffice(nodes, { recover: true, userOf });
+    const [old, socket] = await startSession(worker, undefined);
+    await drop(old, socket);
+    const seen = [];
+    worker.io.use(({ data, rooms, recovered, id }, proceed) => {
+      seen.push([{ ...data }, rooms.size, recovered, id === socket.id]);
+      proceed();
+    });
+    signedIn = "bob";
+    assert.equal((await claim(old, nodes[1], undefined)).recovered, false);
+    assert.deepEqual(seen, Array(2).fill([{ account: { name: "bob" } }, 0, false, false]));
+    signedIn = "ann";
+    const ann = await claim(old, nodes[1], undefined);
+    assert.equal(worker.io.sockets.sockets.get(ann.id).data.secret, "s");
+  });
+
+  for (const transport of ["polling", "websocket"]) {
+    test(`a session accepts the cookies that its ${transport} handshake has set, and no others`, async () => {
+      const worker = await startOffice(nodes, { recover: true });
+      worker.io.engine.on("initial_headers", (headers) => {
+        headers["set-cookie"] = ["session=new; Path=/; HttpOnly", "flash=; Max-Age=0", "admin=1; Path=/admin"];
+      });
+      const sending = (cookie) => ({ transports: [transport], extraHeaders: { cookie } });
+      const first = "theme=dark; session=old; flash=1";
+      for (const [cookie, recovers] of [
+        ["session=new; theme=dark", true],
+        [first, true],
+        ["session=other; theme=dark", false],
+        ["session=new; theme=light", false],
+        ["theme=dark", false],
+      ]) {
+        const [old, socket] = await startSession(worker, undefined, sending(first));
+        await drop(old, socket);
+        assert.equal((await claim(old, nodes[1], undefined, sending(cookie))).recovered, recovers, cookie);
+      }
+    });
+  }
+
   test("a stranger with the private id does not evict the owner", async () => {
     const userOf = ({ handshake: { auth } }) =>
       auth.token === "forged" ? Promise.reject(new Error("no")) : auth.token;

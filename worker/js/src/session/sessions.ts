@@ -52,6 +52,10 @@ interface Entering {
   properties?: string[] | undefined;
   /** The identity in the saved state. */
   identity?: Identity | undefined;
+  /** The fields of the saved `data` of an identified socket, before any middleware has run. */
+  fields?: [string, unknown][] | undefined;
+  /** The middleware has named another user than that of the session which the socket was about to recover. */
+  isOtherUser?: boolean;
 }
 
 export class Sessions {
@@ -116,7 +120,7 @@ export class Sessions {
       run.call(namespace, socket, (error) => {
         work.end(group);
         group = undefined;
-        if (this.#isOtherUser(socket)) this.#decline(socket);
+        if (this.#entering.get(socket)?.isOtherUser) this.#decline(socket);
         else done(error);
       });
     };
@@ -133,6 +137,7 @@ export class Sessions {
   }
 
   identify(socket: Socket, identity: Identity): void {
+    if (!socket.connected) this.#checkUser(socket, identity);
     if (!this.#identities.set(socket, identity) || !socket.connected) return;
     // The state comes first, so that a crash between the two frames cannot undo a sign-out.
     this.saver.saveChange(socket);
@@ -205,14 +210,18 @@ export class Sessions {
     this.#hookSession(socket);
     const resumed = from?.claim === 0;
     const properties = resumed ? restored?.properties : undefined;
-    this.#entering.set(socket, { claim, resumed, properties, identity: restored?.identity });
+    const fields = restored?.identity && Object.entries((socket.data ?? {}) as object);
+    this.#entering.set(socket, { claim, resumed, properties, identity: restored?.identity, fields });
   }
 
-  /** Whether the middleware has named another user than that of the session which the socket is about to recover. */
-  #isOtherUser(socket: Socket): boolean {
+  /** Takes the session from a socket of another user, so that the rest of the middleware does not see it. */
+  #checkUser(socket: Socket, { user }: Identity): void {
     const entering = this.#entering.get(socket);
-    if (!entering?.identity || entering.resumed) return false;
-    return (this.#identities.of(socket) ?? entering.identity).user !== entering.identity.user;
+    if (!entering?.identity || entering.resumed || entering.isOtherUser || user === entering.identity.user) return;
+    entering.isOtherUser = true;
+    emptyData(socket, entering.fields ?? []);
+    socketInternals(socket).recovered = false;
+    drop(socket);
   }
 
   /** Leaves the session to its user, and the node sends ENTER. With an older node, the session must end instead. */
@@ -332,6 +341,13 @@ export class Sessions {
 }
 
 function doNothing(): void {}
+
+/** Removes the saved fields from `data`. Those that the middleware has just assigned stay, because it may read them. */
+function emptyData(socket: Socket, saved: [string, unknown][]): void {
+  const data = socket.data as Record<string, unknown>;
+  if (!data || Object.getPrototypeOf(data) !== Object.prototype) return void (socket.data = {});
+  for (const [name, value] of saved) if (Object.is(data[name], value)) Reflect.deleteProperty(data, name);
+}
 
 function applyState(socket: Socket, nodeId: string, from: Restoration, state: State): void {
   const { data, issued, id = nodeId, numbers = [] } = state;
