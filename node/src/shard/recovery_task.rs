@@ -15,7 +15,7 @@
 //! Invariants:
 //! - Nothing is written or evicted for a session that does not exist or is another client's.
 //! - The newest claim wins.
-//! - The CONNECT is concluded exactly once, unless its client has left.
+//! - The CONNECT is concluded exactly once, unless its client has left, and before `socketio.connect_timeout` ends.
 
 mod built_in;
 mod records;
@@ -38,11 +38,11 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{Credential, Label as _, RecoveryResult},
+    runtime::clock,
 };
 
-/// The time for each step, which outlasts a failover. It is not one for the whole task, because thousands of clients
-/// that reconnect at once slow every step down, and must still get their sessions. If the steps together outlast
-/// `socketio.connect_timeout`, the connection closes, and the client's next attempt can recover the session.
+/// The time for each step, which outlasts a failover. The whole task has longer, because thousands of clients that
+/// reconnect at once slow every step down, and must still get their sessions.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs one attempt.
@@ -55,7 +55,12 @@ pub(crate) async fn run(shard: Rc<Shard>, claimant: Claimant) {
 }
 
 async fn recover(shard: &Shard, claimant: &Claimant, target: &impl Target) {
-    target.conclude(prepare(shard, claimant, target).await);
+    let since = shard.with(|gateway| gateway.connecting_since(claimant.socket.key));
+    let spent = since.map_or(Duration::ZERO, |since| clock::now().saturating_duration_since(since));
+    // The last third is for the application's middleware.
+    let limit = shard.context().settings().config.socketio.connect_timeout.saturating_sub(spent) * 2 / 3;
+    let prepared = timeout(limit, prepare(shard, claimant, target)).await;
+    target.conclude(prepared.unwrap_or(Err(RecoveryResult::Unreachable)));
 }
 
 fn in_time<T>(step: impl Future<Output = T>) -> impl Future<Output = Result<T, RecoveryResult>> {

@@ -56,12 +56,12 @@ describe("a slow recovery", () => {
   });
 });
 
-describe("a recovery that outlasts socketio.connect_timeout", () => {
-  const nodes = harness.sharedNodes(1, 'socketio.connect_timeout = "5s"');
+describe("a recovery that would outlast socketio.connect_timeout", () => {
+  const nodes = harness.sharedNodes(1, 'socketio.connect_timeout = "12s"');
 
-  test("leaves the session for the client's next attempt", async () => {
-    const attempt = await recoverSlowly(nodes, never, { reconnection: true });
-    await next(attempt.client.io, "close");
-    await assertRecovered(attempt);
+  test("ends in a new session on the same connection", async () => {
+    const { client } = await recoverSlowly(nodes, never);
+    await eventually(() => client.connected);
+    assert.equal(client.recovered, false);
   });
 });

@@ -316,6 +316,11 @@ impl Gateway {
         }
     }
 
+    /// When `socketio.connect_timeout` began for a connection, unless it has joined a namespace.
+    pub(crate) fn connecting_since(&self, key: ConnKey) -> Option<Instant> {
+        self.clients.get(key)?.connecting_since.as_deref().copied()
+    }
+
     /// Checks each deadline of a connection: to connect, token expiry, delayed input, attachments and the heartbeat.
     pub(super) fn handle_connection_timer(&mut self, key: ConnKey, now: Instant) {
         let timeout = self.env.settings.config.socketio.connect_timeout;
