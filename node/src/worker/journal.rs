@@ -6,114 +6,58 @@
 //! Invariants:
 //! - An operation is in the journal before any shard applies it.
 //! - An [`Excerpt`] states what it covers, so a dropped entry fails a recovery instead of going missing from it.
-//! - Memory is bounded. The largest logs are cut first, so a busy room does not displace quiet ones.
+//! - Memory is bounded. Rooms without known sessions are cut first, and large logs before small ones. Only the sessions
+//!   that need a dropped entry's room fail.
 
+mod demand;
 mod entry;
+mod evictions;
+mod logs;
 #[cfg(test)]
 mod tests;
 
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::HashSet,
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use mesh::room::RoomKey;
+use serde::{Deserialize, Serialize};
 
 pub(crate) use self::entry::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED, names, source_of};
-use crate::{formats::positions::Positions, policy::recovery::WorkerRetention, runtime::clock};
+use self::{
+    demand::Demand,
+    logs::{BYTES_MAX, Class, Logs, SavedLogs},
+};
+use crate::{
+    formats::positions::Positions, logging::log_limit::warn_limited, policy::recovery::WorkerRetention, runtime::clock,
+};
 
-const BYTES_MAX: usize = 128 << 20;
-/// Enough for the most that one session may miss, with the entries' overhead.
-const LOG_BYTES_MAX: usize = 6 << 20;
-/// A full journal cuts no log below this size. If that is not enough, it drops the oldest entries of all logs.
-const LOG_BYTES_MIN: usize = 4 << 10;
-const LOG_OVERHEAD_BYTES: usize = 256;
 /// A larger excerpt would not fit into a reply to a peer.
 const EXCERPT_BYTES_MAX: usize = 6 << 20;
 
-/// A room has a log for each class, because a session needs them from different positions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Class {
-    Broadcasts,
-    Changes,
-    /// The entries for the socket whose id names the room.
-    Socket,
-}
-
-#[derive(Debug, Default)]
-struct Log {
-    /// Each entry with its share of its size: the logs of its rooms divide that among them.
-    entries: VecDeque<(Arc<Entry>, usize)>,
-    bytes: usize,
-    dropped: Positions,
-}
-
-impl Log {
-    fn drop_while(&mut self, condition: impl Fn(&Log, &Entry) -> bool) {
-        while self.entries.front().is_some_and(|(oldest, _)| condition(self, oldest))
-            && let Some((entry, bytes)) = self.entries.pop_front()
-        {
-            self.bytes -= bytes;
-            // A missing `Emit` shows in the chain of its socket.
-            if !matches!(entry.effect, Effect::Emit { .. }) {
-                self.dropped.advance(entry.source, entry.position);
-            }
-        }
-    }
-
-    /// The newest entry always stays, so that the log and its `dropped` do.
-    fn cut_to(&mut self, bytes: usize) {
-        self.drop_while(|log, _| log.bytes > bytes && log.entries.len() > 1);
-    }
-}
-
 #[derive(Debug, Default)]
 struct State {
-    logs: HashMap<(RoomKey, Class), Log>,
-    bytes: usize,
-    /// What the journal covers for a room that has no log. It lists no entries.
+    logs: Logs,
+    /// What the journal covers for a room that has lost no entries. It lists none.
     coverage: Excerpt,
+    /// The last positions of the workers in the node's previous process.
+    restored: Positions,
 }
 
 impl State {
     fn open_span(&mut self, source: u64) -> Option<&mut Span> {
         self.coverage.spans.iter_mut().rfind(|span| span.source == source && span.ended_us.is_none())
     }
+}
 
-    /// Cuts every log to `log_bytes`, and drops what is older than `before_us`.
-    fn sweep(&mut self, log_bytes: usize, before_us: u64) {
-        let State { logs, bytes, coverage } = self;
-        coverage.spans.retain(|span| span.ended_us.is_none_or(|ended| ended >= before_us));
-        let mut forgotten = Positions::default();
-        forgotten.advance(UNNUMBERED, before_us);
-        logs.retain(|_, log| {
-            log.cut_to(log_bytes);
-            log.drop_while(|_, oldest| oldest.time_us < before_us);
-            log.entries.shrink_to(2 * log.entries.len());
-            log.dropped.retain(|source| source == UNNUMBERED || coverage.spans.iter().any(|it| it.source == source));
-            if log.entries.is_empty() {
-                forgotten.merge(&log.dropped);
-            }
-            !log.entries.is_empty()
-        });
-        forgotten.iter().for_each(|(source, position)| coverage.exclude(source, position));
-        *bytes = logs.values().map(|log| LOG_OVERHEAD_BYTES + log.bytes).sum();
-    }
-
-    /// Frees a quarter of the journal.
-    fn make_room(&mut self, now_us: u64) {
-        const GOAL: usize = BYTES_MAX / 4 * 3;
-        let sizes: Vec<usize> = self.logs.values().map(|log| log.bytes).collect();
-        let fits = |most: &usize| sizes.iter().map(|size| LOG_OVERHEAD_BYTES + size.min(most)).sum::<usize>() <= GOAL;
-        let mut limits =
-            std::iter::successors(Some(LOG_BYTES_MAX), |most| (*most > LOG_BYTES_MIN).then_some(most / 4 * 3));
-        self.sweep(limits.find(fits).unwrap_or(LOG_BYTES_MIN), 0);
-        while self.bytes > GOAL {
-            let oldest = self.logs.values().filter_map(|log| Some(log.entries.front()?.0.time_us)).min().unwrap_or(0);
-            self.sweep(LOG_BYTES_MAX, oldest + 1 + now_us.abs_diff(oldest) / 3);
-        }
-    }
+/// The contents of a journal, as a node passes them to its next process.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Snapshot {
+    retention_us: u64,
+    coverage: Excerpt,
+    logs: SavedLogs,
 }
 
 /// The journal of one node.
@@ -121,6 +65,7 @@ impl State {
 pub(crate) struct Journal {
     state: Mutex<State>,
     retention: WorkerRetention,
+    demand: Demand,
 }
 
 impl Journal {
@@ -147,7 +92,7 @@ impl Journal {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.state().bytes
+        self.state().logs.bytes()
     }
 
     pub(crate) fn note_peer_linked(&self, now_us: u64) {
@@ -176,29 +121,53 @@ impl Journal {
     }
 
     pub(crate) fn append(&self, namespace: &str, entry: Entry) {
-        let class = match entry.effect {
-            Effect::Broadcast(_) => Class::Broadcasts,
-            Effect::Join(_) | Effect::Leave(_) | Effect::Disconnect => Class::Changes,
-            Effect::Emit { .. } | Effect::Park(_) => Class::Socket,
-        };
-        let share = entry.bytes().div_ceil(entry.rooms.len().max(1));
-        let (entry, state) = (Arc::new(entry), &mut *self.state());
-        for room in &entry.rooms {
-            let log = state.logs.entry((RoomKey::new(namespace, room), class)).or_default();
-            let before = if log.entries.is_empty() { 0 } else { LOG_OVERHEAD_BYTES + log.bytes };
-            log.entries.push_back((entry.clone(), share));
-            log.bytes += share;
-            log.cut_to(LOG_BYTES_MAX);
-            state.bytes = state.bytes + LOG_OVERHEAD_BYTES + log.bytes - before;
+        let (now_us, State { logs, coverage, .. }) = (entry.time_us, &mut *self.state());
+        logs.append(namespace, entry);
+        if logs.bytes() > BYTES_MAX {
+            coverage.exclude(&logs.evict(|room| self.demand.has(room.namespace(), room.room(), now_us)));
+            warn_limited!("the journal is full; the sessions that need its evicted entries will not be recovered");
         }
-        if state.bytes > BYTES_MAX {
-            state.make_room(entry.time_us);
-        }
+    }
+
+    /// Records that a session, which is connected or has just disconnected, is in these rooms.
+    pub(crate) fn note_session<'a>(&self, namespace: &str, rooms: impl Iterator<Item = &'a str>, now_us: u64) {
+        let until_us = now_us.saturating_add(clock::micros(self.retention()));
+        rooms.for_each(|room| self.demand.note(namespace, room, until_us));
     }
 
     /// Drops the entries that are older than the retention.
     pub(crate) fn expire(&self, now_us: u64) {
-        self.state().sweep(LOG_BYTES_MAX, now_us.saturating_sub(clock::micros(self.retention())));
+        let before_us = now_us.saturating_sub(clock::micros(self.retention()));
+        let State { logs, coverage, .. } = &mut *self.state();
+        coverage.spans.retain(|span| span.ended_us.is_none_or(|ended| ended >= before_us));
+        let is_known = |source| source == UNNUMBERED || coverage.spans.iter().any(|span| span.source == source);
+        let mut dropped = logs.expire(before_us, is_known);
+        dropped.advance(UNNUMBERED, before_us);
+        coverage.exclude(&dropped);
+    }
+
+    /// Takes the contents of a node that has stopped serving. Returns `None` if no session can need them.
+    pub(crate) fn take_snapshot(&self, now_us: u64) -> Option<Snapshot> {
+        let State { logs, mut coverage, .. } = std::mem::take(&mut *self.state());
+        coverage.spans.iter_mut().for_each(|span| _ = span.ended_us.get_or_insert(now_us));
+        let retention_us = clock::micros(self.retention());
+        // Otherwise every later process would keep a journal, also for an application that no longer recovers sessions.
+        let is_needed = self.demand.has_any(now_us) || logs.has_sockets();
+        is_needed.then(|| Snapshot { retention_us, coverage, logs: SavedLogs::of(logs) })
+    }
+
+    /// Continues the journal of the node's previous process, before any worker links. Returns whether it was valid.
+    pub(crate) fn restore(&self, Snapshot { retention_us, coverage, logs }: Snapshot) -> bool {
+        let Some(logs) = logs.restore() else { return false };
+        let restored = coverage.spans.iter().map(|span| (span.source, span.upto)).collect();
+        self.retention.raise(Duration::from_micros(retention_us));
+        *self.state() = State { logs, coverage, restored };
+        true
+    }
+
+    /// The positions up to which the node's previous process has applied the workers' operations.
+    pub(crate) fn restored(&self) -> Positions {
+        self.state().restored.clone()
     }
 
     /// Returns `None` if the journal is off, or if the query selects more than a session may miss.
@@ -212,12 +181,9 @@ impl Journal {
         unread.push((&query.socket, Class::Socket, &query.emits_after));
         let mut bytes = 0;
         while let Some((room, class, after)) = unread.pop() {
-            let Some(log) = state.logs.get(&(RoomKey::new(&query.namespace, room), class)) else { continue };
-            if class != Class::Socket {
-                let needed = log.dropped.iter().filter(|(source, position)| *position > after.of(*source));
-                needed.for_each(|(source, position)| excerpt.exclude(source, position));
-            }
-            for (entry, _) in &log.entries {
+            let key = (RoomKey::new(&query.namespace, room), class);
+            excerpt.exclude(&state.logs.missing(&key, after));
+            for entry in state.logs.entries(&key) {
                 // A client can receive broadcasts after its worker has parked the socket.
                 if entry.position <= after.of(entry.source) && !matches!(entry.effect, Effect::Park(_)) {
                     continue;

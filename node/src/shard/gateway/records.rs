@@ -205,6 +205,10 @@ impl Records<'_> {
 
     /// Publishes a record or a claim to the session's room.
     fn publish(&mut self, socket_ref: &SocketRef, room: RoomKey, record: &Record, request: Request, now: Instant) {
+        if record.trail.is_some() {
+            let rooms = record.rooms.iter().map(|room| room.name.as_str());
+            self.env.context.workers.journal().note_session(&socket_ref.namespace, rooms, clock::wall_us());
+        }
         let ask = self.pending.insert(socket_ref, request);
         let (none, payload) = (ByteString::new(), record.encode());
         let publish = Publish { room, flags: 0, id: none.clone(), from: none, except: Vec::new(), payload };

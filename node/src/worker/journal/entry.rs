@@ -127,27 +127,26 @@ pub(crate) struct Excerpt {
 }
 
 impl Excerpt {
-    /// Records that a source's entries up to `position` may be missing.
-    pub(super) fn exclude(&mut self, source: u64, position: u64) {
-        if source == UNNUMBERED {
-            self.since_us = self.since_us.max(position);
-        }
-        for span in self.spans.iter_mut().filter(|span| span.source == source) {
-            span.after = span.after.max(position.min(span.upto));
+    /// Records that each source's entries up to its position may be missing.
+    pub(super) fn exclude(&mut self, missing: &Positions) {
+        self.since_us = self.since_us.max(missing.of(UNNUMBERED));
+        for span in &mut self.spans {
+            span.after = span.after.max(missing.of(span.source).min(span.upto));
         }
     }
 }
 
-mod shared {
+/// Serializes entries as a list.
+pub(super) mod shared {
     use serde::{Deserialize as _, Deserializer, Serializer};
 
     use super::{Arc, Entry};
 
-    pub(super) fn serialize<S: Serializer>(entries: &[Arc<Entry>], serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(entries: &[Arc<Entry>], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(entries.iter().map(Arc::as_ref))
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Arc<Entry>>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Arc<Entry>>, D::Error> {
         Ok(Vec::<Entry>::deserialize(deserializer)?.into_iter().map(Arc::new).collect())
     }
 }

@@ -46,3 +46,41 @@ fn a_room_whose_log_is_gone_is_not_reported_as_quiet() {
     journal.expire(2_000_000);
     assert_eq!((coverage(&journal, "2000"), journal.bytes()), ((2_000, 0), 0));
 }
+
+#[test]
+fn a_flood_of_rooms_concerns_only_the_rooms_that_it_evicts() {
+    let (journal, payload) = (journal(), Bytes::from(vec![0; 10_000]));
+    journal.note_session("/", ["wanted"].into_iter(), 0);
+    (1..=20).for_each(|position| broadcast(&journal, position, "wanted", &payload));
+    (21..40_000).for_each(|position| broadcast(&journal, position, &position.to_string(), &payload));
+    broadcast(&journal, 40_000, "21", &payload);
+    let restored = Journal::default();
+    let check = |journal: &Journal| {
+        assert!((1..=BYTES_MAX).contains(&journal.bytes()));
+        assert_eq!(["wanted", "unused", "39999"].map(|room| coverage(journal, room)), [(0, 20), (0, 0), (0, 1)]);
+        assert!(matches!(coverage(journal, "21"), (21.., 1)), "a new log hides the eviction of the old one");
+    };
+    check(&journal);
+    assert!(restored.restore(journal.take_snapshot(40_001).unwrap()));
+    check(&restored);
+}
+
+#[test]
+fn busy_rooms_with_sessions_leave_space_for_the_rooms_of_other_nodes() {
+    let (journal, payload) = (journal(), Bytes::from(vec![0; 100_000]));
+    broadcast(&journal, 1, "elsewhere", &payload);
+    for position in 2..5_000_u64 {
+        journal.note_session("/", [&*position.to_string()].into_iter(), 0);
+        broadcast(&journal, position, &position.to_string(), &payload);
+    }
+    assert!(journal.bytes() <= BYTES_MAX && matches!(coverage(&journal, "2"), (2.., 0)));
+    assert_eq!(coverage(&journal, "elsewhere"), (0, 1));
+}
+
+#[test]
+fn an_eviction_beyond_the_bounds_counts_for_all_rooms() {
+    let mut evictions = evictions::Evictions::default();
+    (1..=1_030).for_each(|n| evictions.push(vec![n], [(WORKER, n)].into_iter().collect(), n));
+    assert_eq!(evictions.forget(0).of(WORKER), 6);
+    assert_eq!([6, 7].map(|log| evictions.of(log).next()), [None, Some((WORKER, 7))]);
+}
