@@ -2,7 +2,8 @@
 //!
 //! `start` builds the state and spawns the threads, and `join` waits for the cluster. `shard_thread` is the event loop
 //! of a shard, and `mesh_events` routes what peers send to the shards. `reload` applies a changed configuration.
-//! `drain` and `handover` are the graceful shutdown. `supervisor` runs the application of `starling run`.
+//! `drain`, `handover`, `last_statuses` and `saved_journal` are the graceful shutdown.
+//! `supervisor` runs the application of `starling run`.
 //!
 //! Invariants:
 //! - Startup errors occur before any client is served, each with a one-sentence message.
@@ -12,8 +13,10 @@
 mod drain;
 mod handover;
 mod join;
+mod last_statuses;
 mod mesh_events;
 mod reload;
+mod saved_journal;
 mod shard_thread;
 mod start;
 mod supervisor;
@@ -116,9 +119,11 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     let terminate = signal(SignalKind::terminate())?;
     let interrupt = signal(SignalKind::interrupt())?;
     let hangup = signal(SignalKind::hangup())?;
+    let previous = saved_journal::LastRun::of(&config.store.dir);
     let Started { node, admin, keys } = start::begin(config, handler, earlier)?;
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
+    saved_journal::load(&context, &previous);
     let vetting = api::workers::vetting::Vetting(&context);
     anti_entropy::load(&context, &vetting);
     let presence_use = api::workers::presence_use::PresenceUse(&context);
@@ -279,6 +284,7 @@ async fn stop(
 ) -> anyhow::Result<()> {
     let Serving { shards, mesh, bridge, end, .. } = serving;
     let handed_over = drain::leave(context).await;
+    last_statuses::send(context).await;
     let started = application.stop().await;
     context.workers.close().await;
     end.shards.cancel();
@@ -301,6 +307,9 @@ async fn stop(
         Err(error) => Err(error),
     };
     drain::flush_store(context).await;
+    if stored.is_ok() {
+        saved_journal::save(context);
+    }
     let closed = context.store.close().context("the store was not closed cleanly");
     started.and(stored).and(closed).and(left).and(handed_over)?;
     tracing::info!("stopped");

@@ -165,6 +165,8 @@ pub(crate) enum AdminMessage {
     Seats { slot: u16, reply: oneshot::Sender<TermReport> },
     /// Reads or changes stored history. The channel has room for all replies.
     Stored { request: StoredRequest, replies: mpsc::Sender<StoredReply> },
+    /// Ends the grace period of the users who have left. The reply counts those who are not offline yet.
+    ExpireUsers { reply: oneshot::Sender<usize> },
     /// Closes up to `count` connections.
     Shed { count: usize, reason: CloseReason, reply: oneshot::Sender<ShedResult> },
 }

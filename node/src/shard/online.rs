@@ -128,6 +128,12 @@ impl Online {
         }
     }
 
+    /// Ends the grace period of the users who are not connected. Returns the number of users who are not offline yet.
+    pub(crate) fn expire_users(&mut self, now: Instant) -> usize {
+        self.changed.extend(self.buckets.keys());
+        self.buckets.values_mut().map(|bucket| bucket.expire_users(now)).sum()
+    }
+
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.next_tick
     }

@@ -149,6 +149,7 @@ impl Gateway {
             AdminMessage::Handover { reply: to } => self.slots.request_handover(to),
             AdminMessage::Seats { slot, reply: to } => reply(to, self.slots.replica_set(slot)),
             AdminMessage::Stored { request, replies } => self.slots.handle_stored(request, &replies, now),
+            AdminMessage::ExpireUsers { reply: to } => reply(to, self.online.expire_users(now)),
             AdminMessage::Shed { count, reason, reply: to } => {
                 let mut round = self.overload.begin_shedding(count, &self.clients);
                 while let Some(key) = self.overload.next_to_shed(&mut round, &mut self.clients, &self.pending) {

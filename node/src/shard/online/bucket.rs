@@ -169,6 +169,11 @@ impl Bucket {
         self.saved.update(env, self.number, || statuses.users(), now);
     }
 
+    /// As [`Statuses::expire`].
+    pub(super) fn expire_users(&mut self, now: Instant) -> usize {
+        self.loaded.as_mut().map_or(0, |loaded| loaded.statuses.expire(now))
+    }
+
     /// Writes the standalone node's copy if it is not current. This blocks.
     pub(super) fn save(&mut self, env: &Env) {
         if let Some(Loaded { statuses, .. }) = &self.loaded {

@@ -191,6 +191,16 @@ impl Statuses {
             .retain(|user, entry| ledger.get(user) != Status::Offline || entry.wanted(now) != Some(Status::Offline));
     }
 
+    /// Makes `offline` due for all who are not connected. Returns the number of users who are not offline yet.
+    pub(super) fn expire(&mut self, now: Instant) -> usize {
+        for entry in self.unsettled.values_mut() {
+            if let Presence::Leaving(until) | Presence::Missing(until) = &mut entry.presence {
+                (*until, entry.held_until) = (now, None);
+            }
+        }
+        self.ledger.known.len()
+    }
+
     /// Repeats the event of every user who is online.
     pub(super) fn doubt_all(&mut self, deadline: Instant) {
         self.users().iter().for_each(|user| self.doubt(user, deadline));

@@ -13,6 +13,8 @@ mod attempts;
 mod connects;
 mod progress;
 
+use std::time::Instant;
+
 use tokio::sync::oneshot;
 
 pub(crate) use self::attempts::Taken;
@@ -41,6 +43,16 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
+    /// The state of a shard whose node has applied the workers' operations up to `positions` in its previous process.
+    pub(super) fn after(positions: &Positions, now: Instant) -> Sessions {
+        let mut sessions = Sessions::default();
+        for (source, position) in positions.iter() {
+            sessions.received.advance(source, position);
+            sessions.received.unlink(source, now);
+        }
+        sessions
+    }
+
     pub(super) fn add_waiter(&mut self, waiter: Waiter) {
         self.waiters.push(waiter);
     }

@@ -58,6 +58,7 @@ impl Workers {
             peers: Peers::new(env.settings.config.workers.route_by == Some(RouteBy::Namespace)),
             interest: Interest::new(env.context.workers.room_index().clone(), env.shard),
             connections: Connections::new(env.shard),
+            sessions: Sessions::after(&env.context.workers.journal().restored(), clock::now()),
             ..Workers::default()
         }
     }
