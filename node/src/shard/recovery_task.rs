@@ -69,27 +69,41 @@ fn in_time<T>(step: impl Future<Output = T>) -> impl Future<Output = Result<T, R
 
 async fn prepare(shard: &Shard, claimant: &Claimant, target: &impl Target) -> Result<(), RecoveryResult> {
     let (records, record) = in_time(Records::find(shard, claimant, target)).await??;
-    if let Err(credential) = in_time(check(claimant, &record, target)).await? {
+    let proof = in_time(check(claimant, &record, target)).await?.map_err(|credential| {
         shard.context().metrics.recovery_mismatches.of(credential).inc();
         warn_limited!(
             credential = credential.as_str(),
             "refusing to recover a session: a credential of the client differs from that of the session"
         );
-        return Err(RecoveryResult::OtherUser);
-    }
+        RecoveryResult::OtherUser
+    })?;
     let claim = in_time(Claim::publish(&records, target)).await??;
-    let record = in_time(target.take_over(&claim)).await??;
-    in_time(records.write(&record, target)).await??;
+    let record = in_time(target.take_over(&claim)).await?;
+    if proof == Proof::Middleware && record.as_ref().is_err_and(|why| *why != RecoveryResult::Taken) {
+        // The client's next attempt would spend another ticket on a session that it cannot get.
+        let ended = Record { kind: Kind::Ended, claim: claim.offset(), ..Record::claim(shard.context().node.0) };
+        in_time(records.write(&ended, target)).await??;
+    }
+    in_time(records.write(&record?, target)).await??;
     // A later claimant either finds that record and evicts this attempt, or its claim shows here.
     in_time(claim.read(target)).await?.map(drop)
 }
 
+/// What has shown that a session is a client's.
+#[derive(PartialEq, Eq)]
+enum Proof {
+    Record,
+    /// The application's middleware, which may accept the same credentials only once.
+    Middleware,
+}
+
 /// Fails unless the client has the session's credentials, or new ones of the same user.
-async fn check(claimant: &Claimant, record: &Record, target: &impl Target) -> Result<(), Credential> {
-    let checked = claimant.check(record, || record.kind == Kind::Away || target.has_ended(record));
+async fn check(claimant: &Claimant, record: &Record, target: &impl Target) -> Result<Proof, Credential> {
+    let checked =
+        claimant.check(record, || record.kind == Kind::Away || target.has_ended(record)).map(|()| Proof::Record);
     let Some(owner) = record.user.as_deref().filter(|_| checked.is_err()) else { return checked };
     match target.find_user().await {
-        Some(user) if user == owner => Ok(()),
+        Some(user) if user == owner => Ok(Proof::Middleware),
         Some(_) => Err(Credential::User),
         None => checked,
     }

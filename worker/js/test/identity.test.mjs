@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import * as harness from "./lib/harness.mjs";
-import { SETTINGS, requestSession, signIn, startOffice, usersOf } from "./lib/users.mjs";
+import { SETTINGS, recorded, requestSession, signIn, startOffice, usersOf } from "./lib/users.mjs";
 
 const { eventually, next, received } = harness;
 
@@ -17,6 +17,7 @@ describe("identity", () => {
     socket.data.secret = "s";
     socket.join("private");
     await Promise.all([next(client, "news"), io.to("private").emit("news", 0)]);
+    await recorded(nodes, client, "private");
     return [client, socket];
   }
 
@@ -161,20 +162,23 @@ describe("identity", () => {
     assert.equal(await usersOf(worker.starling), "ann 1");
   });
 
-  test("a ticket that is valid once ends in a new session without an error", async () => {
-    const used = new Set();
-    const userOf = ({ handshake: { auth } }) => {
-      if (used.has(auth.token)) throw new Error("this ticket was used");
-      return used.add(auth.token) && "ann";
-    };
-    const worker = await startOffice(nodes, { recover: true, userOf });
-    let tickets = 0;
-    const options = { auth: (send) => send({ token: `ticket ${++tickets}` }), reconnection: true };
-    const [ann, socket] = await startSession(worker, undefined, options);
-    ann.on("connect_error", assert.fail);
-    await Promise.all([next(ann, "connect"), drop(ann, socket)]);
-    assert.deepEqual([ann.recovered, await usersOf(worker.starling)], [false, "ann 1"]);
-  });
+  for (const state of ["intact", "unrecoverable"]) {
+    test(`a one-time ticket ends in a new session without an error if the old one is ${state}`, async () => {
+      const used = new Set();
+      const userOf = ({ handshake: { auth } }) => {
+        if (used.has(auth.token)) throw new Error("this ticket was used");
+        return used.add(auth.token) && "ann";
+      };
+      const worker = await startOffice(nodes, { recover: true, userOf });
+      let tickets = 0;
+      const options = { auth: (send) => send({ token: `ticket ${++tickets}` }), reconnection: true };
+      const [ann, socket] = await startSession(worker, undefined, options);
+      if (state === "unrecoverable") ann._lastOffset = "invalid";
+      ann.on("connect_error", assert.fail);
+      await Promise.all([next(ann, "connect"), drop(ann, socket)]);
+      assert.deepEqual([ann.recovered, await usersOf(worker.starling)], [false, "ann 1"]);
+    });
+  }
 
   test("a named recovery that is in middleware when its worker stops is repeated by the next one", async () => {
     let proceed;

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as harness from "./lib/harness.mjs";
-import { signIn, startOffice } from "./lib/users.mjs";
+import { dataDirectory, signIn, startOffice } from "./lib/users.mjs";
 import { Application } from "./run/harness.mjs";
 
 const { eventually, next, range, received } = harness;
@@ -14,7 +14,7 @@ const { eventually, next, range, received } = harness;
 describe("the only node, with a data directory", () => {
   const nodes = harness.sharedNodes(1);
   const start = () => startOffice(nodes, { recover: true });
-  const journal = () => join(nodes[0].flags[nodes[0].flags.indexOf("--data-dir") + 1], "journal.json.gz");
+  const journal = () => join(dataDirectory(nodes[0]), "journal.json.gz");
 
   /** Returns a client that has received the event 0. */
   async function member({ io }, name) {

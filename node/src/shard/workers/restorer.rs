@@ -330,10 +330,13 @@ impl<G: Host> Restorer<'_, G> {
     /// Handles a refusal by middleware that has just accepted the same CONNECT, whose ticket may be valid only once.
     /// Without its session, the client's next CONNECT is checked only once. Returns false for any other refusal.
     pub(super) fn abandon_verified(&mut self, key: ConnKey, namespace: &str) -> bool {
-        let Some((socket, true)) = self.offered(key, namespace) else { return false };
-        self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Ended).inc();
+        if let Some((socket, true)) = self.offered(key, namespace) {
+            self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Ended).inc();
+            end_attempt(self.gateway, &socket, Some(Kind::Ended), self.now);
+        } else if !self.gateway.sessions().connects.has_verified(key) {
+            return false;
+        }
         warn_limited!("ending a session: the middleware accepted its client's new credentials only once");
-        end_attempt(self.gateway, &socket, Some(Kind::Ended), self.now);
         close(self.gateway, key, CloseReason::Rebalanced, self.now);
         true
     }
@@ -353,6 +356,11 @@ impl<G: Host> Restorer<'_, G> {
             self.gateway.env().context.metrics.recoveries.of(why).inc();
             warn_limited!(why = why.as_str(), "a worker's session could not be recovered; its client gets a new one");
         }
-        end_attempt(self.gateway, socket, Some(Kind::Away), self.now);
+        let is_verified = why != RecoveryResult::OtherUser
+            && self.attempt(socket).is_ok_and(|it| it.was_verified && it.verifying.is_none());
+        if is_verified {
+            self.gateway.sessions_mut().connects.note_verified(socket);
+        }
+        end_attempt(self.gateway, socket, Some(if is_verified { Kind::Ended } else { Kind::Away }), self.now);
     }
 }

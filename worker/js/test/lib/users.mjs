@@ -1,5 +1,7 @@
 // Workers and clients for the tests of users and presence.
 
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import * as harness from "./harness.mjs";
 
 export const SETTINGS = `
@@ -44,6 +46,20 @@ export async function startOffice(nodes, { userOf = userOfToken, statuses, ...op
 }
 
 export const signIn = (node, token, options) => harness.connect(node, { auth: { token }, ...options });
+
+export const dataDirectory = ({ flags }) => flags[flags.indexOf("--data-dir") + 1];
+
+/**
+ * Waits until all nodes have stored a record of the client's session with this room. A node writes it after the client
+ * has connected, and a test returns sooner than a real client.
+ */
+export async function recorded(nodes, { id }, room) {
+  const record = new RegExp(`"socket":"${id}"[ -~]*?"name":"${room}"`);
+  for (const folder of nodes.map((node) => join(dataDirectory(node), "history", "segments"))) {
+    const hasRecord = (name) => name.endsWith(".bodies") && record.test(readFileSync(join(folder, name), "latin1"));
+    await harness.eventually(() => readdirSync(folder).some(hasRecord));
+  }
+}
 
 /** Starts a new client that has the private id and the offset of `original`, without waiting for its connect. */
 export function requestSession(original, node, token, options) {

@@ -20,6 +20,8 @@ struct Connect {
     credentials: Credentials,
     /// The client requested a session that does not exist.
     is_unknown: bool,
+    /// The middleware has already accepted the client, for a session that then could not be recovered.
+    is_verified: bool,
 }
 
 #[derive(Default)]
@@ -34,7 +36,7 @@ pub(crate) struct Connects(OwnMap<ConnKey, Connection>);
 
 impl Connects {
     pub(crate) fn insert(&mut self, socket: &SocketRef, credentials: Credentials) {
-        let connect = Connect { socket: socket.socket.clone(), credentials, is_unknown: false };
+        let connect = Connect { socket: socket.socket.clone(), credentials, is_unknown: false, is_verified: false };
         self.0.entry(socket.key).or_default().connects.push(connect);
     }
 
@@ -46,6 +48,15 @@ impl Connects {
     pub(crate) fn note_unknown(&mut self, socket: &SocketRef) {
         let connects = self.0.get_mut(&socket.key).into_iter().flat_map(|connection| &mut connection.connects);
         connects.filter(|connect| connect.socket == socket.socket).for_each(|connect| connect.is_unknown = true);
+    }
+
+    pub(crate) fn note_verified(&mut self, socket: &SocketRef) {
+        let connects = self.0.get_mut(&socket.key).into_iter().flat_map(|connection| &mut connection.connects);
+        connects.filter(|connect| connect.socket == socket.socket).for_each(|connect| connect.is_verified = true);
+    }
+
+    pub(crate) fn has_verified(&self, key: ConnKey) -> bool {
+        self.0.get(&key).is_some_and(|connection| connection.connects.iter().any(|connect| connect.is_verified))
     }
 
     /// Removes a CONNECT that the worker has admitted, and returns its credentials.
