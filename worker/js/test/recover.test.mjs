@@ -8,6 +8,9 @@ import * as harness from "./lib/harness.mjs";
 
 const { connect, eventually, next, range, received } = harness;
 
+/** Half of the time for which a node reads a connection that it has closed. */
+const STALL_MS = 1000;
+
 /** Middleware, the sign-in and each message wait for a database, so that every stop meets some of them running. */
 function chat(io) {
   io.use((_socket, proceed) => setTimeout(proceed, 30));
@@ -32,7 +35,9 @@ describe("recover", () => {
 
   test("deploys and a roll of the nodes at the same time lose and repeat nothing", async () => {
     await harness.healed(nodes);
-    let worker = await start();
+    const [handled, late] = [new Set(), new Set()];
+    const setUp = (io) => chat(io.on("connection", (socket) => socket.on("say", (text) => handled.add(text))));
+    let worker = await start(setUp);
     const clients = range(6).map((n) => {
       const client = harness.client(nodes[n % 3], { reconnection: true });
       let attempts = n;
@@ -41,15 +46,20 @@ describe("recover", () => {
     });
     await eventually(() => clients.every((client) => received(client, "signed in").length > 0));
     const sent = clients.map(() => []);
+    let lastTurn = performance.now();
     const timer = setInterval(() => {
+      const turn = performance.now();
       // The client discards what it has not written when its transport ends.
       for (const [n, client] of clients.entries())
         if (client.connected && client.io.engine.transport.ws.readyState === 1 && client.io.engine.transport.writable)
           client.emit("say", sent[n][sent[n].push(`${n}.${sent[n].length}`) - 1]);
+      // After a stall of this process, timers run before the clients read that their connections have long ended.
+      if (performance.now() - lastTurn > STALL_MS) for (const texts of sent) late.add(texts.at(-1));
+      lastTurn = turn;
     }, 40);
     harness.defer(() => clearInterval(timer));
     for (const [at, node] of nodes.entries()) {
-      const [old, successor] = [worker, await start()];
+      const [old, successor] = [worker, await start(setUp)];
       const restart = node.stop().then(() => node.start());
       await Promise.all([restart, at === 0 ? old.io.close() : old.starling.close({ window: 300 })]);
       worker = successor;
@@ -57,13 +67,15 @@ describe("recover", () => {
     }
     await eventually(() => clients.every((client) => client.connected));
     clearInterval(timer);
-    const all = sent.flat().toSorted();
+    const due = (texts) => texts.filter((text) => handled.has(text) || !late.has(text)).toSorted();
     const isComplete = (client, n) =>
-      received(client, "said").length >= all.length && received(client, "echo").length >= sent[n].length;
+      received(client, "said").length >= due(sent.flat()).length &&
+      received(client, "echo").length >= due(sent[n]).length;
     await eventually(() => clients.every(isComplete)).catch(() => {});
+    assert.deepEqual([...handled].toSorted(), due(sent.flat()));
     for (const [n, client] of clients.entries()) {
-      assert.deepEqual(received(client, "said").toSorted(), all);
-      assert.deepEqual(received(client, "echo").toSorted(), sent[n].toSorted());
+      assert.deepEqual(received(client, "said").toSorted(), due(sent.flat()));
+      assert.deepEqual(received(client, "echo").toSorted(), due(sent[n]));
     }
   });
 

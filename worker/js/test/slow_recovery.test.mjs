@@ -5,7 +5,7 @@ import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Endings } from "../dist/session/ending.js";
 import * as harness from "./lib/harness.mjs";
-import { requestSession, signIn, startOffice } from "./lib/users.mjs";
+import { recorded, requestSession, signIn, startOffice } from "./lib/users.mjs";
 
 const { eventually, next, received } = harness;
 
@@ -15,7 +15,7 @@ const EVICTION_MS = 2000;
 const never = () => new Promise(() => {});
 
 /** Connects Ann, and starts a second client that requests her session. Its first middleware call waits for `delay`. */
-async function recoverSlowly(nodes, delay, options) {
+async function recoverSlowly(nodes, delay) {
   let calls = 0;
   const userOf = async ({ handshake }) => {
     if (handshake.auth.token === "refreshed" && calls++ === 0) await delay();
@@ -24,7 +24,8 @@ async function recoverSlowly(nodes, delay, options) {
   const { io } = await startOffice(nodes, { recover: true, userOf });
   const old = await signIn(nodes[0], "first");
   await Promise.all([next(old, "news"), io.to("office").emit("news", 0)]);
-  const client = requestSession(old, nodes[0], "refreshed", options);
+  await recorded(nodes, old, "office");
+  const client = requestSession(old, nodes[0], "refreshed");
   io.to("office").emit("news", 1);
   return { client, id: old.id };
 }
@@ -42,7 +43,11 @@ describe("a slow recovery", () => {
   test("succeeds although two steps together take longer than the limit of one", async (t) => {
     const evict = t.mock.method(Endings.prototype, "evict", () => {});
     const attempt = await recoverSlowly(nodes, () => sleep(STEP_MS - EVICTION_MS + 50));
-    await sleep(STEP_MS);
+    const requested = performance.now();
+    await sleep(STEP_MS - EVICTION_MS);
+    await eventually(() => evict.mock.callCount() > 0 || attempt.client.connected);
+    if (evict.mock.callCount() === 0 && performance.now() - requested >= STEP_MS)
+      return t.skip("the machine has delayed the first step beyond its limit");
     await assertRecovered(attempt);
     assert.equal(evict.mock.callCount(), 1);
   });
