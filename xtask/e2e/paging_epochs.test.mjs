@@ -7,6 +7,7 @@ import { saved } from "./lib/scratch.mjs";
 import { until } from "./lib/wait.mjs";
 
 const WAIT_MS = 60_000;
+const SETTINGS = 'auth.anonymous = true\nstore.sync_namespaces = ["/"]\n[[namespace]]\nname = "/"';
 const ALL = Array.from({ length: 15 }, (_, n) => n);
 
 /** Repeats a call while the room has no owner. */
@@ -32,7 +33,7 @@ async function readFrom(node, item, reverse) {
 
 for (const size of [1, 2]) {
   test(`pages lead through two crashes of all ${size} nodes, in both directions`, async (t) => {
-    const { nodes, stop } = await startCluster(size, ["--config", saved('store.sync_namespaces = ["/"]')]);
+    const { nodes, stop } = await startCluster(size, ["--config", saved(SETTINGS)]);
     t.after(stop);
     for (const n of ALL) {
       if (n === 5 || n === 10) {
