@@ -93,3 +93,21 @@ fn restore(into: &Journal, json: impl Read, previous: &LastRun) -> io::Result<()
     }
     into.restore(journal).then_some(()).ok_or(ErrorKind::InvalidData.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::worker::journal::Query;
+
+    #[test]
+    fn the_first_format_is_restored() {
+        let (journal, json) = (Journal::default(), include_str!("saved_journal/v1.json"));
+        restore(&journal, json.as_bytes(), &LastRun("1798682354885 00b4cf3a\n".to_owned())).unwrap();
+        let (socket, rooms) = ("AAAAcxovYQXZ3IuL24Tl".to_owned(), vec!["office".to_owned()]);
+        let excerpt = journal.excerpt(&Query { namespace: "/".to_owned(), socket, rooms, ..Query::default() }).unwrap();
+        let mut positions: Vec<u64> = excerpt.entries.iter().map(|entry| entry.position).collect();
+        positions.sort_unstable();
+        assert_eq!(positions, [2, 3, 4, 6, 7]);
+        assert_eq!(journal.restored().of(excerpt.spans[0].source), 7);
+    }
+}

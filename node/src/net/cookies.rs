@@ -64,7 +64,7 @@ mod tests {
             (&["a=3; Max-Age=9; Expires=Thu, 01 Jan 1970 00:00:00 GMT"], "b=2;a=3"),
             (&["a=3; Expires=Fri, 02 Jan 1970 00:00:00 GMT", "b=4; Expires=soon"], "a=3;b=4"),
         ] {
-            let response = lines.iter().map(|line| (header::SET_COOKIE, line.parse().unwrap())).collect();
+            let response: HeaderMap = lines.iter().map(|line| (header::SET_COOKIE, line.parse().unwrap())).collect();
             let pairs = after(&request, &response, SystemTime::UNIX_EPOCH + Duration::from_secs(60));
             assert_eq!(String::from_utf8(pairs.join(&b';')).unwrap(), expected, "{lines:?}");
         }
