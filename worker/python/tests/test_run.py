@@ -9,25 +9,27 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from harness import TIMEOUT, Clients, free_ports, until
+from harness import PACKAGE, TIMEOUT, Clients, free_ports, until
 from visitors import GUNICORN, UVICORN, VISITOR, check_guard, get, handshake, site, ticket, visit
 
 STARLING = os.path.abspath(os.environ["STARLING_BIN"])
 FORWARDED = {"X-Forwarded-For": "203.0.113.7", "X-Forwarded-Proto": "https"}
-# The reloading parent of `uvicorn.run`, as in NiceGUI.
-RELOADING = (
-    "-c __import__('uvicorn');__import__('sites');__import__('uvicorn').run('sites:asgi',reload=True,port={own})"
-)
 
 
 @contextlib.asynccontextmanager
 async def running(command: str, folder: Path, output: str = "the application serves") -> AsyncIterator[list[str]]:
     """Yields the URLs of the client port, the admin port and the application's own port."""
     port, admin, own = ports = free_ports(3)
-    addresses = {"STARLING_SERVER__LISTEN": f"127.0.0.1:{port}", "STARLING_SERVER__ADMIN_LISTEN": f"127.0.0.1:{admin}"}
-    with site(command.format(own=own), folder, (STARLING, "run", "--"), SITE_PREFIX="/live", **addresses):
+    variables = {"STARLING_SERVER__LISTEN": f"127.0.0.1:{port}", "STARLING_SERVER__ADMIN_LISTEN": f"127.0.0.1:{admin}"}
+    variables["PYTHONPATH"] = os.pathsep.join([str(PACKAGE / "src"), str(folder)])
+    with site(command.format(own=own), folder, (STARLING, "run", "--"), SITE_PREFIX="/live", **variables):
         await until(lambda: output in (folder / "log").read_text())
         yield [f"http://127.0.0.1:{each}" for each in ports]
+
+
+def install(folder: Path) -> None:
+    """Makes Python read the package's .pth file, as after `pip install`."""
+    (folder / "sitecustomize.py").write_text(f"import site; site.addsitedir({str(PACKAGE)!r})")
 
 
 async def peer(url: str, headers: dict[str, str], address: str = VISITOR) -> object:
@@ -46,27 +48,36 @@ async def check_site(clients: Clients, url: str, folder: Path) -> None:
     assert (await handshake(f"{url}/live", "websocket", ticket(folder), Origin="https://other.test"))[0] in (400, 403)
 
 
-@pytest.mark.parametrize("server", ["aiohttp", "tornado", "gevent", "eventlet", "reloader", "uvicorn-reloader"])
+@pytest.mark.parametrize("server", ["aiohttp", "tornado", "gevent", "eventlet", "reloader"])
 async def test_node_serves_the_site_at_its_fixed_port(clients: Clients, tmp_path: Path, server: str) -> None:
-    command = RELOADING if server == "uvicorn-reloader" else f"sites.py {server} {{own}}"
-    async with running(command, tmp_path) as (url, _, own):
+    async with running(f"sites.py {server} {{own}}", tmp_path) as (url, _, own):
         assert await peer(url, {}) == [VISITOR, "http", []]
         await check_site(clients, own, tmp_path)
 
 
-async def test_uvicorn_with_a_port_reloads_and_trusts_only_a_local_proxy(clients: Clients, tmp_path: Path) -> None:
-    async with running(f"{UVICORN} --port {{own}}", tmp_path) as (url, admin, own):
+@pytest.mark.parametrize(
+    ("command", "behind_proxy"),
+    [
+        (f"{UVICORN} --port {{own}}", "203.0.113.7"),
+        (f"{UVICORN} --port {{own}} --reload", "203.0.113.7"),
+        (f"{GUNICORN} -w 2 --preload -b 127.0.0.1:{{own}} sites:wsgi()", "127.0.0.1"),
+    ],
+    ids=["uvicorn", "uvicorn-reloader", "gunicorn"],
+)
+async def test_command_with_a_port_reloads_and_trusts_only_a_local_proxy(
+    clients: Clients, tmp_path: Path, command: str, behind_proxy: str
+) -> None:
+    install(tmp_path)
+    async with running(command, tmp_path) as (url, admin, own):
         assert await asyncio.to_thread(subprocess.call, [STARLING, "reload", "--admin", admin]) == 0
         await check_site(clients, own, tmp_path)
-        assert await peer(url, FORWARDED, "127.0.0.1") == ["203.0.113.7", "https", []]
+        assert await peer(url, FORWARDED, "127.0.0.1") == [behind_proxy, "https", []]
 
 
-@pytest.mark.parametrize("options", ["-w 2 --preload", "--threads 4 -b 127.0.0.1:{own}"])
-async def test_gunicorn_serves_and_trusts_only_a_local_proxy(clients: Clients, tmp_path: Path, options: str) -> None:
-    async with running(f"{GUNICORN} {options} sites:wsgi()", tmp_path) as (url, _, _):
+async def test_server_that_has_kept_its_port_serves_through_the_node(clients: Clients, tmp_path: Path) -> None:
+    async with running(f"{GUNICORN} --threads 4 -b 127.0.0.1:{{own}} sites:wsgi()", tmp_path) as (url, _, _):
         await check_site(clients, url, tmp_path)
-        assert await peer(url, FORWARDED, "127.0.0.1") == ["127.0.0.1", "https", []]
-    assert ("Gunicorn keeps its own port" in (tmp_path / "log").read_text()) == ("-b" in options)
+    assert "Gunicorn keeps its own port" in (tmp_path / "log").read_text()
 
 
 async def test_address_that_the_node_cannot_use_is_named(tmp_path: Path) -> None:

@@ -121,7 +121,7 @@ async def test_installed_wheel(cluster, urls, clients, tmp_path):
     # The dependencies come from this environment, so that the test needs no network.
     (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
     run(sys.executable, "-m", "pip", "--python", python, "install", "--no-index", *tmp_path.glob("*.whl"))
-    assert (packages / "starling_worker/py.typed").exists()
+    assert (packages / "starling_worker/py.typed").exists() and (packages / "starling_worker.pth").exists()
     with running(Worker("threading", "wheel", cluster.nodes[0].admin, python)):
         client = await clients.connect(urls[1])
         assert (await client.describe())["worker"] == "wheel"

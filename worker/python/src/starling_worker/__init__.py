@@ -6,11 +6,12 @@ from collections.abc import Coroutine, Mapping, Sequence
 from ssl import SSLContext
 from typing import Any, Protocol, overload
 
-from . import _asyncio, _readiness, _site, _supervisor, _threaded, _tls
+from . import _asyncio, _readiness, _supervisor, _threaded, _tls
 from ._application import Application
 from ._asyncio import AsyncStarling
 from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
+from ._http import preload as _preload
 from ._http.werkzeug import allow_in_terminal as _allow_in_terminal
 from ._jobs import Emitter
 from ._options import Options, clean_key, parse_seeds, port_option, switch_option
@@ -180,4 +181,5 @@ def use_starling(
     return _asyncio.start(worker) if application.server.is_asyncio_based() else _threaded.start(worker, announce)
 
 
-_site.prepare_command()
+# Python reads no .pth file for a package in PYTHONPATH.
+_preload.install()

@@ -64,7 +64,8 @@ class Profiler:
         origins = eio.cors_allowed_origins
         # The worker applies a function itself. An empty list turns Engine.IO's check off.
         origins = [] if origins is None else ["*"] if callable(origins) or origins == [] else as_list(origins)
-        transports = {} if len(eio.transports) > 1 else {"transports": list(eio.transports)}
+        # The application refuses a handshake on another transport itself, but it does not see an upgrade.
+        transports = {} if "websocket" in eio.transports else {"transports": list(eio.transports)}
         own = {"own": ports.requested()} if ports.can_move() and self._site.role is Role.SERVING else {}
         return {
             **transports,
@@ -72,7 +73,7 @@ class Profiler:
             "path": self._site.path and "/" + self._site.path.strip("/"),
             "origins": origins,
             "max_payload": int(min(eio.max_http_buffer_size, 2**53)),
-            "ping_interval_ms": round(eio.ping_interval * 1000),
+            "ping_interval_ms": round((eio.ping_interval + eio.ping_interval_grace_period) * 1000),
             "ping_timeout_ms": round(eio.ping_timeout * 1000),
         }
 

@@ -6,19 +6,16 @@ Invariants:
 """
 
 import os
-import sys
 import time
 from enum import Enum, auto
 
 from ._application import Application
-from ._http import ports, uvicorn
+from ._http import ports
 from ._http.finder import Finder, Found, unsupported_name
 from ._mounts import Mounts
 from ._notices import Notices
 from ._options import Options
 
-# The id of the application's process, which its descendants inherit.
-_OWNER = "STARLING_WORKER_PID"
 # After `use_starling` a script may still mount its server, and then start an HTTP server.
 _MOUNT_SECONDS = 0.1
 _LISTEN_SECONDS = 3
@@ -82,14 +79,14 @@ class Site:
         needs_server = self._needs_pages or self._options.require_guards or self._finder.is_starting()
         if needs_server and not self._is_descendant:
             self._role = Role.STARTING
-            os.environ[_OWNER] = str(os.getpid())
+            os.environ[ports.OWNER] = str(os.getpid())
 
     def stop(self) -> None:
         """Leaves the application to the children, such as those of a reloader."""
         self._has_stopped = True
         self._finder.stop()
-        if os.environ.get(_OWNER) == str(os.getpid()):
-            del os.environ[_OWNER]
+        if os.environ.get(ports.OWNER) == str(os.getpid()):
+            del os.environ[ports.OWNER]
 
     def become_job(self) -> None:
         self._role = Role.JOB
@@ -144,7 +141,7 @@ class Site:
         destination = self.destination()
         if self._serves_pages(destination) if self._needs_pages else destination:
             self._role = Role.SERVING
-            os.environ[_OWNER] = str(os.getpid())
+            os.environ[ports.OWNER] = str(os.getpid())
         elif self._role is Role.STARTING or (self._needs_pages and not self._is_descendant):
             self._continue_without_server()
         if self._role is Role.SERVING:
@@ -212,19 +209,8 @@ class Site:
         return 0 if self._since is None else time.monotonic() - self._since
 
 
-def prepare_command() -> None:
-    """Lets the node take over the port of `uvicorn.run(..., reload=True)`, in the supervisor's own child only."""
-    if (
-        ports.can_move()
-        and "uvicorn" in sys.modules
-        and not _is_descendant()
-        and os.getpgid(os.getppid()) != os.getpgrp()
-    ):
-        uvicorn.place_shared_socket(ports.move)
-
-
 def _is_descendant() -> bool:
-    return os.environ.get(_OWNER, str(os.getpid())) != str(os.getpid())
+    return os.environ.get(ports.OWNER, str(os.getpid())) != str(os.getpid())
 
 
 def _no_server() -> str:

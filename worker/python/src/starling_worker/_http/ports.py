@@ -8,6 +8,8 @@ import socket
 from collections.abc import Iterable
 from typing import Any
 
+# The id of the application's process, which its descendants inherit.
+OWNER = "STARLING_WORKER_PID"
 # The address that the application has requested. The child of a reloader inherits it with the listening socket.
 _REQUESTED = "STARLING_REQUESTED_ADDRESS"
 _LOOPBACK = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}

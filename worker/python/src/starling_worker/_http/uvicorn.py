@@ -1,8 +1,6 @@
 """Uvicorn, also inside a worker of Gunicorn."""
 
-import copy
 import sys
-from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
@@ -81,14 +79,3 @@ class _WithPeer:
                 scope["client"] = visitor.address, 0
                 scope["scheme"] = visitor.scheme if scope["type"] == "http" else visitor.scheme.replace("http", "ws")
         return await self.app(scope, receive, send)
-
-
-def place_shared_socket(move: Callable[[str, int], tuple[str, int] | None]) -> None:
-    """With a reloader or several processes, Uvicorn listens in a parent that runs no startup hook."""
-
-    @around(import_module("uvicorn").Config, "bind_socket")
-    def _(original: Any, config: Any) -> object:
-        if not (config.uds or config.fd or config.is_ssl) and (address := move(config.host, config.port)):
-            config = copy.copy(config)
-            config.host, config.port = address
-        return original(config)
