@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 
-import pytest
 import socketio
 from harness import TIMEOUT, WORKER_KEY, linked, until
 from starling_worker import use_starling

@@ -20,6 +20,7 @@ class Arrivals:
     def __init__(self, eio: Any) -> None:
         self._eio = eio
         self._stock_origins = eio._cors_allowed_origins
+        self._stock_headers = eio._cors_headers
         self._expected: dict[str, Replay] = {}
 
     def __len__(self) -> int:
@@ -53,6 +54,12 @@ class Arrivals:
     def cors_allowed_origins(self, environ: dict[str, Any]) -> Any:
         """Replaces `eio._cors_allowed_origins`. The ticket has the mode, so that a sibling process knows it too."""
         return self.origins(environ, environ.get(TICKET, "").startswith(ORIGIN_CHECKED))
+
+    def cors_headers(self, environ: dict[str, Any]) -> Any:
+        """Replaces `eio._cors_headers`, which precedes each response. After an upgrade, Tornado drops a refusal."""
+        if replay := self._expected.get(environ.get(TICKET, "")):
+            replay.is_decided = True
+        return self._stock_headers(environ)
 
     def origins(self, environ: dict[str, Any], node_has_checked: bool) -> Any:
         """None stands for all. Behind a proxy that ends TLS, a page's scheme can differ from the request's."""

@@ -54,6 +54,7 @@ class Replay:
         self.ticket = ("" if request.get("cors") else ORIGIN_CHECKED) + secrets.token_hex(16)
         self.arrival: tuple[dict[str, Any], Context] | None = None
         """The environ and the context variables with which the request has passed all of Engine.IO's checks."""
+        self.is_decided = False
         self.response: Response | None = None
         self.error: Exception | None = None
         self._url = url
@@ -122,7 +123,7 @@ class Replay:
 
     def _next_wait(self, deadline: float) -> float:
         """Returns 0 at the end. Tornado and gevent-websocket reply 101 before they call the application."""
-        if self.response and (self.response.status != 101 or self.arrival or self._has_ended):
+        if self.response and (self.response.status != 101 or self.is_decided or self._has_ended):
             return 0
         if (left := deadline - time.monotonic()) <= 0:
             raise TimeoutError

@@ -56,6 +56,7 @@ def install(
         (server, "_send_packet", send_packet if is_async else sockets.send_packet),
         (server.eio, "generate_id", dispatcher.steps.generate_id),
         (server.eio, "_handle_connect", arrivals.handle_connect_async if is_async else arrivals.handle_connect),
+        (server.eio, "_cors_headers", arrivals.cors_headers),
         (server.eio, "_cors_allowed_origins", arrivals.cors_allowed_origins),
         (server, "start_background_task", Handlers(server, sockets, dispatcher.endings).start_background_task),
     ]
