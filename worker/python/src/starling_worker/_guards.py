@@ -80,12 +80,12 @@ class Guards:
                 return (yield from self._without_middleware(connection, request, cause, _UNAVAILABLE))
             self._notices.count(f"A client is refused, because {cause}")
             return _UNAVAILABLE
-        if _has_arrived(replay):
-            self._has_arrived = True
-            if response.status < 300:
-                return (yield from _call(partial(self._accept, connection, replay, response, to)))
-            return _refusal(request, response)
-        return (yield from self._not_arrived(connection, request, response, to))
+        if not (replay.is_decided or _has_arrived(replay)):
+            return (yield from self._not_arrived(connection, request, response, to))
+        self._has_arrived = True
+        if _has_arrived(replay) and response.status < 300:
+            return (yield from _call(partial(self._accept, connection, replay, response, to)))
+        return _refusal(request, response)
 
     def _not_arrived(
         self, connection: Connection, request: Json, response: Response, to: Found | int

@@ -8,8 +8,11 @@ from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
 from .. import _forks
+from .._notices import Notices
 
 Environ = dict[str, Any]
+
+_notices = Notices()
 
 
 class HttpServer:
@@ -74,7 +77,14 @@ class LoopServer(HttpServer):
         return [listener for server in servers for listener in server.sockets or ()]
 
     def accept(self, stream: socket.socket, address: str) -> None:
-        asyncio.run_coroutine_threadsafe(self._loop.connect_accepted_socket(self._protocol, stream), self._loop)
+        asyncio.run_coroutine_threadsafe(self._connect(stream), self._loop)
+
+    async def _connect(self, stream: socket.socket) -> None:
+        try:
+            await self._loop.connect_accepted_socket(self._protocol, stream)
+        except Exception as error:  # noqa: BLE001
+            _notices.count(f"Cannot pass a handshake to this version of {self.name}: {error!r}")
+            stream.close()
 
     def _servers(self) -> Iterable[asyncio.Server | None]:
         raise NotImplementedError

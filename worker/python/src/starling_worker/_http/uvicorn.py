@@ -45,7 +45,7 @@ class Uvicorn(LoopServer):
 
     def complete(self, environ: Environ, route: list[Any]) -> None:
         if scope := environ.get("asgi.scope"):
-            scope["state"] = dict(self._server.lifespan.state)
+            scope["state"] = dict(getattr(self._server.lifespan, "state", {}))
             starlette = getattr(sys.modules.get("starlette.applications"), "Starlette", ())
             if apps := [each for each in route if issubclass(type(each), starlette)]:
                 scope.update(app=apps[-1], router=apps[0].router)
@@ -54,8 +54,10 @@ class Uvicorn(LoopServer):
         return getattr(self._server, "servers", ())
 
     def _protocol(self) -> Any:
-        config, state = self._server.config, self._server.server_state
-        return config.http_protocol_class(config=config, server_state=state, app_state=self._server.lifespan.state)
+        config, lifespan = self._server.config, self._server.lifespan
+        # An old version has no state of the application.
+        state = {"app_state": lifespan.state} if hasattr(lifespan, "state") else {}
+        return config.http_protocol_class(config=config, server_state=self._server.server_state, **state)
 
 
 class _WithPeer:

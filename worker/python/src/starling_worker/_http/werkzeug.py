@@ -57,8 +57,11 @@ class Werkzeug(ThreadedServer):
             self._server.finish_request(stream, peer)
 
 
-def allow_in_terminal(flask_socketio: object) -> None:
+def allow_in_terminal(flask_socketio: Any) -> None:
     """Flask-SocketIO starts Werkzeug only if its input is a terminal, which `starling run` does not pass on."""
+    # An old version has neither that check nor the option.
+    if "allow_unsafe_werkzeug" not in import_module("flask_socketio").SocketIO.run.__code__.co_consts:
+        return
     try:
         os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
     except OSError:
