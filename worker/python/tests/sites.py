@@ -20,6 +20,7 @@ import asyncio
 import contextlib
 import json
 import os
+import signal
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -175,6 +176,13 @@ async def run_tornado(port: int) -> None:
     await starling.wait()
 
 
+def job() -> None:
+    """A forked child that calls the application's factory again."""
+    wsgi()
+    print("the job has linked", flush=True)
+    signal.pause()
+
+
 def main(port: int) -> None:
     if SERVER == "aiohttp":
         run_aiohttp(port)
@@ -189,16 +197,20 @@ def main(port: int) -> None:
 
         app = wsgi(SERVER)
         server.server(eventlet.listen(("127.0.0.1", port)), app)
-    elif SERVER == "wsgiref":
+    elif SERVER.startswith("wsgiref"):
         from wsgiref.simple_server import make_server
 
-        make_server("127.0.0.1", port, wsgi()).serve_forever()
+        http = make_server("127.0.0.1", port, wsgi())
+        if SERVER == "wsgiref-forked" and os.fork():
+            os.wait()
+        http.serve_forever()
     else:
         from werkzeug.serving import run_simple
 
         app = wsgi()
         if SERVER == "parent":
             subprocess.Popen([sys.executable, __file__, "werkzeug", "0"])
+            signal.signal(signal.SIGUSR1, lambda *_: os.fork() or job())
         run_simple("127.0.0.1", port, app, threaded=True, use_reloader=SERVER == "reloader")
 
 

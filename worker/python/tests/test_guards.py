@@ -125,15 +125,16 @@ async def test_middleware_runs_again_if_its_result_cannot_move(
     assert "it sets the context variable tenant" in caplog.text
 
 
+@pytest.mark.parametrize(("server", "user"), [("wsgiref", ["ann", "127.0.0.1"]), ("wsgiref-forked", None)])
 async def test_unsupported_server_gets_handshakes_at_its_port(
-    start: Any, urls: list[str], clients: Clients, tmp_path: Path
+    start: Any, urls: list[str], clients: Clients, tmp_path: Path, server: str, user: object
 ) -> None:
     (port,) = free_ports(1)
-    with start(f"sites.py wsgiref {port}", STARLING_HTTP_PORT=str(port)):
+    with start(f"sites.py {server} {port}", STARLING_HTTP_PORT=str(port)):
         await until(lambda: "cannot give wsgiref the visitor's address" in (tmp_path / "log").read_text())
         assert (await handshake(urls[0], "websocket"))[0] == 401
         client = await visit(clients, urls[0], ticket(tmp_path))
-        assert (await client.call("who", timeout=TIMEOUT))["user"] == ["ann", "127.0.0.1"]
+        assert (await client.call("who", timeout=TIMEOUT))["user"] == user
 
 
 @pytest.mark.parametrize("required", [False, True])

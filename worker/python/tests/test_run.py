@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import os
+import signal
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -85,10 +86,13 @@ async def test_address_that_the_node_cannot_use_is_named(tmp_path: Path) -> None
         assert "the application serves" not in (tmp_path / "log").read_text()
 
 
-async def test_child_with_a_private_server_gets_no_clients(clients: Clients, tmp_path: Path) -> None:
+async def test_forked_job_and_child_with_a_private_server_get_no_clients(clients: Clients, tmp_path: Path) -> None:
     async with running("sites.py parent {own}", tmp_path) as (url, _, _):
         await until(lambda: (tmp_path / "log").read_text().count("Running on") == 2)
-        # The child inspects its server at its next tick.
+        first = await visit(clients, url, ticket(tmp_path), prefix="/live")
+        os.kill(pid := (await first.call("who", timeout=TIMEOUT))["pid"], signal.SIGUSR1)
+        await until(lambda: "the job has linked" in (tmp_path / "log").read_text())
+        # A process inspects its servers at its next tick.
         await asyncio.sleep(0.6)
         members = [await visit(clients, url, ticket(tmp_path), prefix="/live") for _ in range(6)]
-        assert len({(await member.call("who", timeout=TIMEOUT))["pid"] for member in members}) == 1
+        assert {(await member.call("who", timeout=TIMEOUT))["pid"] for member in members} == {pid}

@@ -79,7 +79,7 @@ class Site:
         needs_server = self._needs_pages or self._options.require_guards or self._finder.is_starting()
         if needs_server and not self._is_descendant:
             self._role = Role.STARTING
-            os.environ[ports.OWNER] = str(os.getpid())
+            self._mark_descendants()
 
     def stop(self) -> None:
         """Leaves the application to the children, such as those of a reloader."""
@@ -132,6 +132,8 @@ class Site:
     def update(self) -> None:
         if self._since is None or self._has_stopped:
             return
+        if self._is_descendant and not self._serves_as_descendant():
+            return
         port = self._options.http_port
         self._has_peer = self._has_peer or self._finder.pages_have_peer()
         if port and not (self._has_peer or self._has_port or self._finder.is_starting()):
@@ -141,21 +143,33 @@ class Site:
         destination = self.destination()
         if self._serves_pages(destination) if self._needs_pages else destination:
             self._role = Role.SERVING
-            os.environ[ports.OWNER] = str(os.getpid())
-        elif self._role is Role.STARTING or (self._needs_pages and not self._is_descendant):
+            self._mark_descendants()
+        elif self._role is Role.STARTING or self._needs_pages:
             self._continue_without_server()
         if self._role is Role.SERVING:
             self._report_guards(destination)
-        elif self._is_descendant and self._is_waiting and self._options.serve_clients is None:
+
+    def _mark_descendants(self) -> None:
+        """A process with only an unrelated HTTP server may start workers that have none."""
+        if self._needs_pages or self.is_mounted():
+            os.environ[ports.OWNER] = str(os.getpid())
+
+    def _serves_as_descendant(self) -> bool:
+        """A forked child has copies of its parent's server and port, which lead to the parent's Socket.IO server."""
+        found = self._finder.best()
+        if found and found.route and (self._finder.has_pages(found) or not self._needs_pages):
+            return True
+        if self._role is Role.JOB and self._is_waiting and self._options.serve_clients is None:
             self._notices.once(
                 "This process gets no clients, because a worker with an HTTP server has started it. "
                 "To give it clients without that server's middleware, pass serve_clients=True"
             )
+        return False
 
     def _serves_pages(self, destination: Found | int | None) -> bool:
         if self._has_peer or self._has_port:
             return True
-        if self._is_descendant or not (isinstance(destination, Found) and destination.route):
+        if not (isinstance(destination, Found) and destination.route):
             return False
         if self._role is Role.SERVING or ports.is_open(self._options.http_port or 0):
             return True
@@ -183,7 +197,8 @@ class Site:
             if is_standalone or (is_late and not options.require_guards):
                 self._role = Role.SERVING
             elif is_late:
-                self._notices.once(f"This worker gets no clients, because of require_guards: {_no_server()}")
+                cause = _no_server(options.http_port)
+                self._notices.once(f"This worker gets no clients, because of require_guards: {cause}")
         elif (self._role is Role.STARTING or is_standalone) and ports.is_open(options.http_port or 0):
             if is_standalone:
                 self._role = Role.SERVING
@@ -203,7 +218,8 @@ class Site:
                 "sees pages and handshakes arrive from this machine, so a check of addresses must use X-Forwarded-For"
             )
         elif destination is None and not self.may_get_server() and (self._mounts.exist or unsupported_name()):
-            self._notices.once(f"Clients are admitted without the application's HTTP middleware: {_no_server()}")
+            cause = _no_server(self._options.http_port)
+            self._notices.once(f"Clients are admitted without the application's HTTP middleware: {cause}")
 
     def _age(self) -> float:
         return 0 if self._since is None else time.monotonic() - self._since
@@ -213,7 +229,9 @@ def _is_descendant() -> bool:
     return os.environ.get(ports.OWNER, str(os.getpid())) != str(os.getpid())
 
 
-def _no_server() -> str:
+def _no_server(http_port: int | None) -> str:
+    if http_port:
+        return f"this process does not listen on its http_port, {http_port}"
     if name := unsupported_name():
         return f"handshakes reach {name} only through its port, so pass http_port to use_starling"
     return "no supported HTTP server runs in this process. For another one, pass http_port to use_starling"
