@@ -83,6 +83,8 @@ class Profiler:
     def note_settings(self, node: Json) -> None:
         # The supervisor reports the settings that its node does not adopt.
         if self._is_supervised:
+            if not self._server.eio.allow_upgrades and len(self._server.eio.transports) > 1:
+                self._notices.once('The node ignores allow_upgrades=False: pass transports=["polling"] in its place')
             return
         self._node_path = node.get("path")
         self._compare_paths()
