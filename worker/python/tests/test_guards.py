@@ -11,8 +11,26 @@ from typing import Any
 import pytest
 import socketio
 from aiohttp import web
-from harness import TIMEOUT, WORKER_KEY, Clients, Cluster, free_ports, linked, running_cluster, until
-from visitors import GUNICORN, UVICORN, VISITOR, check_guard, handshake, site, ticket, visit
+from harness import (
+    TIMEOUT,
+    WORKER_KEY,
+    Clients,
+    Cluster,
+    free_ports,
+    linked,
+    running_cluster,
+    until,
+)
+from visitors import (
+    GUNICORN,
+    UVICORN,
+    VISITOR,
+    check_guard,
+    handshake,
+    site,
+    ticket,
+    visit,
+)
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,16 @@ from typing import Any
 
 import pytest
 import socketio
-from harness import SERVERS, TIMEOUT, Clients, Cluster, RecoveringClient, linked, run, until
+from harness import (
+    SERVERS,
+    TIMEOUT,
+    Clients,
+    Cluster,
+    RecoveringClient,
+    linked,
+    run,
+    until,
+)
 from starling_worker import StarlingError
 
 

@@ -11,7 +11,17 @@ from pathlib import Path
 
 import pytest
 from harness import PACKAGE, TIMEOUT, Clients, free_ports, until
-from visitors import GUNICORN, UVICORN, VISITOR, check_guard, get, handshake, site, ticket, visit
+from visitors import (
+    GUNICORN,
+    UVICORN,
+    VISITOR,
+    check_guard,
+    get,
+    handshake,
+    site,
+    ticket,
+    visit,
+)
 
 STARLING = os.path.abspath(os.environ["STARLING_BIN"])
 FORWARDED = {"X-Forwarded-For": "203.0.113.7", "X-Forwarded-Proto": "https"}
