@@ -3,6 +3,7 @@
 //! - Listeners: `dual_stack`, `proxy_protocol`.
 //! - HTTP: `http_client`, `http_syntax`, `query`, `url`.
 
+pub(crate) mod address;
 pub(crate) mod cookies;
 pub(crate) mod dual_stack;
 pub(crate) mod http_client;

@@ -3,6 +3,7 @@
 //! - Configuration in force: `settings`, `client_limits`.
 //! - Admission of clients: `admission` and `ip_limits` (connection limits).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
+//! - The servers and ports of `starling run`: `application`.
 //! - Other nodes: `peers`, `absences`, `old_peers`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
@@ -10,6 +11,7 @@
 pub(crate) mod absences;
 pub(crate) mod admission;
 pub(crate) mod anti_entropy;
+pub(crate) mod application;
 pub(crate) mod client_limits;
 pub(crate) mod epoch_marks;
 pub(crate) mod forwarding;

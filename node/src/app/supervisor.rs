@@ -8,6 +8,7 @@
 //! | `output` | Passes its output through |
 //! | `environment` | Its variables, which also preload the Node.js package |
 //! | `control` | The connections on which its workers announce themselves and are drained |
+//! | `claims` | Which of its Node.js processes are the application |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `signals` | The signals that stop the command |
 //!
@@ -17,6 +18,7 @@
 //! - No process of the application outlives this one.
 
 mod adoption;
+mod claims;
 mod control;
 mod environment;
 mod group;

@@ -2,9 +2,10 @@
 //!
 //! Invariant: such a default applies only to a key that no file, variable, flag or override sets.
 
-use std::ffi::OsString;
+use std::{ffi::OsString, net::IpAddr};
 
-use super::{Flag, NodeConfig, Problem, Sources, defaults, key::Diagnostics, source};
+use super::{Flag, NodeConfig, Origin, Problem, Sources, defaults, key::Diagnostics, source};
+use crate::net::address;
 
 /// The application of `starling run`.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +24,30 @@ pub(crate) struct Launch {
 }
 
 impl NodeConfig {
+    /// Whether a file, a variable or a flag sets the key, and not merely a default of the command or the application.
+    pub(crate) fn is_set_by_operator(&self, path: &str) -> bool {
+        let mut defaults = self.launch.iter().flat_map(|launch| launch.defaults.iter().chain(&launch.adopted));
+        let is_default = |origin: &Origin| defaults.any(|flag| flag.path == path && *origin == Origin::Flag(flag.name));
+        self.origins.get(path).map(is_default) == Some(false)
+    }
+
+    /// Whether a caller may be the proxy that stood before the application already. The node does not trust its
+    /// forwarding headers, but leaves them to the application.
+    pub(crate) fn is_presumed_proxy(&self, caller: IpAddr) -> bool {
+        let has_file = || self.sources.as_ref().is_some_and(|sources| sources.file.is_some());
+        match &self.launch {
+            Some(_) if self.origins.contains_key("server.trusted_proxies") => false,
+            Some(launch) if launch.production => !address::is_public(caller),
+            Some(_) => address::is_localhost(caller) && !has_file(),
+            None => false,
+        }
+    }
+
+    /// Whether a caller is a trusted or a presumed proxy.
+    pub(crate) fn is_proxy(&self, caller: IpAddr) -> bool {
+        self.server.trusted_proxies.contains(caller) || self.is_presumed_proxy(caller)
+    }
+
     /// As [`NodeConfig::load`], with the defaults of `launch`.
     pub(crate) fn load_for(
         launch: Option<Launch>,

@@ -7,7 +7,7 @@
 //! - A refused client receives the reason, as long as that is cheap (`REFUSALS_MAX`).
 
 use std::{
-    cell::Cell,
+    cell::{Cell, LazyCell},
     io,
     net::IpAddr,
     os::fd::AsRawFd,
@@ -28,6 +28,7 @@ use tokio_rustls::server::TlsStream;
 use super::{
     ClientPort, RETRY_AFTER,
     connection::{Site, serve},
+    own_port::OwnListener,
     remote_addr::RemoteAddr,
     reserve::{Reserve, Verdict},
     tls::Tls,
@@ -55,6 +56,8 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Acceptor {
     port: Arc<ClientPort>,
+    /// Whether this is the application's own port, which has neither TLS nor the PROXY protocol.
+    is_own: bool,
     upstream: Option<Upstream>,
     handshakes: Semaphore,
     refusals: Semaphore,
@@ -64,15 +67,19 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    fn new(port: Arc<ClientPort>, context: &Context) -> Acceptor {
+    fn new(port: Arc<ClientPort>, is_own: bool, context: &Context) -> Acceptor {
         let reserve = Reserve::of(platform::open_file_limit().unwrap_or(u64::MAX));
         let upstream = Upstream::new(port.upstream.as_ref(), &context.settings().config, reserve);
         let (handshakes, refusals) = (Semaphore::new(HANDSHAKES_MAX), Semaphore::new(REFUSALS_MAX));
-        Acceptor { port, upstream, handshakes, refusals, reserve, last_warning: Cell::new(None) }
+        Acceptor { port, is_own, upstream, handshakes, refusals, reserve, last_warning: Cell::new(None) }
     }
 
     fn site(&self) -> Site<'_> {
-        Site { assets: &self.port.assets, upstream: self.upstream.as_ref() }
+        Site { assets: &self.port.assets, grants: &self.port.grants, upstream: self.upstream.as_ref() }
+    }
+
+    fn tls(&self) -> Option<&Tls> {
+        self.port.tls.as_ref().filter(|_| !self.is_own)
     }
 
     fn warn_exhausted(&self, why: &str, now: Instant) {
@@ -89,11 +96,14 @@ impl Acceptor {
 /// Accepts connections until the shard stops. This continues during graceful shutdown, because remaining local and
 /// forwarded sessions need connections, and new clients must receive the reason for their refusal.
 pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: TcpListener) {
-    let acceptor = Rc::new(Acceptor::new(port, shard.context()));
+    let new = |is_own| Rc::new(Acceptor::new(port.clone(), is_own, shard.context()));
+    let (for_clients, for_own) = (new(false), LazyCell::new(|| new(true)));
+    let mut own = OwnListener::new(&shard.context().application);
     loop {
-        let accepted = tokio::select! {
+        let (accepted, acceptor) = tokio::select! {
             () = shard.ending() => return,
-            accepted = listener.accept() => accepted,
+            accepted = listener.accept() => (accepted, &for_clients),
+            accepted = own.accept() => (accepted, &*for_own),
         };
         match accepted {
             Ok((tcp, peer)) => {
@@ -101,7 +111,7 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
                 if acceptor.upstream.is_some() {
                     suit_pages(&tcp, user_timeout(shard.context()));
                 }
-                handle_accepted(&shard, &acceptor, tcp, peer.ip().to_canonical());
+                handle_accepted(&shard, acceptor, tcp, peer.ip().to_canonical());
             }
             Err(error) => {
                 acceptor.warn_exhausted(&error.to_string(), clock::now());
@@ -123,7 +133,7 @@ fn handle_accepted(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, p
         return;
     }
     let Some((tcp, permit)) = acquire_permit(shard, &acceptor, tcp, peer) else { return };
-    if !shard.context().settings().config.server.proxy_protocol {
+    if acceptor.is_own || !shard.context().settings().config.server.proxy_protocol {
         return serve_connection(&at, &acceptor, tcp, peer, permit);
     }
     shard.spawn(async move {
@@ -176,7 +186,7 @@ async fn read_proxy_header(
     };
     shard.context().metrics.rejected.of(RejectReason::ProxyProtocol).inc();
     tracing::debug!(%why, "a connection was refused");
-    if acceptor.port.tls.is_none() {
+    if acceptor.tls().is_none() {
         send_refusal(acceptor, tcp, (400, &format!("{why}\n"))).await;
     }
     None
@@ -185,7 +195,7 @@ async fn read_proxy_header(
 /// Serves HTTP on a socket until it closes or is upgraded to a WebSocket.
 fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, address: IpAddr, permit: HttpPermit) {
     let (at, acceptor) = (shard.clone(), acceptor.clone());
-    if acceptor.port.tls.is_none() {
+    if acceptor.tls().is_none() {
         return shard.spawn(async move {
             let waited = wait_for_request(&at, &tcp).await;
             Box::pin(serve(at, acceptor.site(), tcp, RemoteAddr { address, secure: false }, waited)).await;
@@ -193,7 +203,7 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
         });
     }
     shard.spawn(async move {
-        let Some(tls) = &acceptor.port.tls else { return };
+        let Some(tls) = acceptor.tls() else { return };
         if let Some(stream) = tls_handshake(&at, &acceptor, tls, tcp).await {
             serve(at.clone(), acceptor.site(), stream, RemoteAddr { address, secure: true }, Duration::ZERO).await;
         }
@@ -245,7 +255,7 @@ async fn tls_handshake(shard: &Shard, acceptor: &Acceptor, tls: &Tls, tcp: TcpSt
 
 /// Refuses a connection. The reason is sent unless the port uses TLS, where a response would cost a handshake.
 async fn refuse(acceptor: &Acceptor, tcp: TcpStream, why: AdmissionError) {
-    if acceptor.port.tls.is_none() {
+    if acceptor.tls().is_none() {
         send_refusal(acceptor, tcp, why.response()).await;
     }
 }

@@ -10,7 +10,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{
     assets::Assets,
-    cors, handle_engine_io, malformed, plain,
+    cors::{self, grants::Grants},
+    delegation::Delegation,
+    engine_io, malformed, plain,
     raw_url::Escaping,
     remote_addr::RemoteAddr,
     site,
@@ -33,6 +35,7 @@ const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 #[derive(Clone, Copy)]
 pub(super) struct Site<'a> {
     pub(super) assets: &'a Assets,
+    pub(super) grants: &'a Grants,
     pub(super) upstream: Option<&'a Upstream>,
 }
 
@@ -48,7 +51,7 @@ pub(super) async fn serve(
     let limits = &settings.config.limits;
     // hyper's header timeout also covers the idle time between requests. A trusted proxy gets `keep_alive` instead, so
     // that the proxy, not this node, closes an idle connection.
-    let is_proxy = settings.config.server.trusted_proxies.contains(remote.address);
+    let is_proxy = settings.config.is_proxy(remote.address);
     let direct = site.upstream.map_or(limits.header_timeout, |_| header_timeout(&settings.config));
     let idle_timeout = if is_proxy { limits.keep_alive } else { direct }.saturating_sub(waited);
     let (served, tunnel) = (Cell::new(false), &Cell::new(None));
@@ -87,7 +90,7 @@ async fn handle_request(
     shard: &Rc<Shard>,
     site: Site<'_>,
     remote: RemoteAddr,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
     tunnel: &Cell<Option<Tunnel>>,
 ) -> Response<Either<Body, Stream>> {
     if let Err(message) = http_syntax::check(&request) {
@@ -95,25 +98,29 @@ async fn handle_request(
     }
     let context = shard.context();
     let settings = context.settings().clone();
-    let (origin, path) = (request.headers().get(header::ORIGIN).cloned(), &settings.config.socketio.path);
+    let origin = request.headers().get(header::ORIGIN).cloned();
     let own = |mut response: Response<Body>| {
         cors::allow(&settings.config.server.allowed_origins, origin.as_ref(), response.headers_mut());
         response.map(Either::Left)
     };
     if let Some(response) = site::respond(context, site.assets, &request) {
-        own(response)
-    } else if let Some(upstream) = site.upstream.filter(|_| site::is_for_application(request.uri(), path)) {
-        match Box::pin(upstream.forward(context, remote, request)).await {
-            Ok((response, upgraded)) => {
-                tunnel.set(upgraded);
-                response.map(Either::Right)
-            }
-            Err((status, text)) => own(plain(status, text)),
+        return own(response);
+    }
+    if let Some(delegation) = Delegation::of(context, &request, site.upstream.is_some()) {
+        match engine_io::handle(shard, site.grants, remote, delegation, request).await {
+            Ok(response) => return response.map(Either::Left),
+            Err(page) => request = *page,
         }
-    } else if site::is_engine_io_path(request.uri(), path) {
-        own(handle_engine_io(shard, remote, request).await)
-    } else {
-        own(plain(StatusCode::NOT_FOUND, "nothing is served at this path\n"))
+    }
+    let Some(upstream) = site.upstream else {
+        return own(plain(StatusCode::NOT_FOUND, "nothing is served at this path\n"));
+    };
+    match Box::pin(upstream.forward(context, remote, request)).await {
+        Ok((response, upgraded)) => {
+            tunnel.set(upgraded);
+            response.map(Either::Right)
+        }
+        Err((status, text)) => own(plain(status, text)),
     }
 }
 

@@ -3,7 +3,10 @@
 //! Invariants:
 //! - Origins are compared by scheme, host and port.
 //! - Same-origin pages are always allowed.
-//! - A response names one origin, never `*`, because clients may send credentials.
+//! - Unless CORS is left to the application (`grants`), a response names one origin, and never `*`, because clients may
+//!   send credentials.
+
+pub(super) mod grants;
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
@@ -52,9 +55,13 @@ pub(super) fn allow(allowed: &Origins, origin: Option<&HeaderValue>, response: &
     response.append(header::VARY, HeaderValue::from_static("Origin"));
     // Same-origin pages need no CORS headers.
     if let Some(origin) = origin.filter(|origin| origin.to_str().is_ok_and(|origin| allowed.contains(origin))) {
-        response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
-        response.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        allow_origin(origin, response);
     }
+}
+
+fn allow_origin(origin: &HeaderValue, response: &mut HeaderMap) {
+    response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+    response.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
 }
 
 /// The methods that the reference server allows. With these, a page sees the node's own error for an unsupported method

@@ -6,28 +6,41 @@
 //!   therefore trusts exactly one proxy, however many there are.
 //! - Other `X-Forwarded-*` headers, `Forwarded` and `X-Real-IP` pass only from a trusted proxy.
 //! - The last two never contradict that proxy's `X-Forwarded-For`. Many balancers pass them on as the client wrote them.
+//! - As an exception, the forwarding headers of a presumed proxy pass unchanged, and the application decides about them.
+//! - A header that a server trusts because the node calls from loopback passes only from a proxy on loopback.
 
 use std::net::IpAddr;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header::FORWARDED};
 
 use super::remote_addr::{ClientInfo, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, parse_address};
-use crate::logging::log_limit::warn_limited;
+use crate::{
+    config::NodeConfig,
+    logging::log_limit::warn_limited,
+    net::address::{is_localhost, is_public},
+};
 
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// States a page request's peer and scheme to a worker.
+pub(super) const PEER: HeaderName = HeaderName::from_static("starling-peer");
 
 /// Replaces the forwarding headers of a request with those that describe `client`.
-pub(super) fn rewrite(headers: &mut HeaderMap, client: &ClientInfo) {
+pub(super) fn rewrite(headers: &mut HeaderMap, client: &ClientInfo, config: &NodeConfig) {
+    let is_presumed = config.is_presumed_proxy(client.address);
+    let proxy = (is_presumed || client.is_proxied()).then(|| client.peer());
     // Such a peer is most likely the operator's own proxy. On a public address it may be any client's.
-    if !client.is_proxied() && is_private(client.address) && headers.contains_key(FORWARDED_FOR) {
+    if proxy.is_none() && !is_public(client.address) && headers.contains_key(FORWARDED_FOR) {
         warn_limited!(
             peer = %client.address,
             "ignoring X-Forwarded-For; if this peer is your proxy, add it to server.trusted_proxies"
         );
     }
-    let forged: Vec<_> = headers.keys().filter(|name| is_forged(name.as_str(), client.is_proxied())).cloned().collect();
+    let forged: Vec<_> = headers.keys().filter(|name| is_forged(name.as_str(), proxy)).cloned().collect();
     for name in forged {
         headers.remove(name);
+    }
+    if is_presumed && headers.keys().any(|name| is_forwarding(name.as_str())) {
+        return;
     }
     let (address, scheme) = (client.address.to_string(), if client.is_secure() { "https" } else { "http" });
     if headers.contains_key(FORWARDED_FOR) {
@@ -60,14 +73,16 @@ fn names_another(line: &HeaderValue, client: IpAddr) -> bool {
 }
 
 /// Whether a client has sent a header that only a proxy may set. WSGI does not distinguish `_` from `-`.
-fn is_forged(name: &str, is_from_proxy: bool) -> bool {
-    let is_reserved = |name: &str| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip");
-    if name.contains('_') { is_reserved(&name.replace('_', "-")) } else { !is_from_proxy && is_reserved(name) }
+fn is_forged(name: &str, proxy: Option<IpAddr>) -> bool {
+    match name {
+        "starling-peer" | "starling_peer" => true,
+        // Gunicorn copies these into the WSGI environment.
+        "script_name" | "path_info" | "remote_user" => !proxy.is_some_and(is_localhost),
+        _ if name.contains('_') => is_forwarding(&name.replace('_', "-")),
+        _ => proxy.is_none() && is_forwarding(name),
+    }
 }
 
-fn is_private(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => address.is_loopback() || address.is_private(),
-        IpAddr::V6(address) => address.is_loopback() || address.is_unique_local(),
-    }
+fn is_forwarding(name: &str) -> bool {
+    name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
 }

@@ -32,6 +32,8 @@ pub(super) struct ClientInfo {
     /// The requested host and port.
     host: Option<String>,
     is_proxied: bool,
+    /// The other end of the connection.
+    caller: IpAddr,
 }
 
 impl ClientInfo {
@@ -45,6 +47,7 @@ impl ClientInfo {
                 scheme: secure,
                 host: host.map(str::to_owned),
                 is_proxied: false,
+                caller: remote.address,
             };
         }
         let scheme = match last(headers, &FORWARDED_PROTO) {
@@ -53,7 +56,19 @@ impl ClientInfo {
             Some(_) | None => secure,
         };
         let host = last(headers, &FORWARDED_HOST).or(host).map(str::to_owned);
-        ClientInfo { address: client(headers, trusted).unwrap_or(remote.address), scheme, host, is_proxied: true }
+        ClientInfo {
+            address: client(headers, trusted).unwrap_or(remote.address),
+            scheme,
+            host,
+            is_proxied: true,
+            caller: remote.address,
+        }
+    }
+
+    /// The address that the application gets as the request's peer. A proxy on loopback stays the peer, because an
+    /// application may trust forwarding headers only from there.
+    pub(super) fn peer(&self) -> IpAddr {
+        if self.caller.is_loopback() { self.caller } else { self.address }
     }
 
     /// Whether the request came from a trusted proxy.

@@ -34,7 +34,7 @@ pub(super) use self::{
     tunnel::Tunnel,
 };
 use super::{
-    remote_addr::RemoteAddr,
+    remote_addr::{ClientInfo, RemoteAddr},
     reserve::{Reserve, Verdict},
     websocket::is_upgrade,
 };
@@ -93,10 +93,11 @@ impl Upstream {
             request.method() == Method::GET && request.version() == Version::HTTP_11 && is_upgrade(request.headers());
         let upgrade = is_websocket.then(|| hyper::upgrade::on(&mut request));
         let (mut head, body) = request.into_parts();
-        headers::rewrite_request(&mut head.headers, remote, &settings.config.server.trusted_proxies, is_websocket);
+        let visitor = ClientInfo::of(remote, &head.headers, &settings.config.server.trusted_proxies);
+        headers::rewrite_request(&mut head.headers, &visitor, &settings.config, is_websocket);
         head.version = Version::HTTP_11;
         let (upload, mut upload_failure) = Upload::new(body, timeouts::upload_pause(&settings.config));
-        let sent = self.target.deliver(node, head, SharedUpload::new(upload)).await;
+        let sent = self.target.deliver(node, &visitor, head, SharedUpload::new(upload)).await;
         let (mut response, mut at_worker) =
             sent.map_err(|error| upload_failure.try_recv().map_or_else(|_| failed(&error), refused))?;
         // A stopping worker waits for its responses, but an event stream never ends, and its client reconnects.

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout, timeout_at},
 };
 
-use super::{plain, remote_addr::ClientInfo, transport::Body, websocket::is_upgrade};
+use super::{delegation::Delegation, plain, remote_addr::ClientInfo, transport::Body, websocket::is_upgrade};
 use crate::{
     logging::log_limit::warn_limited,
     metrics::WorkerHandshake,
@@ -46,6 +46,15 @@ const RESERVED_HEADERS: [header::HeaderName; 6] = [
     header::SEC_WEBSOCKET_EXTENSIONS,
 ];
 
+/// An extension of the response to a handshake to which a worker has replied.
+#[derive(Clone, Copy)]
+pub(super) enum Outcome {
+    /// The response has the worker's headers.
+    Decided,
+    /// The worker has not made the decisions that were left to it, and the response must not be sent.
+    Undecided,
+}
+
 /// A handshake that was offered to a worker. It must be kept until the session has been opened: dropping it earlier
 /// notifies the worker that the client is gone.
 pub(super) struct Offer {
@@ -66,6 +75,7 @@ impl Drop for Offer {
 pub(super) async fn offer<B>(
     shard: &Rc<Shard>,
     client: &ClientInfo,
+    delegation: Delegation,
     request: &Request<B>,
     new_session: &mut NewSession,
 ) -> Result<Option<(Offer, HeaderMap)>, Box<Response<Body>>> {
@@ -83,9 +93,13 @@ pub(super) async fn offer<B>(
     let is_old = new_session.legacy_query.is_some();
     let deadline = Instant::now() + settings.config.socketio.connect_timeout;
     for _ in 0..OFFERS_MAX {
-        let begun = begin(shard, || describe(client, request, is_old), route, deadline).await;
+        let begun = begin(shard, || describe(client, delegation, request, is_old), route, deadline).await;
         let (offer, verdict) = begun.inspect_err(|_| count(WorkerHandshake::NoWorker))?;
         match timeout_at(deadline, verdict).await {
+            Ok(Ok(_)) if !delegation.still_holds(shard.context()) => return Err(undecided()),
+            Ok(Ok(Verdict::Refuse { status: StatusCode::MISDIRECTED_REQUEST, .. })) if delegation.other_path => {
+                return Err(undecided());
+            }
             Ok(Ok(Verdict::Accept(headers))) => {
                 count(WorkerHandshake::Accepted);
                 new_session.permit.note_response(request, &headers);
@@ -165,15 +179,16 @@ pub(super) fn add_headers(response: &mut Response<Body>, mut headers: HeaderMap)
         headers.remove(name);
     }
     response.headers_mut().extend(headers);
+    response.extensions_mut().insert(Outcome::Decided);
 }
 
 /// The JSON of an `OPEN` frame.
-fn describe<B>(client: &ClientInfo, request: &Request<B>, is_old: bool) -> Value {
+fn describe<B>(client: &ClientInfo, delegation: Delegation, request: &Request<B>, is_old: bool) -> Value {
     // Node.js and WSGI both read the bytes of a header as Latin-1.
     let text = |value: &HeaderValue| value.as_bytes().iter().copied().map(char::from).collect::<String>();
     let headers: Vec<Value> =
         request.headers().iter().map(|(name, value)| json!([name.as_str(), text(value)])).collect();
-    json!({
+    let mut handshake = json!({
         "method": request.method().as_str(),
         "url": request.uri().path_and_query().map_or("/", |url| url.as_str()),
         "headers": headers,
@@ -181,7 +196,23 @@ fn describe<B>(client: &ClientInfo, request: &Request<B>, is_old: bool) -> Value
         "secure": client.is_secure(),
         "transport": if is_upgrade(request.headers()) { "websocket" } else { "polling" },
         "protocol": if is_old { 3 } else { 4 },
-    })
+    });
+    if client.peer() != client.address {
+        handshake["peer"] = json!(client.peer());
+    }
+    if delegation.cors {
+        handshake["cors"] = true.into();
+    }
+    if delegation.other_path {
+        handshake["other_path"] = true.into();
+    }
+    handshake
+}
+
+fn undecided() -> Box<Response<Body>> {
+    let mut response = unavailable("");
+    response.extensions_mut().insert(Outcome::Undecided);
+    response
 }
 
 fn unavailable(text: &'static str) -> Box<Response<Body>> {

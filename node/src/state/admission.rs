@@ -148,7 +148,9 @@ impl Permits {
         if before >= self.live.load().config.limits.connections {
             return Err(AdmissionError::Full);
         }
-        permit.client = self.addresses.enter(address, Kind::Session, now).map_err(AdmissionError::Address)?;
+        if !self.live.load().config.is_presumed_proxy(address) {
+            permit.client = self.addresses.enter(address, Kind::Session, now).map_err(AdmissionError::Address)?;
+        }
         let mut random = [0; 12];
         getrandom::fill(&mut random).map_err(|_| AdmissionError::Full)?;
         let query = request.uri().query().unwrap_or_default();
@@ -179,7 +181,7 @@ impl Permits {
         address: IpAddr,
         now: Instant,
     ) -> Result<HttpPermit, AdmissionError> {
-        let client = if self.live.load().config.server.trusted_proxies.contains(address) {
+        let client = if self.live.load().config.is_proxy(address) {
             None
         } else {
             self.addresses.enter(address, Kind::Socket, now).map_err(AdmissionError::Address)?

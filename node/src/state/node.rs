@@ -15,6 +15,7 @@ use protocol::socket_id;
 use super::{
     absences::Absences,
     admission::{AdmissionError, NewSession, Permits},
+    application::Application,
     health::Health,
     old_peers::OldPeers,
     reloads::Reloads,
@@ -57,6 +58,7 @@ pub(crate) struct NodeState {
     pub(crate) mesh: Option<Mesh>,
     pub(crate) absences: Absences,
     pub(crate) old_peers: OldPeers,
+    pub(crate) application: Application,
     pub(crate) workers: Registry,
     pub(crate) reloads: Reloads,
 

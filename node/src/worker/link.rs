@@ -242,7 +242,7 @@ impl Link {
 
     /// Where the worker serves HTTP: the port that it names, at the address from which it has linked.
     pub(crate) fn http_address(&self) -> Option<std::net::SocketAddr> {
-        let port = self.profile.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.http_port()?;
+        let port = self.read_profile(Profile::http_port)??;
         Some((self.hello.addresses?.0, port).into())
     }
 
@@ -274,7 +274,11 @@ impl Link {
     }
 
     pub(crate) fn profile(&self) -> Option<Profile> {
-        self.profile.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.read_profile(Profile::clone)
+    }
+
+    pub(crate) fn read_profile<T>(&self, read: fn(&Profile) -> T) -> Option<T> {
+        self.profile.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
     }
 
     pub(crate) fn set_profile(&self, profile: Profile) {

@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeSet,
+    fmt,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
@@ -32,9 +33,46 @@ pub(crate) struct Profile {
     http_port: Option<u16>,
     /// It has a handler for `online` or `offline`.
     presence: bool,
+    /// It runs under `starling run`, and passes handshakes through the application's HTTP server.
+    replays: bool,
+    peer_token: Option<PeerToken>,
+}
+
+/// The secret by which a worker recognizes that a node, and no visitor, has stated the address of a page request.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct PeerToken([u8; 32]);
+
+impl PeerToken {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl TryFrom<String> for PeerToken {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<PeerToken, &'static str> {
+        let digits = text.as_bytes().try_into().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        digits.map(PeerToken).ok_or("peer_token must be 32 hexadecimal digits")
+    }
+}
+
+impl fmt::Debug for PeerToken {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("PeerToken")
+    }
 }
 
 impl Profile {
+    pub(crate) fn replays(&self) -> bool {
+        self.replays
+    }
+
+    pub(crate) fn peer_token(&self) -> Option<PeerToken> {
+        self.peer_token
+    }
+
     pub(crate) fn has_presence(&self) -> bool {
         self.presence
     }

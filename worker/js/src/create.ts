@@ -1,8 +1,8 @@
 // Checks a server and the options, and makes the server a worker that has not linked yet.
 
 import type { Server } from "socket.io";
-import { checkEngine } from "./engine/bind.js";
-import { StarlingError } from "./errors.js";
+import { checkEngine, checkGuards } from "./engine/bind.js";
+import { StarlingError, warningPrinter } from "./errors.js";
 import { checkInternals, serverInternals } from "./internals.js";
 import { seedsOf } from "./link/address.js";
 import { adoptParser } from "./parser.js";
@@ -25,6 +25,7 @@ function build(io: Server, options: StarlingOptions): Worker {
   checkEngine(io.engine);
   if (IN_USE in io) throw new StarlingError("invalid_argument", "useStarling was already called for this server");
   checkPort(options.httpPort);
+  checkGuards(io, io.engine, { ...options, report: options.onWarning ?? warningPrinter() });
   adoptParser(io);
   if (options.recover) enableRecovery(io);
   Object.defineProperty(io, IN_USE, { value: true });

@@ -12,6 +12,7 @@ export type ErrorCode =
   | "settings_differ"
   | "adapter_replaced"
   | "direct_connection"
+  | "guard_skipped"
   | "no_clients"
   | "overflow"
   | "volatile_dropped"
@@ -48,6 +49,12 @@ export function warningPrinter(): Report {
     last = { message, at };
     process.emitWarning(message, { type: "StarlingWarning", code });
   };
+}
+
+/** Ends a process that cannot serve. An application's handler for unhandled rejections must not keep it. */
+export function exitWith(error: unknown): void {
+  console.error(error);
+  process.exit(1);
 }
 
 export function messageOf(error: unknown): string {

@@ -1,20 +1,23 @@
 // The module that `starling run` loads into every Node.js process of an application, with `--require`.
 //
 // It takes over the first Socket.IO server whose HTTP server listens. A process without one, such as npm or a build
-// tool, is left alone.
+// tool, is left alone, and so is one that the application has started. preload/site.ts has the rules.
 
 import * as cluster from "node:cluster";
 import { createRequire, Module } from "node:module";
 import { dirname, join } from "node:path";
 import type { Server } from "socket.io";
-import { StarlingError, warningPrinter } from "./errors.js";
+import { exitWith, StarlingError, warningPrinter } from "./errors.js";
 import { acceptReadyMessage, keepPreload } from "./preload/launchers.js";
 import { currentRun, type Run } from "./preload/run.js";
 import { until } from "./wait.js";
 
 const SOCKET_IO = /[\\/]socket\.io[\\/](dist|lib)[\\/]index\.js$/;
+const STICKY = /[\\/]@socket\.io[\\/]sticky[\\/]index\.js$/;
 /** How long an application that has loaded this package has for its own call, after it listens. */
 const OWN_CALL_MS = 3000;
+const SIDE_SERVER =
+  "a second Socket.IO server stays a stock server, whose rooms exist in this process only: make it a namespace";
 
 type Attach = (this: Server, ...args: unknown[]) => unknown;
 interface Loadable {
@@ -29,17 +32,18 @@ function watchModules(run: Run): void {
   prototype.load = function (filename) {
     load.call(this, filename);
     if (SOCKET_IO.test(filename)) watchServers(run, (this.exports.Server ?? this.exports).prototype, filename);
+    if (STICKY.test(filename)) run.site?.handoff.watchSticky(this.exports as never);
   };
 }
 
 function watchServers(run: Run, prototype: unknown, filename: string): void {
   const methods = prototype as { attach: Attach; listen: Attach };
   const attach = methods.attach;
-  run.ports.expectSocketIo();
+  run.site?.ports.expectSocketIo();
   const watched: Attach = function (...args) {
     const result = attach.apply(this, args);
     acceptReadyMessage();
-    takeOver(run, this, run.ports.place(this.httpServer), filename).catch(fail);
+    takeOver(run, this, run.ports.place(this.httpServer), filename).catch(exitWith);
     return result;
   };
   // Before version 3, `listen` is the same function instead of a call of it.
@@ -51,13 +55,14 @@ async function takeOver(run: Run, io: Server, listening: Promise<void>, filename
   await listening;
   const { version } = createRequire(filename)(join(dirname(filename), "../package.json")) as { version: string };
   const [major = 0, minor = 0] = version.split(".").map(Number);
-  if (major < 4 || (major === 4 && minor < 6)) {
+  if (!run.takeover && (major < 4 || (major === 4 && minor < 6))) {
     throw new StarlingError("unsupported", `starling run needs socket.io 4.6 or later, and found ${version}`);
   }
   if (run.isPackageLoaded) await until(() => Boolean(run.takeover), OWN_CALL_MS);
   const { createWorker } = await import("./create.js");
   const { isBuiltIn } = await import("./adapter/install.js");
   if (run.takeover?.io === io) return;
+  if (isSideServer(run, io)) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
   run.isPlain = isBuiltIn(io.sockets.adapter) && !(cluster as { isWorker?: boolean }).isWorker;
   // As on a stock server, what the application emits before it serves reaches no client, and is no fault.
   const [warn, quiet] = [warningPrinter(), new Set(["node_unreachable"])];
@@ -65,10 +70,11 @@ async function takeOver(run: Run, io: Server, listening: Promise<void>, filename
   quiet.clear();
 }
 
-/** An application's handler for unhandled rejections must not keep a process that cannot serve. */
-function fail(error: unknown): void {
-  console.error(error);
-  process.exit(1);
+/** Whether the worker's server is evidently the application's main one, and `io` can work beside it as it is. */
+function isSideServer({ takeover, site }: Run, io: Server): boolean {
+  if (!takeover || !site) return false;
+  const pathOf = ({ engine }: Server) => (engine.opts as { path?: string } | undefined)?.path;
+  return io.httpServer === site.server ? pathOf(io) !== pathOf(takeover.io) : site.isCertain;
 }
 
 const run = currentRun();

@@ -3,11 +3,11 @@
 import type { Namespace, Server } from "socket.io";
 import type { Engine } from "./engine/engine.js";
 import { type Report, StarlingError } from "./errors.js";
+import type { Hosting, WorkerOptions } from "./hosting.js";
 import { namespaceInternals, serverInternals } from "./internals.js";
 import type { Cluster } from "./link/cluster.js";
 import type { Link } from "./link/link.js";
 import { clearInterval, setInterval } from "./timers.js";
-import type { StarlingOptions } from "./types.js";
 import { frames, type Profile } from "./wire/outbound.js";
 
 const DEFAULT_PATH = "/socket.io";
@@ -25,6 +25,7 @@ export class Profiler {
   readonly #cluster: Cluster;
   readonly #clients: boolean | undefined;
   readonly #httpPort: number | undefined;
+  readonly #hosting: Hosting | undefined;
   readonly #report: Report;
   readonly #sent = new WeakMap<Link, string>();
   #handlers = false;
@@ -32,12 +33,13 @@ export class Profiler {
   #inspectionsAsJob = 0;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(io: Server, engine: Engine, cluster: Cluster, options: StarlingOptions, report: Report) {
+  constructor(io: Server, engine: Engine, cluster: Cluster, options: WorkerOptions, report: Report) {
     this.#io = io;
     this.#engine = engine;
     this.#cluster = cluster;
     this.#clients = options.serveClients;
     this.#httpPort = options.httpPort;
+    this.#hosting = options.hosting;
     this.#report = report;
   }
 
@@ -49,7 +51,9 @@ export class Profiler {
       path: path !== DEFAULT_PATH || this.#timer || this.#io.httpServer ? path : undefined,
       clients: this.#clients,
       guarded: this.#cluster.guarded,
-      http_port: this.#httpPort ?? portOf(this.#io),
+      http_port: this.#httpPort ?? (this.#hosting ? this.#hosting.port : portOf(this.#io)),
+      replays: this.#hosting?.server && true,
+      peer_token: this.#httpPort ? undefined : this.#hosting?.router.token,
       presence: this.#presence,
     };
   }

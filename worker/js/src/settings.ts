@@ -25,13 +25,13 @@ export function differences(path: string, options: Partial<ServerOptions>, node:
   if (duration > (node.recovery_window_ms ?? Infinity)) {
     compare("maxDisconnectionDuration (workers.recovery_window)", duration, node.recovery_window_ms);
   }
-  const { cookie, perMessageDeflate, allowUpgrades, transports = ["websocket"] } = options;
+  const { perMessageDeflate, allowUpgrades, transports = ["websocket"] } = options;
   const unsupported: [unknown, string, string][] = [
-    [cookie, "cookie", "set one in the event initial_headers"],
     [perMessageDeflate, "perMessageDeflate", "use the node's [compression]"],
     [options.initialPacket, "initialPacket", "emit in the connection handler"],
     [transports.includes("webtransport"), "webtransport", "clients use WebSocket"],
-    [allowUpgrades === false || !transports.includes("websocket"), "allowUpgrades: false", "set upgrade in the client"],
+    [allowUpgrades === false, "allowUpgrades: false", "set upgrade in the client"],
+    [!transports.includes("websocket"), "transports", "set the node's socketio.transports"],
   ];
   for (const [isSet, option, remedy] of unsupported) {
     if (isSet) found.push(`${option} is set in the application, and the node does not support it (${remedy})`);

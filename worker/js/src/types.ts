@@ -40,6 +40,11 @@ export interface StarlingOptions {
   serveClients?: boolean;
   /** The port of this worker's pages, for `workers.serve_http`. Default: that of the attached HTTP server. */
   httpPort?: number | undefined;
+  /**
+   * Refuses a client, instead of warning, if its handshake cannot pass through all checks of the HTTP server. Default:
+   * false, and true for a redirect under `starling run`.
+   */
+  requireGuards?: boolean;
   /** The worker's name in the node's status and log. Default: host name and process id. */
   name?: string;
   /** How long `useStarling` retries while the node is unreachable or starting, in ms. Default: no limit. */

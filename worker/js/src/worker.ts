@@ -114,7 +114,7 @@ export class Worker implements Starling {
     this.#closer = new Closer({ cluster, engine, keys, statuses, releaser, report, flush, stop });
     const followHttpServer = this.#followHttpServers();
     followHttpServer();
-    bindEngine(io, engine, report, () => {
+    bindEngine(io, engine, { ...options, report }, () => {
       this.#compareSettings();
       followHttpServer();
     });
@@ -125,6 +125,11 @@ export class Worker implements Starling {
 
   get nodes(): string[] {
     return this.#cluster.nodes;
+  }
+
+  /** Whether a linked node is older than 0.4.0. */
+  get hasOlderNodes(): boolean {
+    return this.#cluster.links.some((link) => link.revision < 5);
   }
 
   async start(timeout = Infinity, ready?: Promise<unknown>): Promise<void> {

@@ -205,7 +205,6 @@ const WARNED_OPTIONS = {
   maxHttpBufferSize: 1000,
   allowEIO3: true,
   cors: { origin: "https://example.com" },
-  cookie: true,
   perMessageDeflate: true,
   initialPacket: "2[]",
   allowUpgrades: false,
@@ -223,7 +222,7 @@ const WITHOUT_PROBE = {
   "tested in other files": [
     "Server: listen attach bind httpServer",
     "Adapter: persistSession restoreSession",
-    "Options: path adapter parser connectionStateRecovery allowRequest transports",
+    "Options: path adapter parser connectionStateRecovery allowRequest transports cookie",
   ],
   "implemented by socket.io above the engine": ["Options: serveClient connectTimeout cleanupEmptyChildNamespaces"],
   "tune a transport that the nodes replace, as the guide states": [

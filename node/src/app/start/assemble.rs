@@ -26,7 +26,7 @@ use crate::{
         pressure::Pressure,
     },
     server::{
-        ClientPort,
+        ClientPort, Grants,
         assets::{Assets, Options},
         tls::Tls,
     },
@@ -39,6 +39,7 @@ use crate::{
     state::{
         NodeState,
         admission::Permits,
+        application::Application,
         health::Health,
         reloads::Reloads,
         repair_queue::Repairs,
@@ -119,6 +120,7 @@ pub(super) fn assemble(
         live,
         pressure: Pressure::default(),
         shutdown: Shutdown::default(),
+        application: Application::default(),
         reloads: Reloads::default(),
         store: opened.store.clone(),
         repairs: Repairs::default(),
@@ -149,6 +151,7 @@ fn client_port(config: &NodeConfig) -> anyhow::Result<ClientPort> {
     let tls = Tls::new(&config.server.tls, &config.certificates);
     let upstream = config.upstream.as_ref().map(Origin::new).transpose();
     Ok(ClientPort {
+        grants: Grants::default(),
         assets,
         tls: tls.map_err(|error| anyhow::anyhow!("server.tls: {error}"))?,
         upstream: upstream.map_err(|error| anyhow::anyhow!("server.upstream: {error}"))?,

@@ -1,6 +1,9 @@
 //! Applies the application's Socket.IO options to the node, except for the keys that the operator has set.
 
-use std::sync::Arc;
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs},
+    sync::Arc,
+};
 
 use serde::Deserialize;
 
@@ -19,11 +22,46 @@ const PING_MS: (f64, f64) = (50.0, 3_600_000.0);
 #[serde(default)]
 pub(super) struct ServerOptions {
     path: Option<String>,
+    /// These apply only while a worker of an older release keeps CORS from being left to the application.
     origins: Option<Vec<String>>,
     max_payload: Option<f64>,
     ping_interval_ms: Option<f64>,
     ping_timeout_ms: Option<f64>,
     allow_eio3: Option<bool>,
+    /// The transports, if the application does not allow both.
+    transports: Option<Vec<String>>,
+    own: Option<Requested>,
+}
+
+/// The address at which the application has requested to listen. Port 0 stands for none.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub(super) struct Requested {
+    host: Option<String>,
+    port: u16,
+}
+
+impl Requested {
+    /// Makes the node listen there in the application's place.
+    pub(super) fn adopt(&self, node: &NodeState) {
+        node.application.set_own_port(self.address(node.settings().config.server.listen));
+    }
+
+    /// An application that requests all interfaces gets those of the client port.
+    fn address(&self, client_port: SocketAddr) -> Option<SocketAddr> {
+        if self.port == 0 || self.port == client_port.port() {
+            return None;
+        }
+        let resolve = |host: &str| {
+            let found = (host.trim_matches(['[', ']']), 0).to_socket_addrs().into_iter().flatten();
+            found.map(|address| address.ip()).min().unwrap_or(Ipv4Addr::LOCALHOST.into())
+        };
+        let host = match self.host.as_deref().filter(|host| !host.is_empty()).map(resolve) {
+            Some(host @ IpAddr::V4(_)) if client_port.ip().is_unspecified() => host,
+            Some(host) if !host.is_unspecified() => host,
+            Some(_) | None => client_port.ip(),
+        };
+        Some((host, self.port).into())
+    }
 }
 
 impl ServerOptions {
@@ -40,6 +78,7 @@ impl ServerOptions {
             ("socketio.max_payload", amount(self.max_payload, PAYLOAD_BYTES, "B")),
             ("socketio.ping_interval", amount(self.ping_interval_ms, PING_MS, "ms")),
             ("socketio.ping_timeout", amount(self.ping_timeout_ms, PING_MS, "ms")),
+            ("socketio.transports", self.transports.clone().map(Raw::List)),
             ("socketio.allow_eio3", self.allow_eio3.map(Raw::Bool)),
         ];
         values.into_iter().filter_map(|(path, raw)| Some(Flag { name: SOURCE, path, raw: raw? })).collect()
@@ -48,6 +87,8 @@ impl ServerOptions {
 
 /// Replaces the options that the node has adopted before. One that the node cannot use is logged and left out.
 pub(super) fn adopt(node: &NodeState, options: &ServerOptions) {
+    node.application.note_worker();
+    options.own.iter().for_each(|own| own.adopt(node));
     let before = node.settings().clone();
     let warn = |problems: Vec<Problem>| {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
@@ -103,6 +144,22 @@ mod tests {
         let options = json!({"path": "/live", "ping_timeout_ms": 5000, "origins": ["https://a.example", "a:1"]});
         let expected = ["server.allowed_origins = [\"https://a.example\"]", "socketio.path = \"/live/\""];
         assert_eq!(adopted("socketio.ping_timeout = '7s'", options), expected);
+    }
+
+    #[test]
+    fn the_own_port_is_never_wider_than_requested() {
+        for (host, client_port, expected) in [
+            (None, "127.0.0.1:3000", Some("127.0.0.1:80")),
+            (Some("0.0.0.0"), "127.0.0.1:3000", Some("127.0.0.1:80")),
+            (Some("0.0.0.0"), "[::]:3000", Some("0.0.0.0:80")),
+            (Some("::"), "0.0.0.0:3000", Some("0.0.0.0:80")),
+            (Some("localhost"), "[::]:3000", Some("127.0.0.1:80")),
+            (Some("::1"), "0.0.0.0:3000", Some("[::1]:80")),
+            (None, "127.0.0.1:80", None),
+        ] {
+            let address = Requested { host: host.map(str::to_owned), port: 80 }.address(client_port.parse().unwrap());
+            assert_eq!(address.map(|address| address.to_string()).as_deref(), expected, "{host:?} {client_port}");
+        }
     }
 
     #[test]

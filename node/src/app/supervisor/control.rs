@@ -24,12 +24,18 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use serde::Deserialize;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
-    net::{TcpListener, TcpStream, tcp::OwnedReadHalf},
+    net::{
+        TcpListener, TcpStream,
+        tcp::{OwnedReadHalf, OwnedWriteHalf},
+    },
     sync::watch,
     time::{sleep, timeout},
 };
 
-use super::adoption::{ServerOptions, adopt};
+use super::{
+    adoption::{ServerOptions, adopt},
+    claims::{self, Claims},
+};
 use crate::{logging::log_limit::warn_limited, shard::context::Context};
 
 const LINE_BYTES_MAX: u64 = 256 * 1024;
@@ -59,11 +65,16 @@ pub(super) struct Member {
 /// The workers of one instance. A server such as Gunicorn has several.
 #[derive(Default)]
 pub(super) struct Members {
+    claims: Claims,
     by_id: watch::Sender<BTreeMap<String, Member>>,
     drain: watch::Sender<Option<Duration>>,
 }
 
 impl Members {
+    pub(super) fn claims(&self) -> &Claims {
+        &self.claims
+    }
+
     pub(super) fn all(&self) -> BTreeMap<String, Member> {
         self.by_id.borrow().clone()
     }
@@ -127,13 +138,36 @@ impl Control {
         }
     }
 
+    fn instance(&self, token: &str) -> Result<Arc<Members>, &'static str> {
+        let instances = self.instances.lock().unwrap_or_else(PoisonError::into_inner);
+        instances.get(token).and_then(Weak::upgrade).ok_or("its token is unknown")
+    }
+
+    async fn serve_claims(
+        &self,
+        mut request: claims::Request,
+        mut lines: Lines,
+        mut writer: OwnedWriteHalf,
+    ) -> Result<(), &'static str> {
+        let members = self.instance(&request.token)?;
+        let mut grant = None;
+        loop {
+            grant = members.claims.replace(&self.context, grant, request, !members.all().is_empty());
+            let _ = writer.write_all(if grant.is_some() { b"granted\n" } else { b"taken\n" }).await;
+            let Some(line) = lines.next().await else { return Ok(()) };
+            request = serde_json::from_slice(&line).map_err(|_| "its claim is malformed")?;
+        }
+    }
+
     async fn serve_connection(&self, stream: TcpStream) -> Result<(), &'static str> {
         let (reader, mut writer) = stream.into_split();
         let mut lines = Lines { reader: BufReader::new(reader), line: Vec::new() };
         let first = timeout(FIRST_LINE_TIMEOUT, lines.next()).await.ok().flatten().ok_or("it sent nothing")?;
+        if let Ok(request) = serde_json::from_slice(&first) {
+            return self.serve_claims(request, lines, writer).await;
+        }
         let first: Announcement = serde_json::from_slice(&first).map_err(|_| "its first line is malformed")?;
-        let members = self.instances.lock().unwrap_or_else(PoisonError::into_inner).get(&first.token).cloned();
-        let members = members.and_then(|members| members.upgrade()).ok_or("its token is unknown")?;
+        let members = self.instance(&first.token)?;
         let (id, mut drain, mut announced) = (first.worker.clone(), members.drain.subscribe(), Some(first));
         drain.mark_changed();
         loop {

@@ -79,7 +79,7 @@ impl<'a> Launcher<'a> {
     pub(super) fn start(&self) -> anyhow::Result<Instance<'a>> {
         let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open()?);
         let mut command = self.environment.command(&self.node.settings().config, &control)?;
-        command.stdout(stdout).stderr(stderr);
+        command.envs(super::claims::variables(self.node)).stdout(stdout).stderr(stderr);
         let group =
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;
         let (pid, workers) = (group.pid().unwrap_or_default(), Workers { node: self.node, members });

@@ -3,12 +3,9 @@
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use crate::{
-    config::Networks,
-    server::{
-        forwarding_headers,
-        remote_addr::{ClientInfo, RemoteAddr},
-        websocket::items,
-    },
+    config::NodeConfig,
+    server::{forwarding_headers, remote_addr::ClientInfo, websocket::items},
+    worker::profile::PeerToken,
 };
 
 /// The headers that apply to one connection only.
@@ -26,9 +23,8 @@ pub(super) fn is_looping(headers: &HeaderMap) -> bool {
 }
 
 /// Turns a client's headers into those for the application. `Host` stays.
-pub(super) fn rewrite_request(headers: &mut HeaderMap, remote: RemoteAddr, trusted: &Networks, is_websocket: bool) {
-    let (client, is_chunked) =
-        (ClientInfo::of(remote, headers, trusted), headers.contains_key(header::TRANSFER_ENCODING));
+pub(super) fn rewrite_request(headers: &mut HeaderMap, client: &ClientInfo, config: &NodeConfig, is_websocket: bool) {
+    let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
     replace_hop_by_hop(headers, is_websocket);
     if is_chunked {
         // Without the header, hyper would omit the body of a GET.
@@ -36,8 +32,16 @@ pub(super) fn rewrite_request(headers: &mut HeaderMap, remote: RemoteAddr, trust
     }
     // The node sends 100 Continue itself.
     headers.remove(header::EXPECT);
-    forwarding_headers::rewrite(headers, &client);
+    forwarding_headers::rewrite(headers, client, config);
     headers.append(LOOP, HeaderValue::from_static(OWN_NAME));
+}
+
+/// States the request's peer and scheme to the worker that has this token.
+pub(super) fn add_peer(headers: &mut HeaderMap, client: &ClientInfo, token: PeerToken) {
+    let peer = format!(" {} {}", client.peer(), if client.is_secure() { "https" } else { "http" });
+    if let Ok(value) = HeaderValue::try_from([token.as_bytes(), peer.as_bytes()].concat()) {
+        headers.insert(forwarding_headers::PEER, value);
+    }
 }
 
 /// Removes the headers of the previous connection, and adds those that a WebSocket handshake needs on the next.

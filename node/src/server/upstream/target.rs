@@ -17,7 +17,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::time::sleep;
 
-use super::{Open, upload::SharedUpload};
+use super::{Open, headers::add_peer, upload::SharedUpload};
 use crate::{
     config::Server,
     logging::log_limit::warn_limited,
@@ -26,8 +26,12 @@ use crate::{
         streaming::{Origin, StreamingClient},
     },
     runtime::clock,
+    server::remote_addr::ClientInfo,
     state::NodeState,
-    worker::link::{Link, LinkId},
+    worker::{
+        link::{Link, LinkId},
+        profile::{PeerToken, Profile},
+    },
 };
 
 /// The pause between attempts doubles from the first value to the second.
@@ -49,6 +53,13 @@ pub(super) struct Target {
 /// A response, and its unit of the worker's open requests.
 pub(super) type Delivered = (Response<Incoming>, Option<Open>);
 
+/// The server that gets a request.
+struct Choice {
+    origin: Uri,
+    link: Option<Arc<Link>>,
+    token: Option<PeerToken>,
+}
+
 impl Target {
     pub(super) fn fixed(origin: &Origin) -> Target {
         Target::new(StreamingClient::new(origin), Some(origin.uri().clone()))
@@ -63,15 +74,25 @@ impl Target {
     }
 
     /// Sends a request, and waits while the application is unreachable. Fails with a reason for the log.
-    pub(super) async fn deliver(&self, node: &NodeState, head: Parts, body: SharedUpload) -> Result<Delivered, String> {
+    pub(super) async fn deliver(
+        &self,
+        node: &NodeState,
+        visitor: &ClientInfo,
+        head: Parts,
+        body: SharedUpload,
+    ) -> Result<Delivered, String> {
         let (wait, mut pause) = (node.settings().config.upstream_wait, PAUSE_MIN);
         let deadline = clock::now() + wait;
         loop {
             let mut unreachable = Vec::new();
             let mut reason = "no worker serves HTTP (workers.serve_http)".to_owned();
-            while let Some((origin, link)) = self.choose(node, &unreachable) {
+            while let Some(Choice { origin, link, token }) = self.choose(node, &unreachable) {
+                let mut request = Request::from_parts(head.clone(), body.clone().boxed_unsync());
+                if let Some(token) = token {
+                    add_peer(request.headers_mut(), visitor, token);
+                }
                 let open = link.as_ref().map(|link| Open::count(link.page_requests()));
-                match self.client.send(&origin, Request::from_parts(head.clone(), body.clone().boxed_unsync())).await {
+                match self.client.send(&origin, request).await {
                     Ok(response) => {
                         self.outage.set(None);
                         return Ok((response, open));
@@ -98,20 +119,28 @@ impl Target {
         since
     }
 
-    /// The fixed origin, or else the ready worker with the fewest open requests. Equal workers are taken in turn.
-    fn choose(&self, node: &NodeState, unreachable: &[LinkId]) -> Option<(Uri, Option<Arc<Link>>)> {
+    /// The fixed origin, or else a worker, or else a process that has no worker yet.
+    fn choose(&self, node: &NodeState, unreachable: &[LinkId]) -> Option<Choice> {
         if let Some(origin) = &self.fixed {
-            return Some((origin.clone(), None));
+            return Some(Choice { origin: origin.clone(), link: None, token: None });
         }
+        let (address, token, link) = match self.choose_worker(node, unreachable) {
+            Some((address, link)) => (address, link.read_profile(Profile::peer_token).flatten(), Some(link)),
+            None => node.application.early_pages().map(|pages| (pages.address, Some(pages.token), None))?,
+        };
+        Some(Choice { origin: format!("http://{address}").parse().ok()?, link, token })
+    }
+
+    /// The ready worker with the fewest open requests. Equal workers are taken in turn.
+    fn choose_worker(&self, node: &NodeState, unreachable: &[LinkId]) -> Option<(SocketAddr, Arc<Link>)> {
         let (settings, mut links) = (node.settings(), node.workers.links());
         links.retain(|link| link.is_open() && link.is_serving() && !link.is_starting());
         let first = self.rotation.replace(self.rotation.get().wrapping_add(1)).checked_rem(links.len())?;
         links.rotate_left(first);
         let untried = links.into_iter().filter(|link| !unreachable.contains(&link.id()));
-        let (address, link) = untried
+        untried
             .filter_map(|link| Some((address_of(&link, &settings.config.server)?, link)))
-            .min_by_key(|(_, link)| (link.hello().standby, link.is_silent(), link.page_requests().get()))?;
-        Some((format!("http://{address}").parse().ok()?, Some(link)))
+            .min_by_key(|(_, link)| (link.hello().standby, link.is_silent(), link.page_requests().get()))
     }
 }
 

@@ -145,8 +145,11 @@ impl<'a> Handshaker<'a> {
         let Some(to) = handshake.verdict.take() else { return };
         // Without a decision, the handshake is offered to another worker.
         let counts = handshake.link.is_open() && handshake.link.is_serving();
-        if matches!(verdict, Verdict::Refuse { .. }) {
-            handshake.link.admissions().note_refused(self.env.context.workers.admissions(), handshake.route, now);
+        if let Verdict::Refuse { status, .. } = verdict {
+            // With this status, the handshake was for another server of the application.
+            if status != http::StatusCode::MISDIRECTED_REQUEST {
+                handshake.link.admissions().note_refused(self.env.context.workers.admissions(), handshake.route, now);
+            }
             handshake.link.remove_connection();
             self.state.offered.remove(&id);
         }

@@ -3,7 +3,12 @@
 import type { Namespace, Server } from "socket.io";
 import { StarlingError } from "../errors.js";
 import { serverInternals } from "../internals.js";
+import { forwardTo } from "../successor.js";
 import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
+
+/** The methods that the application, or a stored `io.to(room)`, may still call on a replaced adapter. */
+const FORWARDED = `addAll del delAll broadcast broadcastWithAck sockets socketRooms fetchSockets addSockets delSockets
+  disconnectSockets serverSideEmit serverCount allRooms`.split(/\s+/);
 
 /**
  * Whether this is socket.io's `Adapter` or `SessionAwareAdapter`. A bundler renames classes, and the application may
@@ -32,6 +37,10 @@ export function installAdapter(io: Server, services: Services): void {
       for (const listener of adapter.rawListeners(event)) namespace.adapter.on(event, listener as () => void);
     }
     void adapter.close();
+    Object.assign(namespace.adapter, { rooms: adapter.rooms, sids: adapter.sids });
+    // An old Redis adapter stays subscribed, and must not deliver to the members of these rooms.
+    Object.assign(adapter, { apply() {} });
+    forwardTo(namespace.adapter, adapter, FORWARDED);
   }
   io.adapter = ((...args: unknown[]) => {
     if (args.length === 0) return factory;

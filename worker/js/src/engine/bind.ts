@@ -1,21 +1,48 @@
 // Binds the worker's engine to a server, and retires the stock engine, whether it is attached earlier or later.
 
 import type { EventEmitter } from "node:events";
-import type { ServerResponse } from "node:http";
+import { type IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import type { Server, ServerOptions } from "socket.io";
 import { type Report, StarlingError } from "../errors.js";
+import type { WorkerOptions } from "../hosting.js";
+import { forwardTo } from "../successor.js";
 import type { Engine } from "./engine.js";
-import type { Middleware } from "./handshake.js";
+import { decide, type Middleware, respond } from "./handshake.js";
+import { skippedGuard } from "./listeners.js";
+import { checkOrigin } from "./origins.js";
+import { Replayer } from "./replay.js";
+import { withQuery } from "./request.js";
+
+type BindOptions = WorkerOptions & { report: Report };
+
+interface StockClient {
+  /** Unlike `close`, this does not wait for the client. */
+  onClose(reason: string): void;
+}
 
 interface StockEngine extends EventEmitter {
   opts: Partial<ServerOptions>;
   middlewares: Middleware[];
-  clients: Record<string, { close(discard: boolean): void }>;
+  clients: Record<string, StockClient>;
   generateId: Engine["generateId"];
+  handleRequest(request: IncomingMessage, response: ServerResponse): void;
+  handleUpgrade(request: IncomingMessage, socket: Duplex): void;
+  _applyMiddlewares(request: IncomingMessage, response: ServerResponse | { socket: Duplex }): void;
 }
 
 const DIRECT = "This application runs behind Starling: clients must connect to a node's client port";
+/** The members that the HTTP server's listeners, and the application, may still use on a stock engine. */
+const FORWARDED = "clients clientsCount opts use generateId handleRequest handleUpgrade onWebTransportSession";
+
+/** Warns about a check of the application that no handshake can pass through, or with `requireGuards` throws. */
+export function checkGuards(io: Server, stock: unknown, { requireGuards, report }: BindOptions): void {
+  const guard = io.httpServer ? skippedGuard(io.httpServer) : stock && "the HTTP server in front of io.bind(engine)";
+  if (!guard) return;
+  const error = new StarlingError("guard_skipped", `${guard} cannot check the clients of a node: check them in io.use`);
+  if (requireGuards) throw error;
+  report(error);
+}
 
 /** Throws for an engine that is not one of Engine.IO, such as Bun's, whose options and hooks have other meanings. */
 export function checkEngine(engine: unknown): void {
@@ -25,12 +52,20 @@ export function checkEngine(engine: unknown): void {
 }
 
 /** Calls `reconfigured` when a later `io.attach` has brought new options. */
-export function bindEngine(io: Server, engine: Engine, report: Report, reconfigured: () => void): void {
-  if (io.engine) retire(io.engine as unknown as StockEngine, engine, report);
+export function bindEngine(io: Server, engine: Engine, options: BindOptions, reconfigured: () => void): void {
+  const { hosting, isSupervised = false, requireGuards = isSupervised, report } = options;
+  const server = () => hosting?.server ?? io.httpServer;
+  const replayer = new Replayer(engine, { server, isStrict: requireGuards, report });
+  engine.guard({
+    run: (connection, handshake) => replayer.run(connection, handshake),
+    review: (verdict, handshake) => (isSupervised ? checkOrigin(engine.opts, verdict, handshake) : verdict),
+  });
+  if (io.engine) retire(io.engine as unknown as StockEngine, engine, io.httpServer);
   io.bind(engine as never);
   io.bind = (stock: unknown) => {
     checkEngine(stock);
-    retire(stock as StockEngine, engine, report);
+    checkGuards(io, stock, options);
+    retire(stock as StockEngine, engine, io.httpServer);
     reconfigured();
     return io;
   };
@@ -38,18 +73,25 @@ export function bindEngine(io: Server, engine: Engine, report: Report, reconfigu
     throw new StarlingError("unsupported", `remove ${call}. ${DIRECT}`);
   };
   io.attachApp = unsupported("io.attachApp");
-  // An application that routes requests itself calls these for a client, so they must not throw.
-  const refusing =
-    <Args extends unknown[]>(end: (...args: Args) => unknown) =>
-    (...args: Args) => {
-      reportDirect(report);
-      end(...args);
-    };
+  // Direct clients would miss all broadcasts, so they are refused.
   Object.assign(engine, {
     attach: unsupported("io.engine.attach"),
-    handleRequest: refusing((_request: unknown, response: ServerResponse) => response.writeHead(403).end(DIRECT)),
-    handleUpgrade: refusing((_request: unknown, socket: Duplex) => socket.destroy()),
-    onWebTransportSession: refusing((session: { close(): void }) => session.close()),
+    handleRequest(request: IncomingMessage, response: ServerResponse) {
+      if (replayer.receive(request, response)) return;
+      if (request.method === "OPTIONS")
+        return void decide(engine, withQuery(request)).then((verdict) => respond(response, verdict));
+      reportDirect(report);
+      response.writeHead(403).end(DIRECT);
+    },
+    handleUpgrade(request: IncomingMessage, socket: Duplex) {
+      if (replayer.receive(request, socket)) return;
+      reportDirect(report);
+      socket.destroy();
+    },
+    onWebTransportSession(session: { close(): void }) {
+      reportDirect(report);
+      session.close();
+    },
   });
 }
 
@@ -59,11 +101,8 @@ function reportDirect(report: Report): void {
   );
 }
 
-/**
- * Moves the application's settings to the worker's engine. Direct clients would miss all broadcasts, so they are
- * refused.
- */
-function retire(stock: StockEngine, engine: Engine, report: Report): void {
+/** Moves the application's settings to the worker's engine, and makes the stock engine stand for that. */
+function retire(stock: StockEngine, engine: Engine, server: EventEmitter | undefined): void {
   Object.assign(engine.opts, stock.opts);
   engine.middlewares.unshift(...stock.middlewares);
   if (Object.hasOwn(stock, "generateId")) engine.generateId = stock.generateId;
@@ -73,9 +112,17 @@ function retire(stock: StockEngine, engine: Engine, report: Report): void {
     for (const listener of listeners) engine.on(event, listener as () => void);
   }
   stock.removeAllListeners();
-  stock.opts.allowRequest = (_request, callback) => {
-    reportDirect(report);
-    callback(DIRECT, false);
+  // A handshake may be in the stock engine's middleware.
+  stock.on("connection", (client: StockClient) => client.onClose("forced close"));
+  for (const client of Object.values(stock.clients)) client.onClose("forced close");
+  // The application may have kept the table of clients, or have bound the methods that take requests. Those methods
+  // begin by applying the middleware.
+  Object.assign(engine, { clients: Object.assign(stock.clients, engine.clients) });
+  stock._applyMiddlewares = (request, response) => {
+    if (response instanceof ServerResponse) stock.handleRequest(request, response);
+    else stock.handleUpgrade(request, response.socket);
   };
-  for (const client of Object.values(stock.clients)) client.close(true);
+  // This event closes the stock engine, which must not close the worker's clients abruptly.
+  server?.prependOnceListener("close", () => Object.defineProperty(stock, "clients", { value: {} }));
+  forwardTo(engine, stock, FORWARDED.split(" "));
 }

@@ -2,6 +2,7 @@
 
 import type { AsyncResource } from "node:async_hooks";
 import { EventEmitter } from "node:events";
+import type { IncomingMessage } from "node:http";
 import type { Socket } from "socket.io";
 import { PacketType } from "socket.io-parser";
 import { StarlingError } from "../errors.js";
@@ -10,7 +11,7 @@ import { setImmediate } from "../timers.js";
 import type { Handshake, Restoration } from "../wire/inbound.js";
 import { frames, VOLATILE } from "../wire/outbound.js";
 import * as packets from "../wire/packet.js";
-import { type EngineRequest, RequestHead } from "./request.js";
+import { type EngineRequest, RequestHead, withQuery } from "./request.js";
 import { Work } from "./work.js";
 
 /** The connection's membership of one namespace. */
@@ -93,6 +94,11 @@ export class Connection extends EventEmitter {
   /** Created on first use, because most applications never read it. */
   get request(): EngineRequest {
     return (this.#request ??= this.#head.toRequest());
+  }
+
+  /** Makes this the request that has passed through the application's HTTP server, with all that was added to it. */
+  adoptRequest(request: IncomingMessage): EngineRequest {
+    return (this.#request = withQuery(request));
   }
 
   /** Runs code of the application in this connection's asynchronous context. */

@@ -9,10 +9,8 @@ import type { Scopes } from "../scopes.js";
 import type { Handshake } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { Connection } from "./connection.js";
-import { acceptsUnseen, decide, type Middleware, type Verdict } from "./handshake.js";
+import { acceptsUnseen, decide, forNode, type Middleware, type Verdict } from "./handshake.js";
 import { AFTER_END } from "./work.js";
-
-const ACCEPTED: Verdict = { accepted: true, headers: [] };
 
 const randomId = () => randomBytes(15).toString("base64url");
 
@@ -22,6 +20,13 @@ export interface EngineEvents {
   /** A connection has ended, and its `disconnect` handlers have been called. */
   removed(connection: Connection): void;
   closed(): void;
+}
+
+/** The checks that surround those of the engine. */
+export interface Guards {
+  /** Undefined if only the engine has to decide. */
+  run(connection: Connection, handshake: Handshake): Verdict | Promise<Verdict> | undefined;
+  review(verdict: Verdict, handshake: Handshake): Verdict;
 }
 
 export class Engine extends EventEmitter {
@@ -37,6 +42,7 @@ export class Engine extends EventEmitter {
   readonly #events: EngineEvents;
   /** The handshakes that wait for `start`. */
   #held: (() => void)[] | undefined = [];
+  #guards: Guards | undefined;
 
   constructor(
     readonly opts: Partial<ServerOptions>,
@@ -46,6 +52,10 @@ export class Engine extends EventEmitter {
     super();
     this.#scopes = scopes;
     this.#events = events;
+  }
+
+  guard(guards: Guards): void {
+    this.#guards = guards;
   }
 
   use(middleware: Middleware): void {
@@ -103,7 +113,7 @@ export class Engine extends EventEmitter {
       }
       rethrow(error);
     };
-    connection.inScope(() => void this.#handshake(connection).catch(fail));
+    connection.inScope(() => void this.#handshake(connection, handshake).catch(fail));
   }
 
   remove(connection: Connection, reason: string): void {
@@ -148,18 +158,26 @@ export class Engine extends EventEmitter {
     return this.#connections.has(link);
   }
 
-  async #handshake(connection: Connection): Promise<void> {
+  #decide(connection: Connection): Verdict | Promise<Verdict> {
+    const isUnseen = this.generateId === randomId && acceptsUnseen(this, connection.transport.name);
+    return isUnseen ? { accepted: true, id: randomId(), headers: [] } : decide(this, connection.request);
+  }
+
+  async #handshake(connection: Connection, handshake: Handshake): Promise<void> {
     const { link, conn } = connection;
     if (this.#held) await new Promise<void>((resume) => this.#held!.push(resume));
-    const verdict = acceptsUnseen(this, connection.transport.name) ? ACCEPTED : await decide(this, connection.request);
-    if (verdict.accepted)
-      connection.id = this.generateId === randomId ? randomId() : await this.generateId(connection.request);
     if (connection.readyState !== "opening") return;
+    const pending = this.#guards?.run(connection, handshake) ?? this.#decide(connection);
+    const decided = "accepted" in pending ? pending : await pending;
+    if (connection.readyState !== "opening") return;
+    const verdict = this.#guards?.review(decided, handshake) ?? decided;
+    const headers = forNode(verdict.headers, handshake.cors);
     if (!verdict.accepted) {
-      link.send(frames.refuse(conn, verdict.status, verdict.headers, verdict.body));
+      link.send(frames.refuse(conn, verdict.status, headers, verdict.body));
       return this.remove(connection, "forced close");
     }
-    link.send(frames.accept(conn, verdict.headers));
+    link.send(frames.accept(conn, headers));
+    connection.id = verdict.id;
     connection.readyState = "open";
     if (connection.isTrial) return this.#events.trial(connection);
     this.clients[connection.id] = connection;

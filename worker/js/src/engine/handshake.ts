@@ -3,6 +3,7 @@
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import type { ServerOptions } from "socket.io";
 import type { Headers } from "../wire/outbound.js";
+import { cookieFor } from "./cookie.js";
 import { createResponse, type EngineRequest } from "./request.js";
 
 export type Middleware = (
@@ -14,12 +15,14 @@ export type Middleware = (
 export interface HandshakeRules {
   readonly opts: Partial<ServerOptions>;
   readonly middlewares: readonly Middleware[];
+  generateId(request: IncomingMessage): string | Promise<string>;
   emit(event: string, ...args: unknown[]): boolean;
   listenerCount(event: string): number;
 }
 
 export type Verdict =
-  { accepted: true; headers: Headers } | { accepted: false; status: number; headers: Headers; body: string };
+  | { accepted: true; id: string; headers: Headers }
+  | { accepted: false; status: number; headers: Headers; body: string };
 
 /** An error of Engine.IO, as its `connection_error` event describes it. */
 interface Failure {
@@ -28,14 +31,18 @@ interface Failure {
   context: { message?: string | null | undefined; [detail: string]: unknown };
 }
 
+type Outcome = Failure | { id: string };
+
 const FORBIDDEN = 4;
-/** The node handles CORS and the framing of its response. */
-const NODE_HEADERS = /^(access-control-.*|vary|content-length|transfer-encoding|connection)$/i;
+/** The node frames its response. */
+const FRAMING = /^(content-length|transfer-encoding|connection|keep-alive|date)$/i;
+const CORS = /^(access-control-.*|vary)$/i;
 
 /** Whether a handshake over this transport is accepted without any code of the application seeing it. */
 export function acceptsUnseen(rules: HandshakeRules, transport: string): boolean {
   const listeners = rules.listenerCount("initial_headers") + rules.listenerCount("headers");
-  return rules.middlewares.length + listeners === 0 && !rules.opts.allowRequest && allows(rules.opts, transport);
+  const { allowRequest, cookie } = rules.opts;
+  return rules.middlewares.length + listeners === 0 && !allowRequest && !cookie && allows(rules.opts, transport);
 }
 
 function allows({ transports }: HandshakeRules["opts"], transport: string | undefined): boolean {
@@ -44,19 +51,20 @@ function allows({ transports }: HandshakeRules["opts"], transport: string | unde
 
 export function decide(rules: HandshakeRules, request: EngineRequest): Promise<Verdict> {
   if (rules.middlewares.length === 0)
-    return verify(rules, request).then((failure) => verdict(rules, request, {}, failure));
+    return verify(rules, request).then((result) => verdict(rules, request, {}, result));
   return new Promise((resolve, reject) => {
-    let outcome: { failure: Failure | undefined } | undefined;
+    const { res } = request;
+    let outcome: Outcome | undefined;
     const response = createResponse(request, (body) => {
-      request.res = undefined;
+      request.res = res;
       const headers = { ...response.getHeaders() };
-      if (outcome) resolve(verdict(rules, request, headers, outcome.failure));
+      if (outcome) resolve(verdict(rules, request, headers, outcome));
       else resolve({ accepted: false, status: response.statusCode, headers: listed(headers), body });
     });
     request.res = response;
     runMiddlewares(rules.middlewares, request, response)
       .then(async (failure) => {
-        outcome = { failure: failure ?? (await verify(rules, request)) };
+        outcome = failure ?? (await verify(rules, request));
         // Session middleware sets its cookie and saves the session when the response ends.
         response.end();
       })
@@ -81,36 +89,56 @@ async function runMiddlewares(
   }
 }
 
-function verify({ opts }: HandshakeRules, request: EngineRequest): Promise<Failure | undefined> {
-  return new Promise((resolve) => {
-    const { transport } = request._query;
-    if (!allows(opts, transport)) {
-      return resolve({ code: 0, message: "Transport unknown", context: { transport } });
-    }
+async function verify(rules: HandshakeRules, request: EngineRequest): Promise<Outcome> {
+  const [{ opts }, { method }, { transport }] = [rules, request, request._query];
+  if (!allows(opts, transport)) return { code: 0, message: "Transport unknown", context: { transport } };
+  if (method !== "GET") return { code: 2, message: "Bad handshake method", context: { method } };
+  const refusal = await new Promise<Failure["context"] | undefined>((resolve) => {
     if (!opts.allowRequest) return resolve(undefined);
-    opts.allowRequest(request, (message, allowed) => {
-      resolve(allowed ? undefined : { code: FORBIDDEN, message: "Forbidden", context: { message } });
-    });
+    opts.allowRequest(request, (message, allowed) => resolve(allowed ? undefined : { message }));
   });
+  if (refusal) return { code: FORBIDDEN, message: "Forbidden", context: refusal };
+  try {
+    return { id: await rules.generateId(request) };
+  } catch (error) {
+    return { code: 3, message: "Bad request", context: { name: "ID_GENERATION_ERROR", error } };
+  }
 }
 
-function verdict(rules: HandshakeRules, req: EngineRequest, headers: OutgoingHttpHeaders, failure?: Failure): Verdict {
-  if (!failure) {
+function verdict(rules: HandshakeRules, req: EngineRequest, headers: OutgoingHttpHeaders, outcome: Outcome): Verdict {
+  const isUpgrade = req._query.transport === "websocket" && Boolean(req.headers.upgrade);
+  if ("id" in outcome) {
+    if (rules.opts.cookie && !isUpgrade) headers["Set-Cookie"] = [cookieFor(outcome.id, rules.opts.cookie)];
     rules.emit("initial_headers", headers, req);
     rules.emit("headers", headers, req);
-    return { accepted: true, headers: listed(headers) };
+    return { accepted: true, id: outcome.id, headers: listed(headers) };
   }
-  rules.emit("connection_error", { req, ...failure });
+  rules.emit("connection_error", { req, ...outcome });
+  const message = outcome.context.message || outcome.message;
+  if (isUpgrade) return { accepted: false, status: 400, headers: [["content-type", "text/html"]], body: `${message}` };
   return {
     accepted: false,
-    status: failure.code === FORBIDDEN ? 403 : 400,
+    status: outcome.code === FORBIDDEN ? 403 : 400,
     headers: listed({ ...headers, "content-type": "application/json" }),
-    body: JSON.stringify({ code: failure.code, message: failure.context.message || failure.message }),
+    body: JSON.stringify({ code: outcome.code, message }),
   };
 }
 
+/** Writes a verdict to a response of the HTTP server, whose middleware may add to it. An acceptance has no body. */
+export function respond(response: ServerResponse, verdict: Verdict): void {
+  if (response.headersSent) return void response.end();
+  const headers = forNode(verdict.headers, true);
+  for (const [name] of headers) if (!/^(set-cookie|vary)$/i.test(name)) response.removeHeader(name);
+  for (const [name, value] of headers) response.appendHeader(name, value);
+  response.statusCode = verdict.accepted ? 200 : verdict.status;
+  response.end(verdict.accepted ? "" : verdict.body);
+}
+
+/** The headers that the node adds to its response. It sets those of CORS itself, unless `withCors` is set. */
+export function forNode(headers: Headers, withCors: boolean | undefined): Headers {
+  return headers.filter(([name]) => !FRAMING.test(name) && (withCors || !CORS.test(name)));
+}
+
 function listed(headers: OutgoingHttpHeaders): Headers {
-  return Object.entries(headers)
-    .filter(([name]) => !NODE_HEADERS.test(name))
-    .flatMap(([name, values]) => [values ?? []].flat().map((value): [string, string] => [name, String(value)]));
+  return Object.entries(headers).flatMap(([name, all]): Headers => [all ?? []].flat().map((it) => [name, String(it)]));
 }

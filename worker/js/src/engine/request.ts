@@ -39,6 +39,17 @@ function shared(text: string): string {
   return text;
 }
 
+function queryOf(url: string): Record<string, string> {
+  const query = new URLSearchParams(url.includes("?") ? url.slice(url.indexOf("?")) : "");
+  const entries = Array.from(query, ([name, value]) => [name, shared(value)]);
+  return Object.setPrototypeOf(Object.fromEntries(entries), null) as Record<string, string>;
+}
+
+/** Prepares a request of the HTTP server as Engine.IO does. */
+export function withQuery(request: IncomingMessage & { _query?: Record<string, string> }): EngineRequest {
+  return Object.assign(request, { _query: request._query ?? queryOf(request.url ?? "") });
+}
+
 /** The headers of which Node.js keeps only the first line. */
 const SINGLE = new Set(
   `age authorization content-length content-type etag expires from host if-modified-since if-unmodified-since
@@ -65,9 +76,7 @@ export class RequestHead {
       const earlier = Object.hasOwn(this.headers, name) ? `${this.headers[name]}${name === "cookie" ? ";" : ","} ` : "";
       this.headers[name] = shared(earlier + value);
     }
-    const query = new URLSearchParams(url.includes("?") ? url.slice(url.indexOf("?")) : "");
-    const entries = Array.from(query, ([name, value]) => [name, shared(value)]);
-    this._query = Object.setPrototypeOf(Object.fromEntries(entries), null) as Record<string, string>;
+    this._query = queryOf(url);
   }
 
   get connection(): this {

@@ -1,38 +1,50 @@
-// Gives the HTTP server of Socket.IO a free port, whichever the application requests, so that two versions can run.
+// Intercepts `listen`, so that the application's server can get a private port and two of its versions can run.
 //
-// An application may listen first and attach Socket.IO later. Such a server listens as requested and is moved then. If
-// its port is taken, it gets a free one provisionally, and gets the error if Socket.IO turns out to use another server.
+// Which server that is may become known only later. Until then, one whose port is taken gets a private port
+// provisionally. It gets its error when the application turns out to use another.
 
 import { Server as HttpServer } from "node:http";
-import { type AddressInfo, isIPv6, Server } from "node:net";
-import { Server as TlsServer } from "node:tls";
-import { StarlingError } from "../errors.js";
-import { nextTurn } from "../timers.js";
+import { Server } from "node:net";
+import { type Address, addressIn, Binding, type Failure, isLoopback, type Listen, stockListen } from "./binding.js";
 
-type Listen = (this: Server, ...args: unknown[]) => Server;
-/** Returns whether it has handled an `error` or `listening` event, which the application then does not see. */
-type Interceptor = (error: NodeJS.ErrnoException | undefined) => boolean;
+const UNAVAILABLE = new Set<string | undefined>(["EADDRINUSE", "EACCES", "EADDRNOTAVAIL"]);
 
-const listen = Server.prototype.listen as Listen;
+export interface PortRules {
+  /** Whether the server may be the one that visitors use. */
+  isCandidate(server: Server, requested: Address): boolean;
+  /** Whether it is so likely to be that one that it should never have the requested port. */
+  isExpected(server: Server): boolean;
+  /** The server listens. The application gets that event when the promise has resolved. */
+  listening(binding: Binding): Promise<void>;
+}
 
 export class Ports {
-  /** Undefined if the node forwards no requests to its workers. Every server then keeps its port. */
-  readonly #free: { host: string; port: number } | undefined;
-  readonly #nodePort: number;
-  readonly #attached = new WeakMap<Server, Promise<void>>();
-  readonly #assigned = new WeakSet<Server>();
-  readonly #provisional = new Map<Server, Error>();
+  /** The interface of private ports. */
+  readonly host: string;
+  /** The value of PORT. */
+  readonly #assigned: number;
+  readonly #node: number;
+  /** The port that an earlier process has requested, and on which the node listens. */
+  readonly #own: number;
+  readonly #rules: PortRules;
+  readonly #bindings = new Map<Server, Binding>();
   #expectsSocketIo = false;
-  #isSettled = false;
 
-  constructor({ STARLING_HTTP_HOST: host, STARLING_HTTP_PORT: port, STARLING_RUN_NODE_PORT: node }: NodeJS.ProcessEnv) {
-    this.#nodePort = Number(node);
-    if (!host || !node) return;
-    this.#free = { host, port: Number(port) };
+  constructor(env: NodeJS.ProcessEnv, rules: PortRules) {
+    this.host = env.STARLING_HTTP_HOST!;
+    this.#assigned = Number(env.STARLING_HTTP_PORT);
+    this.#node = Number(env.STARLING_RUN_NODE_PORT);
+    this.#own = Number(env.STARLING_RUN_OWN_PORT);
+    this.#rules = rules;
     const intercepted = (server: Server, args: unknown[]) => this.#listen(server, args);
-    (HttpServer.prototype as unknown as { listen: Listen }).listen = function (...args) {
+    (Server.prototype as { listen: Listen }).listen = function (...args) {
       return intercepted(this, args);
     };
+  }
+
+  /** The servers that listen. */
+  get bindings(): Binding[] {
+    return [...this.#bindings.values()].filter(({ server }) => server.listening);
   }
 
   /** From now on a server whose port is taken may be that of Socket.IO. */
@@ -40,91 +52,78 @@ export class Ports {
     this.#expectsSocketIo = true;
   }
 
-  /** Marks a server as that of Socket.IO. Resolves when it listens on its final port. */
-  place(server: Server): Promise<void> {
-    if (this.#free && server instanceof TlsServer) {
-      const message = "under starling run the application must serve plain HTTP: put the certificate into server.tls";
-      throw new StarlingError("unsupported", message);
-    }
-    const placed = this.#attached.get(server) ?? this.#place(server);
-    this.#attached.set(server, placed);
-    return placed;
+  /** Whether a server that requests this address evidently expects the node's visitors. */
+  isPublic({ host, port }: Address): boolean {
+    return port === this.#assigned || (port === this.#node && !isLoopback(host));
   }
 
-  async #place(server: Server): Promise<void> {
-    if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));
-    // The application's own listeners run first.
-    await nextTurn();
-    if (this.#free && !this.#assigned.has(server)) await this.#move(server);
-    this.#provisional.delete(server);
-    if (this.#isSettled) return;
-    this.#isSettled = true;
-    for (const [other, error] of this.#provisional) {
-      if (!this.#attached.has(other)) other.close().emit("error", error);
-    }
+  /** As `isPublic`, or the application has served there before. */
+  isKnown(requested: Address): boolean {
+    return this.isPublic(requested) || requested.port === this.#own;
+  }
+
+  /** Whether no process has served on a port of its own yet. */
+  get isFirstStart(): boolean {
+    return !this.#own;
+  }
+
+  /** The address at which the node should listen in the place of a server. */
+  ownAddress({ host, port }: Address): Address {
+    return { host, port: port === this.#assigned ? 0 : port };
+  }
+
+  /** Moves a server that listens to a private port. */
+  async divert(binding: Binding): Promise<void> {
+    if (binding.isDiverted || !binding.server.listening) return;
+    const failure = await binding.divert(this.host, binding.requested.port > 0 ? 0 : (binding.port ?? 0));
+    if (failure) throw failure;
+  }
+
+  /** Gives a server that is not the application's the address that it has requested, or else the error. */
+  async restore(binding: Binding): Promise<void> {
+    if (!binding.isDiverted) return;
+    const failure = await binding.bindAsRequested();
+    if (failure && this.#isNodes(binding.requested.port))
+      failure.message += "; that port belongs to Starling: select another with starling run --port";
+    if (failure) emitSoon(binding.server, "error", failure);
+  }
+
+  #isNodes(port: number): boolean {
+    return port === this.#node || port === this.#node + 1;
   }
 
   #listen(server: Server, args: unknown[]): Server {
-    if (this.#isSettled && !this.#attached.has(server)) return listen.apply(server, args);
-    const port = Number((args[0] as { port?: unknown } | undefined)?.port ?? args[0]);
-    const isNodes = port === this.#nodePort || port === this.#nodePort + 1;
-    if (this.#attached.has(server) || isNodes) {
-      const message = `listen EADDRINUSE: port ${port} belongs to Starling; select another with starling run --port`;
-      if (!this.#attached.has(server))
-        this.#provisional.set(server, Object.assign(new Error(message), { code: "EADDRINUSE" }));
-      const callback = args.at(-1);
-      if (typeof callback === "function") server.once("listening", callback as () => void);
-      return this.#assign(server, () => false);
-    }
-    intercept(server, (error) => {
-      const isTaken = error?.code === "EADDRINUSE" || error?.code === "EACCES";
-      if (!isTaken || !(this.#attached.has(server) || (this.#expectsSocketIo && !this.#isSettled))) return false;
-      this.#provisional.set(server, error);
-      this.#assign(server, () => false);
-      return true;
-    });
-    return listen.apply(server, args);
+    const requested = addressIn(args);
+    const { port } = requested;
+    // An application may test with a TCP server whether its port is free.
+    const mayServe = server instanceof HttpServer || passesConnections(server) || port === this.#own;
+    if (!mayServe || server.listening || !this.#rules.isCandidate(server, requested))
+      return stockListen.apply(server, args);
+    const binding = this.#bindings.get(server) ?? new Binding(server);
+    this.#bindings.set(server, binding);
+    if (typeof args.at(-1) === "function") server.once("listening", args.pop() as () => void);
+    binding.request(args);
+    const isPrivate = this.isKnown(requested) || this.#isNodes(port) || (port > 0 && this.#rules.isExpected(server));
+    const bound = isPrivate ? binding.divert(this.host, port === this.#assigned ? port : 0) : binding.bindAsRequested();
+    this.#finish(binding, bound).catch((error: unknown) => emitSoon(server, "error", error));
+    return server;
   }
 
-  /** Listens on the supervisor's port or, if that has been taken meanwhile, on any. */
-  #assign(server: Server, outcome: Interceptor): Server {
-    const { host, port } = this.#free!;
-    this.#assigned.add(server);
-    // Without a host name, `listen` would have bound the port by the time that it returns.
-    server.address = (): AddressInfo => ({ address: host, family: isIPv6(host) ? "IPv6" : "IPv4", port });
-    intercept(server, (error) => {
-      Reflect.deleteProperty(server, "address");
-      if (error?.code !== "EADDRINUSE") return outcome(error);
-      intercept(server, outcome);
-      listen.call(server, { host, port: 0 });
-      return true;
-    });
-    return listen.call(server, { host, port });
-  }
-
-  /** `close` would emit an event, and would wait for the server's connections. */
-  #move(server: Server): Promise<void> {
-    const internals = server as unknown as { _handle: { close(): void } | null };
-    internals._handle?.close();
-    internals._handle = null;
-    return new Promise((resolve, reject) => {
-      this.#assign(server, (error) => {
-        if (error) reject(error);
-        else resolve();
-        return true;
-      });
-    });
+  async #finish(binding: Binding, bound: Promise<Failure>): Promise<void> {
+    let failure = await bound;
+    if (this.#expectsSocketIo && UNAVAILABLE.has(failure?.code)) failure = await binding.divert(this.host, 0);
+    if (failure) throw failure;
+    await this.#rules.listening(binding);
+    if (binding.server.listening) emitSoon(binding.server, "listening");
   }
 }
 
-/** Passes the server's next `error` or `listening` event to `interceptor` first. */
-function intercept(server: Server, interceptor: Interceptor): void {
-  const own = Object.getOwnPropertyDescriptor(server, "emit");
-  const emit = server.emit.bind(server) as (event: string, ...args: unknown[]) => boolean;
-  server.emit = (event: string, ...args: unknown[]) => {
-    if (event !== "error" && event !== "listening") return emit(event, ...args);
-    if (own) Object.defineProperty(server, "emit", own);
-    else Reflect.deleteProperty(server, "emit");
-    return interceptor(args[0] as NodeJS.ErrnoException | undefined) || emit(event, ...args);
-  };
+/** Whether the server leaves its connections unread, which it needs to pass them to other processes. */
+export function passesConnections(server: Server): boolean {
+  return Boolean((server as { pauseOnConnect?: boolean }).pauseOnConnect);
+}
+
+/** What a listener throws must be an uncaught exception, and no rejected promise. */
+function emitSoon(server: Server, event: string, ...args: unknown[]): void {
+  process.nextTick(() => server.emit(event, ...args));
 }

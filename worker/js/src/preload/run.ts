@@ -1,17 +1,23 @@
 // The state of a process under `starling run`. The preload and each copy of this package in the process share it.
 
+import type { Server as NetServer } from "node:net";
 import { isMainThread } from "node:worker_threads";
 import type { Server } from "socket.io";
+import { nextTurn } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
 import type { Worker } from "../worker.js";
-import { Ports } from "./ports.js";
+import { Claim } from "./claim.js";
+import { Site } from "./site.js";
 
 const RUN = Symbol.for("starling-worker.run");
 
 export interface Run {
   /** The supervisor's port, and the token of this process. */
   readonly control: { port: number; token: string };
-  readonly ports: Ports;
+  /** `place` marks a server as that of Socket.IO. It resolves when that listens, if this process is the application. */
+  readonly ports: { place(server: NetServer): Promise<void> };
+  /** Undefined if the node forwards no pages to its workers, or if a copy of version 0.3.0 has created this object. */
+  readonly site?: Site | undefined;
   /** Whether `useStarling` has been imported, so that the application may be about to call it. */
   isPackageLoaded: boolean;
   /** Whether the application has set no adapter, has not called `useStarling`, and is no child of `cluster`. */
@@ -24,9 +30,19 @@ export interface Run {
 export function currentRun(): Run | undefined {
   const shared = globalThis as { [RUN]?: Run };
   const [port, token] = process.env.STARLING_RUN?.split(":") ?? [];
-  if (!shared[RUN] && token && isMainThread) {
-    const control = { port: Number(port), token };
-    shared[RUN] = { control, ports: new Ports(process.env), isPackageLoaded: false, isPlain: false };
-  }
+  if (token && isMainThread) shared[RUN] ??= createRun({ port: Number(port), token }, process.env);
   return shared[RUN];
+}
+
+function createRun(control: Run["control"], env: NodeJS.ProcessEnv): Run {
+  const claim = new Claim(control, env);
+  const site = env.STARLING_HTTP_HOST ? new Site(env, claim, () => run.takeover) : undefined;
+  // Without a site, every server keeps its port.
+  const place = async (server: NetServer) => {
+    if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));
+    await nextTurn();
+    if (!(await claim.request({ strength: "serving" })) && !run.takeover) await new Promise(() => {});
+  };
+  const run: Run = { control, ports: site ?? { place }, site, isPackageLoaded: false, isPlain: false };
+  return run;
 }

@@ -3,11 +3,12 @@
 import type { Server as NetServer } from "node:net";
 import type { Server } from "socket.io";
 import { type Report, StarlingError, warningPrinter } from "../errors.js";
+import type { WorkerOptions } from "../hosting.js";
 import { setImmediate } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
 import type { Worker } from "../worker.js";
 import { Control } from "./control.js";
-import { ADOPTED, enforceCors, settingsOf } from "./options.js";
+import { ADOPTED, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
 import { Stopper } from "./stop.js";
 
@@ -25,8 +26,10 @@ export function supervised(
   if (run.takeover) run.isPlain = false;
   if (run.takeover) return reuse(run.takeover, io, given, warn);
   const { STARLING_URL: url = "", STARLING_KEY: key, STARLING_RECOVER, STARLING_RESUME } = process.env;
-  const options: StarlingOptions = {
+  const options: WorkerOptions = {
     ...given,
+    isSupervised: true,
+    hosting: run.site,
     url,
     key,
     tls: undefined,
@@ -80,7 +83,6 @@ function follow(run: Run, io: Server, worker: Worker): void {
   const noteServer = () => {
     const server = io.httpServer as NetServer | undefined;
     listening ??= (server && ports.place(server))?.then(() => {
-      enforceCors(io);
       stopper.watch(server!);
       return control.announce(settingsOf(io));
     });

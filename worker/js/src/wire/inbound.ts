@@ -32,6 +32,14 @@ export interface Handshake {
   secure: boolean;
   transport: string;
   protocol: number;
+  /** The request's peer for the HTTP server, if that is a local proxy instead of `address`. */
+  peer?: string;
+  /** The node has not checked the origin, and sends the application's CORS headers. */
+  cors?: boolean;
+  /** The URL is outside the node's path, and may be for another server. */
+  other_path?: boolean;
+  /** The connection comes from another worker. */
+  resumed?: boolean;
   /** Another worker has the connection, and the node only requests whether this one would admit it. */
   trial?: boolean;
 }

@@ -43,6 +43,8 @@ export interface Profile {
   guarded: boolean;
   http_port: number | undefined;
   presence: true | undefined;
+  replays: true | undefined;
+  peer_token: string | undefined;
 }
 
 /** The part of HELLO that describes the worker's other links. */

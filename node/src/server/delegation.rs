@@ -1,0 +1,64 @@
+//! Decides whether a request is for Engine.IO, and which of the node's decisions about it are left to the application.
+//!
+//! Invariant: a decision is left to the application only under `starling run`, and only while every worker that serves
+//! clients passes handshakes through its HTTP server.
+
+use http::{Method, Request};
+use protocol::sid::Sid;
+
+use super::site;
+use crate::{net::query::Query, state::NodeState, worker::profile::Profile};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Delegation {
+    /// The application checks the origin and sets the CORS headers.
+    pub(super) cors: bool,
+    /// This handshake is outside `socketio.path`. It is a page unless it reaches the worker's Socket.IO server.
+    pub(super) other_path: bool,
+}
+
+impl Delegation {
+    /// `None` if the request is not for Engine.IO. `has_pages` is set if the node forwards the others.
+    pub(super) fn of<B>(node: &NodeState, request: &Request<B>, has_pages: bool) -> Option<Delegation> {
+        let (settings, uri) = (node.settings(), request.uri());
+        let config = &settings.config;
+        if !has_pages {
+            return site::is_engine_io_path(uri, &config.socketio.path).then(Delegation::default);
+        }
+        let is_outside = site::is_for_application(uri, &config.socketio.path);
+        let query = Query::parse(uri.query().unwrap_or_default());
+        if is_outside && (query.transport.is_none() || query.eio.is_none()) {
+            return None;
+        }
+        if config.launch.is_none() || !config.workers.serve_http || !all_workers_replay(node) {
+            return (!is_outside).then(Delegation::default);
+        }
+        let cors = !config.is_set_by_operator("server.allowed_origins");
+        if request.method() == Method::OPTIONS && (cors || is_outside) {
+            return None;
+        }
+        let is_own = |sid| node.sid_keys.find(|key| Sid::parse(sid, key).ok()).is_some();
+        match query.session() {
+            _ if has_only_pages(node) => None,
+            Some(sid) if is_outside && !is_own(sid) => None,
+            session => Some(Delegation { cors, other_path: is_outside && session.is_none() }),
+        }
+    }
+
+    /// Whether a worker's verdict covers these decisions. A handshake may have waited for a worker of an older release.
+    pub(super) fn still_holds(self, node: &NodeState) -> bool {
+        !(self.cors || self.other_path) || all_workers_replay(node)
+    }
+}
+
+fn all_workers_replay(node: &NodeState) -> bool {
+    let links = node.workers.subscribe();
+    let links = links.borrow();
+    let mut serving = links.iter().filter(|link| link.is_open() && link.is_serving() && !link.is_starting());
+    serving.all(|link| link.read_profile(Profile::replays) == Some(true))
+}
+
+/// Such an application may create its Socket.IO server for the first request, or pass requests on to another process.
+fn has_only_pages(node: &NodeState) -> bool {
+    !node.application.has_had_worker() && node.application.early_pages().is_some() && node.workers.links().is_empty()
+}

@@ -1,0 +1,48 @@
+// Determines whether any code of the application stands between its HTTP server and Engine.IO.
+//
+// Invariant: a listener that is not recognized counts as the application's, which only costs time.
+
+import { EventEmitter } from "node:events";
+import type { Server } from "node:net";
+import { Server as TlsServer } from "node:tls";
+
+/** Set on an `emit` of this package that wraps only that of the server's class. */
+export const TRANSPARENT = Symbol.for("starling-worker.transparent");
+
+/** Parts of the source of Socket.IO's listeners, which pass their own path to the engine and to nothing else. */
+const STOCK = /this\.clientPathRegex\.test\(req\.url\)|intercepting request for path|options\.destroyUpgrade/;
+const verdicts = new WeakMap<object, boolean>();
+
+function isStock(listener: object): boolean {
+  if (!verdicts.has(listener)) verdicts.set(listener, STOCK.test(Function.prototype.toString.call(listener)));
+  return verdicts.get(listener)!;
+}
+
+/** The event on which the server begins to read HTTP. */
+export function connectionEvent(server: Server): string {
+  return server instanceof TlsServer ? "secureConnection" : "connection";
+}
+
+/** Whether the server has exactly the listeners that Node.js and one Socket.IO server have added. */
+export function isPlain(server: Server): boolean {
+  const { emit } = TRANSPARENT in server.emit ? (Object.getPrototypeOf(server) as Server) : server;
+  const hasOnlyStock = (event: string) => server.listenerCount(event) === 1 && isStock(server.listeners(event)[0]!);
+  return (
+    emit === EventEmitter.prototype.emit &&
+    server.listenerCount(connectionEvent(server)) === 1 &&
+    hasOnlyStock("request") &&
+    hasOnlyStock("upgrade")
+  );
+}
+
+/** Names a check of the server that no handshake from a node can pass through. */
+export function skippedGuard(server: Server): string | undefined {
+  if (!(server instanceof TlsServer)) return undefined;
+  return (server as { requestCert?: boolean }).requestCert ? "the HTTPS server's client certificates" : undefined;
+}
+
+/** Whether the server's `blockList`, which Node.js has from version 22, refuses this address. */
+export function isBlocked(server: Server, address: string): boolean {
+  const { blockList } = server as { blockList?: { check(address: string, family: string): boolean } };
+  return blockList?.check(address, address.includes(":") ? "ipv6" : "ipv4") ?? false;
+}

@@ -1,0 +1,109 @@
+// Passes a handshake through the application's HTTP server, on a connection in memory that has the client's address.
+//
+// Invariant: the client is accepted only if the request has reached the engine, and the engine's acceptance has come
+// back out. The one exception is a redirect outside `starling run`, which gets a warning.
+
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Server } from "node:net";
+import type { Duplex } from "node:stream";
+import { type Report, StarlingError } from "../errors.js";
+import type { Handshake } from "../wire/inbound.js";
+import type { Connection } from "./connection.js";
+import { exchange, type Reply } from "./exchange.js";
+import { decide, type HandshakeRules, respond, type Verdict } from "./handshake.js";
+import { connectionEvent, isBlocked, isPlain } from "./listeners.js";
+import { MemorySocket } from "./memory_socket.js";
+
+/** The node then forwards the request as a page. */
+const FOR_ANOTHER_SERVER: Verdict = { accepted: false, status: 421, headers: [], body: "" };
+const CLOSED: Verdict = { accepted: false, status: 403, headers: [], body: "" };
+const SWITCHING = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+const REDIRECTED =
+  "the HTTP server redirects handshakes, so its later checks do not apply to them. Pass the client's scheme to it " +
+  "(server.trusted_proxies), or set requireGuards to refuse such clients";
+
+export interface ReplayParts {
+  /** The HTTP server to which Socket.IO is attached. */
+  server(): Server | undefined;
+  /** Whether a client is refused if the server redirects it. */
+  isStrict: boolean;
+  report: Report;
+}
+
+interface Attempt {
+  readonly connection: Connection;
+  /** Present once the request has reached the engine. */
+  verdict?: Promise<Verdict>;
+}
+
+export class Replayer {
+  readonly #engine: HandshakeRules & { readonly stopping: boolean };
+  readonly #parts: ReplayParts;
+  readonly #attempts = new WeakMap<object, Attempt>();
+
+  constructor(engine: HandshakeRules & { readonly stopping: boolean }, parts: ReplayParts) {
+    this.#engine = engine;
+    this.#parts = parts;
+  }
+
+  /** Undefined if only the engine has to decide. A connection that moves has passed the server of another worker. */
+  run(connection: Connection, handshake: Handshake): Verdict | Promise<Verdict> | undefined {
+    if (handshake.resumed) return undefined;
+    const server = this.#parts.server();
+    if (server && isBlocked(server, handshake.peer ?? handshake.address)) return CLOSED;
+    if (server && !isPlain(server)) return this.#replay(server, connection, handshake);
+    return handshake.other_path && !handshake.url.startsWith(this.#path) ? FOR_ANOTHER_SERVER : undefined;
+  }
+
+  /** Takes a request that has reached the engine. Returns false if it is no replay. */
+  receive(request: IncomingMessage, output: ServerResponse | Duplex): boolean {
+    const attempt = this.#attempts.get(request.socket);
+    if (!attempt || attempt.verdict) return Boolean(attempt);
+    attempt.verdict = decide(this.#engine, attempt.connection.adoptRequest(request));
+    const finish = (verdict: Verdict) => {
+      if ("setHeader" in output) respond(output, verdict);
+      else if (verdict.accepted) output.write(SWITCHING);
+      else output.destroy();
+    };
+    // `#replay` passes a failure on.
+    attempt.verdict.then(finish).catch(() => request.socket.destroy());
+    return true;
+  }
+
+  get #path(): string {
+    const { path = "/socket.io", addTrailingSlash } = this.#engine.opts;
+    return path.replace(/\/$/, "") + (addTrailingSlash === false ? "" : "/");
+  }
+
+  async #replay(server: Server, connection: Connection, handshake: Handshake): Promise<Verdict> {
+    const [client, socket] = MemorySocket.pair(handshake.peer ?? handshake.address, handshake.secure);
+    const attempt: Attempt = { connection };
+    this.#attempts.set(socket, attempt);
+    connection.once("close", () => socket.destroy());
+    server.emit(connectionEvent(server), socket);
+    // The node may serve the engine at another path than the application does.
+    const { url, other_path: isOtherPath } = handshake;
+    const path = isOtherPath || url.startsWith(this.#path) ? url : url.replace(/^[^?]*/, () => this.#path);
+    const reply = await exchange(client, path, handshake.headers);
+    const verdict = await attempt.verdict;
+    if (verdict?.accepted && reply?.status === 101 && socket.writable) {
+      // A listener that checks asynchronously can only close the connection afterwards.
+      client.resume().on("end", () => this.#engine.stopping || connection.close());
+      return verdict;
+    }
+    socket.destroy();
+    if (!verdict) return this.#intercepted(connection, handshake, reply);
+    if (!reply || reply.status === 101) return verdict.accepted ? CLOSED : verdict;
+    const isAccepted = verdict.accepted && reply.status === 200 && reply.body === "";
+    return isAccepted ? { ...verdict, headers: reply.headers } : { accepted: false, ...reply };
+  }
+
+  /** The verdict for a request that has not reached the engine. */
+  #intercepted(connection: Connection, handshake: Handshake, reply: Reply | undefined): Verdict | Promise<Verdict> {
+    if (!reply) return CLOSED;
+    if (handshake.other_path && reply.status < 300) return FOR_ANOTHER_SERVER;
+    if (reply.status < 300 || reply.status >= 400 || this.#parts.isStrict) return { accepted: false, ...reply };
+    this.#parts.report(new StarlingError("guard_skipped", REDIRECTED));
+    return decide(this.#engine, connection.request);
+  }
+}

@@ -1,0 +1,60 @@
+// Requests from the supervisor whether this process is the application. See node/src/app/supervisor/claims.rs.
+
+import cluster from "node:cluster";
+import { connect, type Socket } from "node:net";
+import { basename } from "node:path";
+import { createInterface } from "node:readline";
+import type { Address } from "./binding.js";
+
+/** Programs that start an application and are never one. Any other only delays the first start of its child. */
+const LAUNCHERS =
+  /^(npm|npx|pnpm|yarn|corepack|nodemon|tsx|ts-node|tsnd|babel-node|cross-env|dotenvx?|env-cmd|nest|pm2|concurrently|run-[ps])\b/;
+
+export interface ClaimRequest {
+  strength: "guess" | "intent" | "nested" | "serving";
+  /** The port that the server has requested. */
+  port?: number | undefined;
+  isWorker?: boolean;
+  own?: Address | undefined;
+  /** The address and the token of a server without Socket.IO. */
+  pages?: [string, string] | undefined;
+}
+
+export class Claim {
+  /** Whether the Node.js program that has started this one may be the application. */
+  readonly isNested: boolean;
+  /** Undefined for a supervisor of version 0.3.0, which knows no claims. */
+  readonly #control: { port: number; token: string } | undefined;
+  readonly #family = cluster.isWorker ? process.ppid : process.pid;
+  readonly #waiting: ((isGranted: boolean) => void)[] = [];
+  #socket: Socket | undefined;
+
+  constructor(control: { port: number; token: string }, env: NodeJS.ProcessEnv) {
+    this.#control = env.STARLING_RUN_REVISION ? control : undefined;
+    this.isNested = Number(env.STARLING_RUN_ANCESTOR ?? this.#family) !== this.#family;
+    const isLauncher = LAUNCHERS.test(basename(process.argv[1] ?? "")) || process.execArgv.includes("--watch");
+    if (!isLauncher) env.STARLING_RUN_ANCESTOR ??= String(this.#family);
+  }
+
+  /** Replaces this process's earlier claim. Resolves to whether it is granted. */
+  request({ strength, port, isWorker: is_worker, own, pages }: ClaimRequest): Promise<boolean> {
+    if (!this.#control) return Promise.resolve(true);
+    const socket = (this.#socket ??= this.#connect(this.#control.port));
+    if (socket.destroyed) return Promise.resolve(false);
+    const claim = { family: this.#family, port: cluster.isWorker ? port : undefined, strength };
+    socket.ref().write(`${JSON.stringify({ token: this.#control.token, claim, is_worker, own, pages })}\n`);
+    return new Promise((resolve) => this.#waiting.push(resolve));
+  }
+
+  #connect(port: number): Socket {
+    const socket = connect({ port, host: "127.0.0.1", noDelay: true });
+    createInterface(socket)
+      .on("line", (line) => {
+        this.#waiting.shift()?.(line === "granted");
+        if (this.#waiting.length === 0) socket.unref();
+      })
+      .on("error", () => {});
+    // A program that has outlived the application is on its own.
+    return socket.on("error", () => {}).on("close", () => this.#waiting.splice(0).forEach((reply) => reply(false)));
+  }
+}

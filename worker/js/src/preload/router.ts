@@ -1,0 +1,77 @@
+// Routes the requests that arrive on the private ports of this process.
+
+import { createHash } from "node:crypto";
+import type { IncomingMessage } from "node:http";
+import { isIP, type Server } from "node:net";
+import { type Address, isLoopback, reachable } from "./binding.js";
+import { relay } from "./relay.js";
+import { receiveVisitors } from "./visitors.js";
+
+/** The node sees every relayed client at this address, so no other is relayed. */
+const LOCALHOST = /^(::1|(::ffff:)?127\.0\.0\.1)$/;
+
+/** The server of Socket.IO. */
+export interface Main {
+  readonly server: Server;
+  readonly requested: Address;
+  /** Its private port, while it listens. */
+  port(): number | undefined;
+}
+
+/** The process's worker. */
+export interface SiteWorker {
+  readonly io: { readonly engine: { readonly opts: object } };
+  /** A node or a worker of version 0.3.0 gets pages without `Starling-Peer`. */
+  readonly worker: { readonly hasOlderNodes?: boolean };
+}
+
+export class Router {
+  /** The secret in `Starling-Peer`. */
+  readonly token: string;
+  readonly #nodeUrl: string | undefined;
+  readonly #main: () => Main | undefined;
+  readonly #worker: () => SiteWorker | undefined;
+  readonly #servers = new WeakSet<Server>();
+
+  constructor(env: NodeJS.ProcessEnv, main: () => Main | undefined, worker: () => SiteWorker | undefined) {
+    this.token = createHash("sha256").update(env.STARLING_RUN!).digest("hex").slice(0, 32);
+    this.#nodeUrl = env.STARLING_RUN_NODE_URL;
+    this.#main = main;
+    this.#worker = worker;
+  }
+
+  has(server: Server): boolean {
+    return this.#servers.has(server);
+  }
+
+  add(server: Server, requested: Address): void {
+    if (this.#servers.has(server)) return;
+    this.#servers.add(server);
+    receiveVisitors(server, {
+      token: this.token,
+      reroute: (event, args, isForwarded) =>
+        isForwarded ? this.#toMain(server, event, args) : this.#fromStranger(requested, args),
+    });
+  }
+
+  /** Where pages and Socket.IO have a server each, the node sends the requests of both to that of the pages. */
+  #toMain(server: Server, event: string, args: unknown[]): boolean {
+    const [main, { headers }] = [this.#main(), args[0] as IncomingMessage];
+    if (!main || main.server === server || !headers.host?.endsWith(`:${main.requested.port}`)) return false;
+    return main.server.emit(event, ...args);
+  }
+
+  /** In a cluster of nodes a private port is open on all interfaces, whichever the application has requested. */
+  #fromStranger({ host }: Address, args: unknown[]): boolean {
+    const [{ io, worker } = {}, { socket, url = "" }] = [this.#worker(), args[0] as IncomingMessage];
+    const local = socket.localAddress?.replace(/^::ffff:/, "");
+    const isRestricted = isLoopback(host) || (isIP(host ?? "") > 0 && reachable(host) === host && host !== local);
+    const mayBeNode = worker && worker.hasOlderNodes !== false;
+    if (local && !isLoopback(local) && isRestricted && !mayBeNode) return Boolean(socket.destroy());
+    const path = (io?.engine.opts as { path?: string } | undefined)?.path;
+    const isEngines = path !== undefined && url.startsWith(path) && /[?&]transport=/.test(url);
+    if (!isEngines || !this.#nodeUrl || !LOCALHOST.test(socket.remoteAddress ?? "")) return false;
+    relay(this.#nodeUrl, args);
+    return true;
+  }
+}

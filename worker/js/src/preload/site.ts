@@ -1,0 +1,200 @@
+// Decides which HTTP servers of this process get the node's visitors.
+//
+// The first server of Socket.IO that listens gets the handshakes. It also gets the pages, unless another listens on the
+// port in PORT. Before that, a server without Socket.IO gets the pages if it is evidently the application's.
+//
+// Invariant: a server gets no visitor before the supervisor has granted this process's claim.
+
+import cluster from "node:cluster";
+import { Server as HttpServer } from "node:http";
+import { type AddressInfo, isIPv6, type Server } from "node:net";
+import { Server as TlsServer } from "node:tls";
+import { exitWith, StarlingError, warningPrinter } from "../errors.js";
+import { nextTurn, sleep } from "../timers.js";
+import { type Address, type Binding, isLoopback, reachable } from "./binding.js";
+import type { Claim, ClaimRequest } from "./claim.js";
+import { Handoff } from "./handoff.js";
+import { Ports } from "./ports.js";
+import { type Main, Router, type SiteWorker } from "./router.js";
+
+/** How long a server that may not be the application's leaves a more likely one to listen. */
+const GRACE_MS = 5000;
+const NOT_THE_FIRST =
+  "another Socket.IO or HTTP server of this command already gets the visitors. If this process should get them, " +
+  "start the other program without the variable STARLING_RUN";
+
+export class Site {
+  readonly router: Router;
+  readonly ports: Ports;
+  readonly handoff: Handoff;
+  readonly #claim: Claim;
+  readonly #worker: () => SiteWorker | undefined;
+  readonly #isNodeLocal: boolean;
+  readonly #attached = new Map<Server, { placed: Promise<void>; resolve(): void }>();
+  #main: Main | undefined;
+  #hasClaimed = false;
+  #isBystander = false;
+  /** The decisions run one after another, because each waits for the supervisor. */
+  #decisions = Promise.resolve();
+
+  constructor(env: NodeJS.ProcessEnv, claim: Claim, worker: () => SiteWorker | undefined) {
+    this.router = new Router(env, () => this.#main, worker);
+    this.#claim = claim;
+    this.#worker = worker;
+    this.#isNodeLocal = isLoopback(env.STARLING_RUN_NODE_HOST);
+    this.ports = new Ports(env, {
+      isCandidate: (server, requested) =>
+        !this.#isBystander && (!this.#main || this.#main.server === server || this.#takesPages(requested)),
+      isExpected: (server) => this.#attached.has(server) && !this.#isNested,
+      listening: (binding) => this.#listening(binding),
+    });
+    this.handoff = new Handoff(this.ports, warningPrinter());
+  }
+
+  /** The server that gets the handshakes. */
+  get server(): Server | undefined {
+    return this.#main?.server;
+  }
+
+  /** Whether that server has requested the public port. */
+  get isCertain(): boolean {
+    return Boolean(this.#main && this.ports.isPublic(this.#main.requested));
+  }
+
+  /** The private port for pages. */
+  get port(): number | undefined {
+    const other = this.ports.bindings.find((it) => this.router.has(it.server) && this.#takesPages(it.requested));
+    return other?.port ?? this.#main?.port();
+  }
+
+  /** Marks a server as one of Socket.IO. Resolves when it listens on its final port, if this is the application. */
+  place(server: Server): Promise<void> {
+    const known = this.#attached.get(server);
+    if (known) return known.placed;
+    let resolve!: () => void;
+    // The application's own listeners run first.
+    const placed = new Promise<void>((settle) => (resolve = settle)).then(() => nextTurn());
+    this.#attached.set(server, { placed, resolve });
+    if (!this.#hasClaimed && !this.#isNested) void this.#claim.request({ strength: "intent" });
+    if (cluster.isWorker) void this.handoff.address(server).then((it) => this.#decide(() => this.#handed(server, it)));
+    const listening = () => {
+      const binding = this.ports.bindings.find((each) => each.server === server);
+      void (binding ? this.#listening(binding) : this.#decide(() => this.#unbound(server)));
+    };
+    if (server.listening) void nextTurn().then(listening);
+    else server.once("listening", listening);
+    return placed;
+  }
+
+  /** A process that calls `useStarling` itself is meant to be a worker. */
+  get #isNested(): boolean {
+    return this.#claim.isNested && !this.#worker();
+  }
+
+  #takesPages(requested: Address): boolean {
+    return this.ports.isPublic(requested) && !this.isCertain;
+  }
+
+  #decide(decision: () => Promise<void>): Promise<void> {
+    return (this.#decisions = this.#decisions.then(() => (this.#isBystander ? undefined : decision())).catch(exitWith));
+  }
+
+  async #listening(binding: Binding): Promise<void> {
+    if (this.handoff.offer(binding) || !(binding.server instanceof HttpServer)) return;
+    const [isAttached, isKnown] = [this.#attached.has(binding.server), this.ports.isKnown(binding.requested)];
+    const decide = () => this.#decide(() => this.#consider(binding));
+    if (isAttached && (isKnown || !this.#isNested)) return decide();
+    // The application may attach Socket.IO when it gets the event.
+    void (isKnown ? nextTurn() : sleep(GRACE_MS, undefined, { ref: false })).then(decide);
+  }
+
+  async #consider(binding: Binding): Promise<void> {
+    const { server, requested } = binding;
+    if (!server.listening) return;
+    const attached = this.#attached.get(server);
+    if (!attached) return this.#considerPages(binding);
+    if (!this.#main) {
+      // The server with the public port wins, also if it has begun to listen a moment later.
+      const best = this.ports.bindings.find((it) => this.#attached.has(it.server) && this.ports.isPublic(it.requested));
+      if (best && !this.ports.isPublic(requested)) await this.#consider(best);
+    }
+    if (!this.#main) {
+      if (!(await this.#request(requested))) return this.#standBy(requested);
+      await this.ports.divert(binding);
+      await this.#settle({ server, requested, port: () => binding.port });
+    }
+    attached.resolve();
+  }
+
+  async #considerPages(binding: Binding): Promise<void> {
+    const { server, requested } = binding;
+    if (this.#main) return this.#takesPages(requested) ? this.router.add(server, requested) : undefined;
+    const isKnown = this.ports.isKnown(requested);
+    if (Object.keys(cluster.workers ?? {}).length > 0 || !(isKnown || this.#isOnlyCandidate(binding))) return;
+    // A guess leaves the server where it is, and excludes no other process, so a wrong one does no lasting harm.
+    const strength = isKnown ? "serving" : "guess";
+    const host = reachable(binding.isDiverted ? this.ports.host : (server.address() as AddressInfo | null)?.address);
+    if (!binding.port) return;
+    this.router.add(server, requested);
+    const address = `${isIPv6(host) ? `[${host}]` : host}:${binding.port}`;
+    if (!(await this.#request(requested, { strength, pages: [address, this.router.token] }))) return this.#standBy();
+    server.once("close", () => {
+      if (!this.#main && this.ports.bindings.length === 0) void this.#request(requested, { strength });
+    });
+  }
+
+  /** A server on loopback may be private, so it gets visitors only from a node on loopback. */
+  #isOnlyCandidate({ requested: { host, port } }: Binding): boolean {
+    const isOnly = this.ports.isFirstStart && this.ports.bindings.length === 1 && !cluster.isWorker;
+    return isOnly && !this.#isNested && port > 0 && (this.#isNodeLocal || reachable(host) !== host);
+  }
+
+  /** Serves the connections that the primary of a `cluster` would hand to `server`. */
+  async #handed(server: Server, requested: Address): Promise<void> {
+    if (this.#main) return void (await this.#request(this.#main.requested, { own: this.ports.ownAddress(requested) }));
+    if (!(await this.#request(requested))) return this.#standBy(requested);
+    const port = await this.handoff.open(server);
+    await this.#settle({ server, requested, port: () => port });
+    this.#attached.get(server)!.resolve();
+  }
+
+  /** A server of Socket.IO listens without having passed `Ports`. */
+  async #unbound(server: Server): Promise<void> {
+    if (this.#main) return this.#attached.get(server)!.resolve();
+    await sleep(this.#isNested ? GRACE_MS : 0);
+    if (!(await this.#request({ host: undefined, port: 0 }))) return this.#standBy();
+    if (server instanceof TlsServer) {
+      const message = "under starling run the application must serve plain HTTP: put the certificate into server.tls";
+      throw new StarlingError("unsupported", message);
+    }
+    const port = () => (server.address() as AddressInfo | null)?.port;
+    await this.#settle({ server, requested: { host: undefined, port: 0 }, port });
+    this.#attached.get(server)!.resolve();
+  }
+
+  async #settle(main: Main): Promise<void> {
+    const { server, requested } = (this.#main = main);
+    this.router.add(server, requested);
+    await this.#request(requested, { own: requested.port > 0 ? this.ports.ownAddress(requested) : undefined });
+    const others = this.ports.bindings.filter((it) => it.server !== server && !this.#takesPages(it.requested));
+    await Promise.all(others.map((binding) => this.ports.restore(binding)));
+  }
+
+  /** Leaves this process as it would be without Starling. `requested` is the address of its Socket.IO server. */
+  async #standBy(requested?: Address): Promise<void> {
+    if (requested && !this.#claim.isNested) {
+      const error = new StarlingError("unsupported", NOT_THE_FIRST);
+      if (this.ports.isPublic(requested)) throw error;
+      warningPrinter()(error);
+    }
+    this.#isBystander = true;
+    await Promise.all(this.ports.bindings.map((binding) => this.ports.restore(binding)));
+  }
+
+  async #request(requested: Address, details?: Partial<ClaimRequest>): Promise<boolean> {
+    this.#hasClaimed = true;
+    const strength = this.#isNested && !this.ports.isKnown(requested) ? "nested" : "serving";
+    const isWorker = Boolean(this.#worker());
+    return (await this.#claim.request({ strength, port: requested.port, isWorker, ...details })) || isWorker;
+  }
+}
