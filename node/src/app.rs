@@ -34,13 +34,13 @@ use persistence::AppendError;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::Semaphore,
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 use crate::{
     api::{self, DrainReport, DrainState},
     app::{
-        reload::{ConfigReloader, SetFilter},
+        reload::{ConfigReloader, Hangup, SetFilter},
         shard_thread::SavedSlots,
     },
     auth,
@@ -118,8 +118,8 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     let _file_size_signal = signal(SignalKind::from_raw(start::SIGXFSZ))?;
     let terminate = signal(SignalKind::terminate())?;
     let interrupt = signal(SignalKind::interrupt())?;
-    let hangup = signal(SignalKind::hangup())?;
     let previous = saved_journal::LastRun::of(&config.store.dir);
+    let hangup = Hangup::listen(&config)?;
     let Started { node, admin, keys } = start::begin(config, handler, earlier)?;
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
@@ -283,9 +283,10 @@ async fn stop(
     application: Supervisor,
 ) -> anyhow::Result<()> {
     let Serving { shards, mesh, bridge, end, .. } = serving;
-    let handed_over = drain::leave(context).await;
+    let handed_over = drain::leave(context, &application).await;
     last_statuses::send(context).await;
-    let started = application.stop().await;
+    let (stop_began, started) = (Instant::now(), application.stop().await);
+    drain::finish_pages(context, stop_began).await;
     context.workers.close().await;
     end.shards.cancel();
     let saved = join_shards(shards);

@@ -334,8 +334,8 @@ pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Resul
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
         Command::Serve(arguments) => run_serve(sources::load(&arguments, overrides), serve),
         Command::Run(arguments) => run_serve(run::load(arguments, overrides), serve),
-        Command::Restart(arguments) => arguments.node.exit_code(reload::run(&arguments, true)),
-        Command::Reload(arguments) => arguments.node.exit_code(reload::run(&arguments, false)),
+        Command::Restart(arguments) => reload::run(arguments, true),
+        Command::Reload(arguments) => reload::run(arguments, false),
         Command::Dev(arguments) => dev::run(arguments).unwrap_or_else(|error| fail(format_args!("{error:#}"))),
         Command::Config(command) => config::run(&command, overrides),
         Command::Status(node) => node.exit_code(status::run(&node)),

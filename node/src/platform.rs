@@ -16,7 +16,7 @@ mod portable;
 #[cfg(test)]
 mod tests;
 
-use std::{io, net::SocketAddr};
+use std::{io, net::SocketAddr, path::PathBuf};
 
 use rlimit::Resource;
 use socket2::{Domain, Socket, Type};
@@ -27,8 +27,10 @@ use self::linux as system;
 use self::portable as system;
 pub(crate) use heap::heap_stats;
 pub(crate) use system::{
-    COUNTS_UDP_DROPS, container_arguments, cores, kernel_setting, listen, port_owner_command, process_stats,
-    resident_bytes, resource_limits, send, set_unsent_limit, set_user_timeout, total_memory, udp_drops,
+    COUNTS_UDP_DROPS, bind_local_socket, container_arguments, cores, ended_children, ephemeral_ports, group_members,
+    ignores_hangup, kernel_setting, listen, local_sockets, open_files, port_owner_command, process_stats,
+    program_and_variable, resident_bytes, resource_limits, send, set_unsent_limit, set_user_timeout, total_memory,
+    udp_drops,
 };
 
 /// The backlog that listening sockets request.
@@ -55,6 +57,14 @@ pub(crate) struct ProcessStats {
     pub(crate) virtual_bytes: Option<u64>,
     pub(crate) threads: Option<u64>,
     pub(crate) open_files: Option<u64>,
+}
+
+/// Something that a process has open, and that another may be unable to get.
+#[derive(Debug, PartialEq)]
+#[cfg_attr(any(feature = "portable", not(target_os = "linux")), allow(dead_code, reason = "only Linux lists them"))]
+pub(crate) enum OpenFile {
+    Socket(SocketAddr, Type),
+    Locked(PathBuf),
 }
 
 /// The current limit of open files; `None` if there is none.

@@ -48,7 +48,10 @@ process.on("SIGTSTP", () => {
   process.kill(process.pid, "SIGSTOP");
 });
 // In its own session, the server does not also receive the terminal's signals directly.
-const server = spawn(path, process.argv.slice(2), { stdio: "inherit", detached: true });
+const server = spawn(path, process.argv.slice(2), { stdio: [0, 1, 2, ...(process.send ? ["ipc"] : [])], detached: true });
+// The application inherits the channel, on which pm2 waits for its "ready". A message is dropped if either side has ended.
+server.on("message", (message) => process.send(message, () => {}));
+if (process.send) process.on("message", (message) => server.send(message, () => {})).channel?.unref();
 server.on("error", (error) => fail(`cannot run ${path}: ${error.code}`));
 server.on("spawn", () => {
   const guard = spawn("/bin/sh", ["-c", GUARD, String(server.pid)], { stdio: ["pipe", "ignore", "ignore"], detached: true });
@@ -58,5 +61,7 @@ server.on("spawn", () => {
     guard.kill("SIGKILL");
     process.exitCode = code ?? 128 + constants.signals[signal];
     if (signal) process.removeAllListeners(signal).kill(process.pid, signal);
+    // pm2 loads its own code into this process, which may keep it running.
+    else if (process.send) process.exit();
   });
 });

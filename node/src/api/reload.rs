@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{access::Caller, refusal::ApiError};
 use crate::state::{
-    reloads::{ReloadOptions, ReloadReport},
+    reloads::{ReloadOptions, ReloadReport, Strategy},
     shutdown::Urgency,
 };
 
@@ -17,13 +17,19 @@ use crate::state::{
 pub(super) struct ReloadRequest {
     /// Stop each old process before its successor starts.
     stop_first: bool,
+    /// Stop all old processes before any new one starts.
+    restart: bool,
+    /// Go on even if the new version refuses the returning users, or the old one has a second port or a lock.
+    force: bool,
+    /// Used by the commands, to apply the environment or the directory that they have passed through a Unix socket.
+    ticket: Option<u64>,
     /// How long a new process may take to serve, from 1 to 3,600 seconds.
     timeout_s: u16,
 }
 
 impl Default for ReloadRequest {
     fn default() -> ReloadRequest {
-        ReloadRequest { stop_first: false, timeout_s: 30 }
+        ReloadRequest { stop_first: false, restart: false, force: false, ticket: None, timeout_s: 30 }
     }
 }
 
@@ -47,8 +53,16 @@ pub(super) async fn reload(caller: Caller, request: ReloadRequest) -> Result<Rel
     if node.shutdown.urgency() > Urgency::None {
         return Err(ApiError::conflict("this node is shutting down"));
     }
-    let options =
-        ReloadOptions { stop_first: request.stop_first, timeout: Duration::from_secs(request.timeout_s.into()) };
+    let ReloadRequest { stop_first, restart, force, ticket, timeout_s } = request;
+    if ticket.is_some_and(|ticket| !node.reloads.has_offer(ticket)) {
+        return Err(ApiError::conflict("the ticket is unknown, or has been used"));
+    }
+    let strategy = match (restart, stop_first) {
+        (true, _) => Strategy::Restart,
+        (false, true) => Strategy::StopFirst,
+        (false, false) => Strategy::StartFirst,
+    };
+    let options = ReloadOptions { strategy, force, ticket, timeout: Duration::from_secs(timeout_s.into()) };
     node.reloads.request(options, processes).ok_or_else(|| ApiError::conflict("another reload is running"))
 }
 

@@ -17,10 +17,14 @@ use std::{cell::Cell, convert::Infallible, time::Duration};
 use protocol::engine::session::CloseReason;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
 
-use super::handover::{self, HandoverWait, has_successors};
+use super::{
+    handover::{self, HandoverWait, has_successors},
+    supervisor::Supervisor,
+};
 use crate::{
     api::DrainState,
     cluster::shedder::Shedder,
+    metrics::Transport,
     runtime::{clock, pace::Pace},
     shard::context::Context,
     state::{health::Condition, shutdown::Urgency},
@@ -37,6 +41,8 @@ const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
 const REQUESTS_MAX: Duration = Duration::from_secs(2);
 /// The same for requests to `server.upstream`. An event stream always takes this long.
 const UPSTREAM_REQUESTS_MAX: Duration = Duration::from_secs(5);
+/// The least time for those after the application of `starling run` has stopped.
+const LAST_PAGES_MIN: Duration = Duration::from_millis(500);
 /// How long to wait for the store's queue to empty before closing the store. Closing has a timeout of its own.
 const STORE_MAX: Duration = Duration::from_secs(5);
 /// The polling interval of the drain steps. `LOG_PAUSE` is the interval of the progress log.
@@ -47,12 +53,16 @@ const LOG_PAUSE: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// The node stopped waiting while it had the only copy of some history, or `drain.grace` ran out.
-pub(super) async fn leave(context: &Context) -> anyhow::Result<()> {
+pub(super) async fn leave(context: &Context, application: &Supervisor) -> anyhow::Result<()> {
     let (gone, wait) = (Cell::new(None), HandoverWait::begin(context));
     with_progress_log(context, &gone, async {
         announce(context).await;
-        close_connections(context).await;
-        tokio::join!(end_requests(context), end_upstream_requests(context));
+        if context.settings().config.launch.is_some() {
+            close_with_application(context, application).await;
+        } else {
+            close_connections(context).await;
+            tokio::join!(end_requests(context), end_upstream_requests(context, UPSTREAM_REQUESTS_MAX));
+        }
         context.shutdown.update_report(|report| report.state = DrainState::HandingOver);
         if wait.until_handed_over(context).await? {
             record_slots_gone(&gone, Some(0));
@@ -61,6 +71,33 @@ pub(super) async fn leave(context: &Context) -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+/// Steps 3 and 4 under `starling run`. The client port closes as soon as no polling session needs it, and the
+/// application's responses continue while it stops.
+async fn close_with_application(context: &Context, application: &Supervisor) {
+    let port_closed = context.shutdown.port_closed();
+    let close_port = async {
+        while has_successors(context) || context.metrics.connections.of(Transport::Polling).get() > 0 {
+            sleep(STEP).await;
+        }
+        port_closed.cancel();
+    };
+    tokio::join!(port_closed.run_until_cancelled(close_port), async {
+        application.stop_if_plain(context).await;
+        close_connections(context).await;
+        end_requests(context).await;
+        port_closed.cancel();
+    });
+}
+
+/// Under `starling run`, relays the rest of the responses after the application has stopped. Some may come from the
+/// processes of other machines.
+pub(super) async fn finish_pages(context: &Context, stop_began: Instant) {
+    if context.settings().config.launch.is_some() {
+        let left = UPSTREAM_REQUESTS_MAX.saturating_sub(stop_began.elapsed());
+        end_upstream_requests(context, left.max(LAST_PAGES_MIN)).await;
+    }
 }
 
 /// Waits up to `STORE_MAX` for the store's write queue to empty.
@@ -201,8 +238,8 @@ async fn end_requests(context: &Context) {
 }
 
 /// Waits for the responses of `server.upstream` to end.
-async fn end_upstream_requests(context: &Context) {
-    let (open, deadline) = (&context.metrics.upstream_open_requests, Instant::now() + UPSTREAM_REQUESTS_MAX);
+async fn end_upstream_requests(context: &Context, limit: Duration) {
+    let (open, deadline) = (&context.metrics.upstream_open_requests, Instant::now() + limit);
     while open.get() > 0 {
         if Instant::now() >= deadline || context.shutdown.urgency() >= Urgency::AtOnce {
             return tracing::warn!(requests = open.get(), "no longer waiting for requests to server.upstream");

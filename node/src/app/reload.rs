@@ -2,25 +2,30 @@
 //!
 //! A reload is triggered by SIGHUP, or when Kubernetes swaps the mounted ConfigMap. The swap replaces one symbolic
 //! link, so the file is never partly written. A file that is edited in place is not reloaded until SIGHUP. If there is
-//! no file, or if SIGHUP means that the node's terminal was closed, the node shuts down instead.
+//! no file, or if SIGHUP means that the node's terminal was closed, the node shuts down instead, except under `nohup`.
 //!
 //! Invariants: an invalid configuration changes nothing. One log line lists what changed and what needs a restart, or
 //! why the reload failed.
 
 use std::{
     fs,
-    io::{IsTerminal, stderr},
+    io::{IsTerminal, stderr, stdin},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
-use tokio::{signal::unix::Signal, time::sleep};
+use rustix::fs::{FileType, fstat};
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    time::sleep,
+};
 
 use crate::{
     api::Keys,
     config::{KeyRow, NodeConfig, Problem, Sources, changes, merge_reloadable, preflight},
     metrics::ReloadResult,
+    platform,
     runtime::clock,
     state::{NodeState, settings::Settings},
 };
@@ -44,6 +49,24 @@ struct Reloaded {
     needs_restart: Vec<String>,
 }
 
+/// SIGHUP, which stops a node that has no file to read again or has lost its terminal.
+pub(crate) struct Hangup {
+    signal: Signal,
+    /// False under `nohup`.
+    may_stop: bool,
+}
+
+impl Hangup {
+    pub(crate) fn listen(config: &NodeConfig) -> std::io::Result<Hangup> {
+        // The first handler replaces what the process has inherited.
+        static IS_IGNORED: LazyLock<bool> = LazyLock::new(|| platform::ignores_hangup() == Some(true));
+        // Node.js does not pass that on, so behind the npm package only the redirections of `nohup` remain.
+        let writes_file = fstat(stderr()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode).is_file());
+        let is_detached = config.launch.is_some() && writes_file && !stdin().is_terminal();
+        Ok(Hangup { may_stop: !*IS_IGNORED && !is_detached, signal: signal(SignalKind::hangup())? })
+    }
+}
+
 impl ConfigReloader {
     /// Creates the reloader of a node that has just started. Without a file there is nothing to reload.
     pub(crate) fn new(context: &NodeState, api_keys: Arc<Keys>, set_filter: SetFilter) -> ConfigReloader {
@@ -53,13 +76,13 @@ impl ConfigReloader {
     }
 
     /// Reloads the configuration on every trigger, for the lifetime of the node.
-    pub(crate) async fn run(&self, context: &NodeState, mut hangup: Signal) {
+    pub(crate) async fn run(&self, context: &NodeState, mut hangup: Hangup) {
         let in_terminal = stderr().is_terminal();
         self.record_metrics(context, true);
         let mut mounted = self.mounted();
         loop {
             let why = tokio::select! {
-                _ = hangup.recv() => "SIGHUP",
+                _ = hangup.signal.recv() => "SIGHUP",
                 () = sleep(MOUNT_CHECK_INTERVAL) => {
                     let now = self.mounted();
                     if now == mounted {
@@ -70,7 +93,9 @@ impl ConfigReloader {
                 }
             };
             let Some(sources) = self.sources.as_ref().filter(|_| !in_terminal || stderr().is_terminal()) else {
-                context.shutdown.escalate(why);
+                if hangup.may_stop {
+                    context.shutdown.escalate(why);
+                }
                 continue;
             };
             let reloaded = self.reload(context, sources);

@@ -2,73 +2,101 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `slot` | Keeps one process running, and replaces it in a reload |
-//! | `instance` | One run of the command: when it serves, and its graceful stop |
-//! | `group` | Its process group |
-//! | `output` | Passes its output through |
-//! | `environment` | Its variables, which also preload the Node.js package |
-//! | `control` | The connections on which its workers announce themselves and are drained |
+//! | `slot`, `vitals` | Keep one process running, and report its health |
+//! | `instance`, `group` | One run of the command with its graceful stop, and its process group |
+//! | `input`, `output` | Its standard streams |
+//! | `environment`, `directory`, `preload` | Its variables, its directory, and the Node.js package |
+//! | `control`, `members` | The connections on which its workers announce themselves and get requests |
+//! | `workers` | Those workers as the node sees them |
 //! | `claims` | Which of its Node.js processes are the application |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
+//! | `deploy`, `replacement` | A restart or a reload, of all slots and of one |
+//! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |
+//! | `stragglers` | The processes that were too slow for their reload |
+//! | `local_socket` | Lets a deploy command find the application, and pass it variables |
 //! | `signals` | The signals that stop the command |
 //!
 //! Invariants:
-//! - The application starts after the node serves, and stops after the node's clients have left but before its links
-//!   end.
+//! - The application starts after the node serves, and stops before the node's links end. Unless it is one plain
+//!   process, the node's clients have left by then.
 //! - No process of the application outlives this one.
 
 mod adoption;
 mod claims;
 mod control;
+mod deploy;
+mod directory;
 mod environment;
+mod exclusive;
 mod group;
+mod input;
 mod instance;
+mod local_socket;
+mod members;
 mod output;
+mod preload;
+mod replacement;
+mod returns;
 mod signals;
 mod slot;
+mod stragglers;
+mod vitals;
+mod workers;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::join_all;
-use tokio::{
-    sync::{mpsc, oneshot},
-    task::JoinSet,
-};
+use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    control::Control,
-    instance::{Failure, Launcher},
-    signals::Signals,
-    slot::{Replacement, Slot},
+    control::Control, environment::Environment, instance::Launcher, signals::Signals, slot::Slot,
+    stragglers::Stragglers, vitals::Troubles,
 };
 use crate::{
     config::{Launch, NodeConfig, StoreKind},
     files::git_ignore,
     shard::context::Context,
-    state::{NodeState, shutdown::Urgency},
+    state::shutdown::Urgency,
 };
+
+/// What a supervisor shares with its task.
+#[derive(Default)]
+struct Shared {
+    control: OnceLock<Control>,
+    stop: CancellationToken,
+    ended: CancellationToken,
+}
 
 /// The running application. Dropping it kills the processes.
 pub(crate) struct Supervisor {
     task: JoinSet<anyhow::Result<()>>,
-    stop: CancellationToken,
+    shared: Arc<Shared>,
 }
 
 impl Supervisor {
     /// Starts the application, if the node has one. If that fails, the node shuts down, and [`Supervisor::stop`] returns
     /// the reason.
     pub(crate) fn start(context: &Arc<Context>) -> Supervisor {
-        let (mut task, stop) = (JoinSet::new(), CancellationToken::new());
+        let (mut task, shared) = (JoinSet::new(), Arc::<Shared>::default());
         if let Some(launch) = context.settings().config.launch.clone() {
-            let (context, stop) = (context.clone(), stop.clone());
+            let (context, shared, troubles) = (context.clone(), shared.clone(), Troubles::new(context));
             task.spawn(async move {
-                let result = supervise(&context, launch, &stop).await;
+                let _ended = shared.ended.drop_guard_ref();
+                let result = supervise(&context, launch, &shared, &troubles).await;
                 context.shutdown.request(Urgency::Paced, "the application has ended");
                 result
             });
         }
-        Supervisor { task, stop }
+        Supervisor { task, shared }
+    }
+
+    /// Begins to stop a process that gets its signal before its clients leave, and waits until they have left.
+    pub(crate) async fn stop_if_plain(&self, context: &Context) {
+        if workers::runs_alone(context) && self.shared.control.get().is_some_and(Control::has_plain_instance) {
+            self.shared.stop.cancel();
+            self.shared.ended.run_until_cancelled(workers::until(|| context.open_connections() == 0)).await;
+        }
     }
 
     /// Stops the processes gracefully.
@@ -76,17 +104,24 @@ impl Supervisor {
     /// # Errors
     /// The application did not start.
     pub(crate) async fn stop(mut self) -> anyhow::Result<()> {
-        self.stop.cancel();
+        self.shared.stop.cancel();
         self.task.join_next().await.unwrap_or(Ok(Ok(())))?
     }
 }
 
-async fn supervise(context: &Arc<Context>, launch: Launch, stop: &CancellationToken) -> anyhow::Result<()> {
+async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, troubles: &Troubles) -> anyhow::Result<()> {
     hide_default_store(&context.settings().config);
-    let (signals, control) = (Signals::default(), Control::bind(context.clone()).await?);
-    let (senders, receivers): (Vec<_>, Vec<_>) = (0..launch.processes).map(|_| mpsc::channel(1)).unzip();
-    let launcher = Launcher::new(context, launch, &control, &signals)?;
-    let slots: Vec<_> = receivers.into_iter().map(|requests| Slot::new(&launcher, stop).run(requests)).collect();
+    let (signals, environment, control) =
+        (Signals::default(), Environment::new(launch)?, Control::bind(context.clone()).await?);
+    let control = shared.control.get_or_init(|| control);
+    let launcher = Launcher::new(context, &environment, control, &signals)?;
+    let (stragglers, run_stragglers) = Stragglers::new();
+    let (mut senders, mut slots) = (Vec::new(), Vec::new());
+    for number in 0..environment.processes() {
+        let (sender, requests) = mpsc::channel(1);
+        senders.push(sender);
+        slots.push(deploy::run_slot(Slot::new(number, &launcher, troubles), requests, &stragglers, &shared.stop));
+    }
     // Returning drops every process group, which kills it.
     tokio::select! {
         results = join_all(slots) => results.into_iter().collect(),
@@ -94,8 +129,11 @@ async fn supervise(context: &Arc<Context>, launch: Launch, stop: &CancellationTo
             tracing::warn!("killing the application");
             Ok(result?)
         }
+        Err(error) = group::reap_orphans() => Err(error.into()),
+        never = run_stragglers => match never {},
         never = control.serve() => match never {},
-        never = reload(context, &senders) => match never {},
+        never = local_socket::serve(context, &environment) => match never {},
+        never = deploy::serve(context, &environment, &senders) => match never {},
     }
 }
 
@@ -106,33 +144,5 @@ fn hide_default_store(config: &NodeConfig) {
         && let Err(error) = git_ignore::add(&config.store.dir, "/*\n")
     {
         tracing::warn!(%error, "cannot hide the data directory from Git");
-    }
-}
-
-/// Performs each requested reload, one process after the other.
-async fn reload(node: &NodeState, slots: &[mpsc::Sender<Replacement>]) -> std::convert::Infallible {
-    loop {
-        let options = node.reloads.requested().await;
-        let replaced = async {
-            for slot in slots {
-                let (done, result) = oneshot::channel();
-                // A slot that has stopped drops `done`.
-                let _ = slot.send(Replacement { options, done }).await;
-                result.await.unwrap_or_else(|_| Err(Failure::stopping()))?;
-                node.reloads.update(|report| report.replaced += 1);
-            }
-            Ok(())
-        };
-        let failure: Option<Failure> = replaced.await.err();
-        match &failure {
-            Some(failure) => tracing::error!(reason = failure.reason, "the reload failed"),
-            None => tracing::info!("the reload is complete"),
-        }
-        node.reloads.update(|report| {
-            report.running = false;
-            if let Some(Failure { reason, output }) = failure {
-                (report.error, report.output) = (Some(reason), output);
-            }
-        });
     }
 }

@@ -1,47 +1,113 @@
-//! `starling reload`: replaces the processes of the application that `starling run` has started, and waits.
+//! `starling restart` and `starling reload`: replace the processes that `starling run` has started, and wait.
+//!
+//! Invariant: a request has only the fields that it needs, so the commands also work with a node of an older release.
 
-use std::{thread::sleep, time::Duration};
+mod target;
+
+use std::{env, path::PathBuf, thread::sleep, time::Duration};
 
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use self::target::Target;
 use super::{
     Exit,
     admin_client::{self, AdminArgs, AdminError},
     fail, print_error, print_line,
 };
-use crate::state::reloads::ReloadReport;
+use crate::{runtime::clock, state::reloads::ReloadReport};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub(super) struct ReloadArgs {
-    /// Stop each old process before its successor starts, for an application that cannot run twice.
+    /// Give the new processes the environment of this command instead of their present one.
+    #[arg(long)]
+    update_env: bool,
+    /// Deploy even if the new version refuses the returning users, or the old one has a second port or a lock.
+    #[arg(long)]
+    force: bool,
+    /// Stop each old process before its successor starts. `restart` stops all of them first.
     #[arg(long)]
     stop_first: bool,
     /// Seconds that a new process may take to serve.
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..=3600))]
     timeout: u16,
-    #[command(flatten)]
-    pub(super) node: AdminArgs,
+    /// Client port of the application [default: that of the application in this folder].
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// Admin address of the node [default: that of the application in this folder, or else 127.0.0.1:3001].
+    #[arg(long, value_name = "URL")]
+    admin: Option<String>,
+    /// File with a key for the node's HTTP API [admin.keys].
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    json: bool,
 }
 
-pub(super) fn run(arguments: &ReloadArgs, is_restart: bool) -> Result<Exit, AdminError> {
-    let ReloadArgs { stop_first, timeout, node } = arguments;
-    let request = json!({"stop_first": *stop_first || is_restart, "timeout_s": timeout});
-    let mut report: ReloadReport = admin_client::post(node, "/api/reload", &request)?;
+pub(super) fn run(arguments: ReloadArgs, is_restart: bool) -> Exit {
+    let ReloadArgs { update_env, force, stop_first, timeout, port, admin, key_file, json } = arguments;
+    let prepared = Target::find(admin, port, update_env || key_file.is_some()).and_then(|target| {
+        Ok((target.admin().to_owned(), target.send_update(update_env.then(|| env::vars_os().collect()))?))
+    });
+    let (admin, reply) = match prepared {
+        Ok(prepared) => prepared,
+        Err(error) => return fail(format_args!("{error:#}")),
+    };
+    let mut request = json!({"stop_first": stop_first || is_restart, "timeout_s": timeout});
+    if let Some(reply) = reply {
+        request["ticket"] = json!(reply.ticket);
+        if !reply.removed.is_empty() {
+            print_error(format_args!("the new environment lacks {}", reply.removed.join(", ")));
+        }
+    }
+    let node = AdminArgs { admin, key_file, json };
+    let begun = begin(&node, &request, [("restart", is_restart), ("force", force)]);
+    node.exit_code(begun.and_then(|report| follow(&node, report, if is_restart { "restarting" } else { "reloading" })))
+}
+
+/// A node of 0.3.0 refuses the `switches`. It checks nothing that `force` overrides, and restarts one process at a time.
+fn begin(node: &AdminArgs, request: &Value, switches: [(&str, bool); 2]) -> Result<ReloadReport, AdminError> {
+    let mut extended = request.clone();
+    for (name, _) in switches.into_iter().filter(|(_, is_on)| *is_on) {
+        extended[name] = json!(true);
+    }
+    match admin_client::post(node, "/api/reload", &extended) {
+        Err(AdminError::Refused { status: 400, .. }) => admin_client::post(node, "/api/reload", request),
+        result => result,
+    }
+}
+
+fn follow(node: &AdminArgs, mut report: ReloadReport, verb: &str) -> Result<Exit, AdminError> {
+    let start = clock::now();
+    let mut last_progress = start;
     while report.running {
         sleep(POLL_INTERVAL);
-        let before = report.replaced;
-        report = admin_client::get(node, &format!("/api/reload?id={}", report.id))?;
-        if report.replaced > before && !node.json {
+        let next = admin_client::get(node, &format!("/api/reload?id={}", report.id))?;
+        let (before, now) = (std::mem::replace(&mut report, next), clock::now());
+        if node.json {
+            continue;
+        }
+        if report.directory != before.directory {
+            print_line(format_args!("{verb} the application in {} ({})", report.directory, node.admin));
+        }
+        if report.replaced > before.replaced {
             print_line(format_args!("replaced {} of {} process(es)", report.replaced, report.processes));
+        }
+        if now >= last_progress + PROGRESS_INTERVAL && !report.progress.is_empty() {
+            print_error(format_args!("{} s: {}", (now - start).as_secs(), report.progress));
+            last_progress = now;
         }
     }
     if node.json {
         print_line(json!(report));
     } else if !report.output.is_empty() {
         print_error(report.output.trim_end());
+    } else if report.only_pages {
+        print_error("warning: the new process serves pages, but has no Socket.IO server yet");
     }
     Ok(report.error.map_or(Exit::Ok, fail))
 }

@@ -37,12 +37,14 @@ pub(super) struct Readiness {
     ready: bool,
     /// Why the node waits for peers, or which nodes it misses.
     peers: Option<String>,
+    /// What is wrong with the application of `starling run`.
+    application: Option<String>,
 }
 
 impl Readiness {
     /// A ready node that misses no peer.
     #[cfg(test)]
-    pub(super) const READY: Readiness = Readiness { ready: true, peers: None };
+    pub(super) const READY: Readiness = Readiness { ready: true, peers: None, application: None };
 }
 
 /// Fetches the node's readiness and its view of the cluster.
@@ -50,9 +52,12 @@ pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterStatus), Admi
     let response = admin_client::get_without_key(&node.admin, "/readyz")?;
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let checks = body["checks"].as_array().into_iter().flatten();
-    let mut about_peers = checks.filter(|check| check["name"] == "joined" || check["name"] == "peers");
-    let peers = about_peers.find_map(|check| check["why"].as_str()).map(str::to_owned);
-    Ok((Readiness { ready: response.status.is_success(), peers }, admin_client::get(node, "/api/cluster")?))
+    let why = |name: &str| Some(checks.clone().find(|check| check["name"] == name)?["why"].as_str()?.to_owned());
+    let (peers, application) = (why("joined").or_else(|| why("peers")), why("application"));
+    Ok((
+        Readiness { ready: response.status.is_success(), peers, application },
+        admin_client::get(node, "/api/cluster")?,
+    ))
 }
 
 /// Lists the cluster's problems, one sentence each.
@@ -61,7 +66,7 @@ pub(super) fn problems(readiness: &Readiness, report: &ClusterReport) -> Vec<Str
     if !readiness.ready {
         problems.push("the asked node is not ready".to_owned());
     }
-    problems.extend(readiness.peers.clone());
+    problems.extend(readiness.peers.iter().chain(&readiness.application).cloned());
     for member in report.members.iter().filter(|member| !member.is_healthy()) {
         problems.push(format!("{} is {}", member.node, member.state.as_str()));
     }

@@ -1,6 +1,7 @@
 //! The platform functions on Linux.
 
 mod cgroup;
+mod processes;
 
 use std::{
     ffi::{OsStr, OsString},
@@ -19,6 +20,10 @@ use procfs::{Current as _, Meminfo, process::Process};
 use rustix::net::SendFlags;
 use socket2::SockRef;
 
+pub(crate) use self::processes::{
+    bind_local_socket, ended_children, ephemeral_ports, group_members, ignores_hangup, local_sockets, open_files,
+    program_and_variable,
+};
 use super::{BACKLOG, ProcessStats, ResourceLimits, bound_socket};
 
 /// Whether [`udp_drops`] is available.

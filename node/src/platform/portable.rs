@@ -4,7 +4,12 @@ use std::{
     ffi::OsString,
     fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
-    os::fd::AsFd,
+    ops::RangeInclusive,
+    os::{
+        fd::AsFd,
+        unix::net::{UnixListener, UnixStream},
+    },
+    path::PathBuf,
     thread,
     time::Duration,
 };
@@ -14,9 +19,10 @@ use rustix::{
     time::{ClockId, clock_gettime},
 };
 
-use super::{BACKLOG, ProcessStats, ResourceLimits, bound_socket};
+use super::{BACKLOG, OpenFile, ProcessStats, ResourceLimits, bound_socket};
 
 pub(crate) const COUNTS_UDP_DROPS: bool = false;
+const SOCKET_EXTENSION: &str = "starling-run";
 
 /// Returns `count` descriptors of one listening socket, so the first thread to call `accept` gets a connection. With
 /// `SO_REUSEPORT`, macOS would pass every connection to the same listener.
@@ -89,4 +95,44 @@ pub(crate) fn container_arguments() -> Option<Vec<OsString>> {
 
 pub(crate) fn udp_drops(_port: u16) -> Option<u64> {
     None
+}
+
+pub(crate) fn group_members(_group: i32) -> Vec<u32> {
+    Vec::new()
+}
+
+pub(crate) fn ended_children() -> Vec<u32> {
+    Vec::new()
+}
+
+pub(crate) fn program_and_variable(_pid: u32, _name: &str) -> Option<(PathBuf, OsString)> {
+    None
+}
+
+pub(crate) fn open_files(_pids: &[u32]) -> Vec<OpenFile> {
+    Vec::new()
+}
+
+pub(crate) fn ephemeral_ports() -> Option<RangeInclusive<u16>> {
+    None
+}
+
+pub(crate) fn ignores_hangup() -> Option<bool> {
+    None
+}
+
+/// The socket is a file in the temporary directory. Those of supervisors that have ended are removed here.
+pub(crate) fn bind_local_socket(id: u64) -> io::Result<UnixListener> {
+    for socket in local_sockets() {
+        if UnixStream::connect(&socket).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+            // That of another user stays.
+            let _ = fs::remove_file(socket);
+        }
+    }
+    UnixListener::bind(std::env::temp_dir().join(format!("{id:x}.{SOCKET_EXTENSION}")))
+}
+
+pub(crate) fn local_sockets() -> Vec<PathBuf> {
+    let files = fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten().map(|entry| entry.path());
+    files.filter(|path| path.extension().is_some_and(|extension| extension == SOCKET_EXTENSION)).collect()
 }

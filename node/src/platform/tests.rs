@@ -9,6 +9,8 @@ use std::{
 
 use rustix::io::Errno;
 
+use super::OpenFile;
+
 /// Both ends of a TCP connection.
 fn connection() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -68,6 +70,35 @@ macro_rules! checks {
             fn the_number_of_cores_respects_the_quota() {
                 let quota = system::resource_limits().millicores.unwrap_or(u64::MAX);
                 assert!((1..=quota.div_ceil(1_000)).contains(&(system::cores() as u64)));
+            }
+
+            #[tokio::test]
+            async fn a_local_socket_is_listed_and_can_be_reached() {
+                let id = getrandom::u64().unwrap();
+                let _listener = system::bind_local_socket(id).unwrap();
+                let mut listed = system::local_sockets();
+                listed.retain(|path| path.to_string_lossy().contains(&format!("{id:x}")));
+                tokio::net::UnixStream::connect(&listed[0]).await.unwrap();
+                assert_eq!(std::fs::remove_file(&listed[0]).is_err(), $is_complete);
+            }
+
+            #[test]
+            fn processes_are_inspected_if_the_system_allows_it() {
+                let [exclusive, shared] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
+                exclusive.as_file().lock().and(shared.as_file().lock_shared()).unwrap();
+                let (pid, listener) = (std::process::id(), TcpListener::bind("127.0.0.1:0").unwrap());
+                let (files, address) = (system::open_files(&[pid]), listener.local_addr().unwrap());
+                let found = [
+                    files.contains(&OpenFile::Locked(exclusive.path().canonicalize().unwrap())),
+                    files.contains(&OpenFile::Socket(address, socket2::Type::STREAM)),
+                    system::ephemeral_ports().is_some_and(|ports| ports.contains(&address.port())),
+                    system::group_members(rustix::process::getpgrp().as_raw_pid()).contains(&pid),
+                    system::program_and_variable(pid, "PATH").map(|found| found.1) == std::env::var_os("PATH"),
+                    system::ignores_hangup().is_some(),
+                ];
+                assert_eq!(found, [$is_complete; 6]);
+                assert!(!files.contains(&OpenFile::Locked(shared.path().canonicalize().unwrap())));
+                assert!(!system::ended_children().contains(&pid));
             }
 
             #[test]

@@ -11,6 +11,7 @@ use std::{
     io,
     net::IpAddr,
     os::fd::AsRawFd,
+    pin::pin,
     rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
@@ -94,14 +95,17 @@ impl Acceptor {
 }
 
 /// Accepts connections until the shard stops. This continues during graceful shutdown, because remaining local and
-/// forwarded sessions need connections, and new clients must receive the reason for their refusal.
+/// forwarded sessions need connections, and new clients must receive the reason for their refusal. Only
+/// `starling run` closes the port earlier.
 pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: TcpListener) {
     let new = |is_own| Rc::new(Acceptor::new(port.clone(), is_own, shard.context()));
     let (for_clients, for_own) = (new(false), LazyCell::new(|| new(true)));
+    let mut closed = pin!(shard.context().shutdown.port_closed().cancelled());
     let mut own = OwnListener::new(&shard.context().application);
     loop {
         let (accepted, acceptor) = tokio::select! {
             () = shard.ending() => return,
+            () = &mut closed => return shard.context().application.set_own_port(None),
             accepted = listener.accept() => (accepted, &for_clients),
             accepted = own.accept() => (accepted, &*for_own),
         };

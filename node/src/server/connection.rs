@@ -1,6 +1,6 @@
 //! Serves HTTP/1.1 on one connection of the client port, and passes each request to the node or to the upstream.
 
-use std::{cell::Cell, convert::Infallible, rc::Rc, time::Duration};
+use std::{cell::Cell, pin::pin, rc::Rc, time::Duration};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Either;
@@ -60,11 +60,12 @@ pub(super) async fn serve(
         let shard = shard.clone();
         async move {
             let is_last = asks_to_close(request.headers());
-            let mut response = handle_request(&shard, site, remote, request, tunnel).await;
+            let mut response =
+                handle_request(&shard, site, remote, request, tunnel).await.ok_or("the application has stopped")?;
             // Close the connection during shutdown, so that the client's next request can reach another node.
             let stays_open = !is_last && !asks_to_close(response.headers()) && shard.context().shutdown.is_accepting();
             announce_reuse(&mut response, stays_open.then_some(idle_timeout));
-            Ok::<_, Infallible>(response)
+            Ok::<_, &str>(response)
         }
     });
     let mut http = http1::Builder::new();
@@ -72,7 +73,18 @@ pub(super) async fn serve(
         .header_read_timeout(idle_timeout)
         .max_headers(limits.headers)
         .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
-    if let Err(error) = http.serve_connection(TokioIo::new(Escaping::new(stream)), service).with_upgrades().await {
+    let result = {
+        let mut connection = pin!(http.serve_connection(TokioIo::new(Escaping::new(stream)), service).with_upgrades());
+        tokio::select! {
+            biased;
+            result = &mut connection => result,
+            () = shard.context().shutdown.port_closed().cancelled(), if settings.config.launch.is_some() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        }
+    };
+    if let Err(error) = result {
         // Closing an idle keep-alive connection does not count as a rejection.
         if error.is_parse() || (error.is_timeout() && !served.get()) {
             shard.context().metrics.rejected.of(RejectReason::Headers).inc();
@@ -86,29 +98,31 @@ pub(super) async fn serve(
 }
 
 /// Handles one request. Sets `tunnel` if the upstream accepts it as a WebSocket.
+///
+/// `None` closes the connection without a response, as the stopping application of `starling run` would have done.
 async fn handle_request(
     shard: &Rc<Shard>,
     site: Site<'_>,
     remote: RemoteAddr,
     mut request: Request<Incoming>,
     tunnel: &Cell<Option<Tunnel>>,
-) -> Response<Either<Body, Stream>> {
+) -> Option<Response<Either<Body, Stream>>> {
     if let Err(message) = http_syntax::check(&request) {
-        return malformed(shard, message).map(Either::Left);
+        return Some(malformed(shard, message).map(Either::Left));
     }
     let context = shard.context();
     let settings = context.settings().clone();
     let origin = request.headers().get(header::ORIGIN).cloned();
     let own = |mut response: Response<Body>| {
         cors::allow(&settings.config.server.allowed_origins, origin.as_ref(), response.headers_mut());
-        response.map(Either::Left)
+        Some(response.map(Either::Left))
     };
     if let Some(response) = site::respond(context, site.assets, &request) {
         return own(response);
     }
     if let Some(delegation) = Delegation::of(context, &request, site.upstream.is_some()) {
         match engine_io::handle(shard, site.grants, remote, delegation, request).await {
-            Ok(response) => return response.map(Either::Left),
+            Ok(response) => return Some(response.map(Either::Left)),
             Err(page) => request = *page,
         }
     }
@@ -118,7 +132,10 @@ async fn handle_request(
     match Box::pin(upstream.forward(context, remote, request)).await {
         Ok((response, upgraded)) => {
             tunnel.set(upgraded);
-            response.map(Either::Right)
+            Some(response.map(Either::Right))
+        }
+        Err((StatusCode::BAD_GATEWAY, _)) if settings.config.launch.is_some() && !context.shutdown.is_accepting() => {
+            None
         }
         Err((status, text)) => own(plain(status, text)),
     }

@@ -2,13 +2,14 @@
 //! `workers.serve_http` to a worker.
 //!
 //! `headers` rewrites both heads, `target` delivers the request, `upload` streams its body, and `tunnel` relays a
-//! WebSocket. `timeouts` has the time limits.
+//! WebSocket. `download` streams the response, and `timeouts` has the time limits.
 //!
 //! Invariants:
 //! - Bodies are streamed with backpressure. One that breaks off never looks complete to its receiver.
 //! - A connection becomes a tunnel only if the client has requested a WebSocket and the application has accepted it.
 //! - A response has no time limit, because it may be a long poll or an event stream. It ends when its client leaves.
 
+mod download;
 mod headers;
 mod target;
 mod timeouts;
@@ -112,11 +113,11 @@ impl Upstream {
         metrics.upstream_requests.of(UpstreamResult::Answered).inc();
         headers::replace_hop_by_hop(response.headers_mut(), tunnel.is_some());
         *response.version_mut() = Version::HTTP_11;
-        let broken = move |error| {
+        let broken = move |error: io::Error| {
             // The body owns the guards, so the request counts as open until its end.
             let _ = (&open, &at_worker);
             warn_limited!(%error, "a response of the application broke off");
-            io::Error::other(error)
+            error
         };
         Ok((response.map(|body| body.map_err(broken).boxed_unsync()), tunnel))
     }

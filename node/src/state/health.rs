@@ -32,6 +32,14 @@ pub enum Condition {
     Draining,
 }
 
+/// What is wrong with the application of `starling run`.
+#[derive(Debug)]
+pub(crate) struct ApplicationTrouble {
+    pub(crate) why: &'static str,
+    /// Whether another process serves this node's clients, so that the node stays ready.
+    pub(crate) is_served: bool,
+}
+
 /// The health of this node, shared by all threads.
 #[derive(Debug)]
 pub struct Health {
@@ -43,6 +51,7 @@ pub struct Health {
     waiting: ArcSwapOption<String>,
     /// Which running workers have not linked to this node.
     missing_workers: ArcSwapOption<String>,
+    application: ArcSwapOption<ApplicationTrouble>,
     /// The number of slots that this node has long been unable to serve.
     stuck_slots: AtomicUsize,
     /// Whether a peer that serves clients has been linked.
@@ -92,6 +101,7 @@ impl Health {
             bridge_error: ArcSwapOption::empty(),
             waiting: ArcSwapOption::empty(),
             missing_workers: ArcSwapOption::empty(),
+            application: ArcSwapOption::empty(),
             stuck_slots: AtomicUsize::new(0),
             serving_peer: AtomicBool::new(false),
             listening: AtomicBool::new(false),
@@ -143,6 +153,10 @@ impl Health {
 
     pub(crate) fn missing_workers(&self) -> Option<String> {
         self.missing_workers.load().as_deref().cloned()
+    }
+
+    pub(crate) fn set_application(&self, trouble: Option<ApplicationTrouble>) {
+        self.application.store(trouble.map(Arc::new));
     }
 
     /// Replaces one shard's part of the number of stuck slots.
@@ -208,6 +222,10 @@ impl Health {
         if let Some(why) = self.missing_workers() {
             report.ok = false;
             report.checks.push(Check { why: Some(why), ..check("workers", false) });
+        }
+        if let Some(trouble) = self.application.load().as_deref() {
+            report.ok &= trouble.is_served;
+            report.checks.push(Check { why: Some(trouble.why.to_owned()), ..check("application", false) });
         }
         // Clients are served without the bridge, so its failure is reported but does not affect `ok`.
         if let Some(why) = self.bridge_error.load().as_deref() {

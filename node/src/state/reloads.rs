@@ -2,19 +2,42 @@
 //!
 //! Invariant: at most one reload runs. The results of the last few stay available to the commands that wait for them.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::VecDeque,
+    ffi::OsString,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 const RESULTS_MAX: usize = 16;
+/// The customary name of the link to an application's latest release.
+pub(crate) const CURRENT_LINK: &str = "current";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Strategy {
+    /// Each new process starts while the old one serves.
+    #[default]
+    StartFirst,
+    /// Each old process stops before its successor starts.
+    StopFirst,
+    /// All old processes stop before any new one starts.
+    Restart,
+}
 
 /// How to replace the application's processes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReloadOptions {
-    /// Stop each old process before its successor starts.
-    pub(crate) stop_first: bool,
+    pub(crate) strategy: Strategy,
+    /// Skip the checks for refused users, second ports and locks.
+    pub(crate) force: bool,
+    /// The ticket of an [`Update`].
+    pub(crate) ticket: Option<u64>,
     /// How long a new process may take to serve.
     pub(crate) timeout: Duration,
 }
@@ -34,17 +57,86 @@ pub(crate) struct ReloadReport {
     pub(crate) error: Option<String>,
     /// The last output of the process that failed.
     pub(crate) output: String,
+    /// The directory in which the new processes run. Empty until the reload has begun.
+    #[serde(default)]
+    pub(crate) directory: String,
+    /// What the reload is waiting for, as text for the operator.
+    #[serde(default)]
+    pub(crate) progress: String,
+    /// Whether a new process was accepted that serves pages, but has no Socket.IO server yet.
+    #[serde(default)]
+    pub(crate) only_pages: bool,
 }
 
-/// The recent reloads, oldest first.
-#[derive(Debug, Default)]
-pub(crate) struct Reloads(watch::Sender<VecDeque<(ReloadOptions, ReloadReport)>>);
+/// What a supervisor sends to the deploy commands of its machine.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) port: u16,
+    pub(crate) admin: SocketAddr,
+    pub(crate) folders: Folders,
+}
+
+/// Where an application is.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Folders {
+    /// The path that is resolved for each new process.
+    pub(crate) followed: PathBuf,
+    /// Its target at the last deploy.
+    pub(crate) running: PathBuf,
+    /// The paths through symbolic links that led to the first release.
+    pub(crate) aliases: Vec<PathBuf>,
+}
+
+/// What a deploy command changes for the new processes. It has secrets, and therefore no `Debug`.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Update {
+    pub(crate) directory: Option<PathBuf>,
+    pub(crate) variables: Option<Vec<(OsString, OsString)>>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UpdateReply {
+    pub(crate) ticket: u64,
+    /// The names of the variables that the application would lose.
+    pub(crate) removed: Vec<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct Reloads {
+    /// Oldest first.
+    recent: watch::Sender<VecDeque<(ReloadOptions, ReloadReport)>>,
+    /// The updates that no reload has used yet, with their tickets.
+    offers: Mutex<VecDeque<(u64, Update)>>,
+}
 
 impl Reloads {
+    /// Keeps an update for the reload that presents its ticket.
+    pub(crate) fn offer(&self, ticket: u64, update: Update) {
+        let mut offers = self.offers();
+        offers.push_front((ticket, update));
+        offers.truncate(RESULTS_MAX);
+    }
+
+    pub(crate) fn has_offer(&self, ticket: u64) -> bool {
+        self.offers().iter().any(|(offered, _)| *offered == ticket)
+    }
+
+    fn offers(&self) -> MutexGuard<'_, VecDeque<(u64, Update)>> {
+        self.offers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the application is being stopped and started, so that requests should wait for it.
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.recent
+            .borrow()
+            .back()
+            .is_some_and(|(options, last)| last.running && options.strategy != Strategy::StartFirst)
+    }
+
     /// Requests a reload. Returns `None` while another one runs.
     pub(crate) fn request(&self, options: ReloadOptions, processes: u16) -> Option<ReloadReport> {
         let mut begun = None;
-        self.0.send_if_modified(|reloads| {
+        self.recent.send_if_modified(|reloads| {
             if reloads.back().is_some_and(|(_, last)| last.running) {
                 return false;
             }
@@ -61,15 +153,22 @@ impl Reloads {
 
     /// The reload with this number, or the latest one.
     pub(crate) fn report(&self, id: Option<u64>) -> Option<ReloadReport> {
-        self.0.borrow().iter().map(|(_, report)| report).rfind(|report| id.is_none_or(|id| report.id == id)).cloned()
+        self.recent
+            .borrow()
+            .iter()
+            .map(|(_, report)| report)
+            .rfind(|report| id.is_none_or(|id| report.id == id))
+            .cloned()
     }
 
     /// Completes when a reload has been requested and has not ended. Cancel safe.
-    pub(crate) async fn requested(&self) -> ReloadOptions {
-        let mut changes = self.0.subscribe();
+    pub(crate) async fn requested(&self) -> (ReloadOptions, Update) {
+        let mut changes = self.recent.subscribe();
         loop {
             if let Some((options, _)) = changes.borrow_and_update().back().filter(|(_, last)| last.running) {
-                return *options;
+                let mut offers = self.offers();
+                let index = offers.iter().position(|(ticket, _)| Some(*ticket) == options.ticket);
+                return (*options, index.and_then(|index| offers.remove(index)).unwrap_or_default().1);
             }
             // This cannot fail, because `self` holds the sender.
             let _ = changes.changed().await;
@@ -78,7 +177,7 @@ impl Reloads {
 
     /// Changes the report of the latest reload.
     pub(crate) fn update(&self, change: impl FnOnce(&mut ReloadReport)) {
-        self.0.send_modify(|reloads| {
+        self.recent.send_modify(|reloads| {
             if let Some((_, report)) = reloads.back_mut() {
                 change(report);
             }
@@ -92,7 +191,7 @@ mod tests {
 
     #[test]
     fn one_reload_runs_at_a_time_and_its_result_outlives_the_next_request() {
-        let (reloads, options) = (Reloads::default(), ReloadOptions { stop_first: false, timeout: Duration::ZERO });
+        let (reloads, options) = (Reloads::default(), ReloadOptions::default());
         assert_eq!(reloads.request(options, 1).unwrap().id, 1);
         assert!(reloads.request(options, 1).is_none());
         reloads.update(|report| (report.running, report.error) = (false, Some("crashed".to_owned())));

@@ -95,6 +95,7 @@ pub(crate) struct Shutdown {
     report: Mutex<DrainReport>,
     refuses_sessions: AtomicBool,
     drain_ended: CancellationToken,
+    port_closed: CancellationToken,
     forwarded: ForwardCounts,
 }
 
@@ -143,6 +144,12 @@ impl Shutdown {
     /// refused.
     pub(crate) fn last_call(&self) -> &CancellationToken {
         &self.drain_ended
+    }
+
+    /// Cancelled when the client port closes because the application of `starling run` stops. A proxy retries a refused
+    /// connection, and would pass an error page on.
+    pub(crate) fn port_closed(&self) -> &CancellationToken {
+        &self.port_closed
     }
 
     /// The forwarded requests and WebSockets in progress.

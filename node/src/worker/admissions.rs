@@ -23,6 +23,8 @@ const STREAK_UNPROVEN: u32 = 20;
 const STREAK_ALONE: u32 = 100;
 /// Refusals are forgotten after this time without another.
 const STREAK_EXPIRY: Duration = Duration::from_secs(300);
+/// A client that retries after a refusal does so within this time.
+const RECENT: Duration = Duration::from_secs(10);
 
 /// The decisions of all workers about this node's new clients.
 #[derive(Debug, Default)]
@@ -50,7 +52,8 @@ struct Streak {
 /// One worker's decisions about this node's new clients.
 #[derive(Debug, Default)]
 pub(crate) struct Admissions {
-    has_admitted: AtomicBool,
+    own: Totals,
+    last_refusal: Mutex<Option<Instant>>,
     admitted_last: AtomicBool,
     /// The handshakes that go to other workers before this one has had less than its share.
     turns_to_skip: AtomicUsize,
@@ -60,13 +63,15 @@ pub(crate) struct Admissions {
 impl Admissions {
     pub(crate) fn note_admitted(&self, totals: &Totals) {
         totals.admitted.fetch_add(1, Relaxed);
-        self.has_admitted.store(true, Relaxed);
+        self.own.admitted.fetch_add(1, Relaxed);
         self.admitted_last.store(true, Relaxed);
         *self.streak() = None;
     }
 
     /// Refusals for one `key` of `workers.route_by` count once, because no other worker gets its clients.
     pub(crate) fn note_refused(&self, totals: &Totals, key: Option<RouteKey>, now: Instant) {
+        self.own.refused.fetch_add(1, Relaxed);
+        *self.last_refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
         self.admitted_last.store(false, Relaxed);
         let mut streak = self.streak();
         streak.take_if(|streak| streak.last_at + STREAK_EXPIRY <= now);
@@ -78,6 +83,21 @@ impl Admissions {
             // At a fixed interval, one worker would get every bad login of clients that then retry with a good one.
             self.turns_to_skip.fetch_add(usize::from(streak.length.is_multiple_of(2)), Relaxed);
         }
+    }
+
+    /// Records the refusal of a connection that another worker has had.
+    pub(crate) fn note_refused_move(&self) {
+        self.own.refused.fetch_add(1, Relaxed);
+    }
+
+    /// All admissions and all refusals of this worker.
+    pub(crate) fn counts(&self) -> (u64, u64) {
+        self.own.get()
+    }
+
+    /// Whether the worker has refused a new client within `RECENT`.
+    pub(crate) fn is_refusing(&self, now: Instant) -> bool {
+        self.last_refusal.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| now < at + RECENT)
     }
 
     /// Records whether a handshake went to this worker, out of so many `workers`.
@@ -101,7 +121,7 @@ impl Admissions {
             (admitted - totals_before.0, (refused - totals_before.1).saturating_sub(length.into()));
         let is_evident = if admitted > 0 {
             ((count(refused) + 1.0) / (count(admitted + refused) + 2.0)).powf(length.into()) < CHANCE
-        } else if self.has_admitted.load(Relaxed) {
+        } else if self.own.admitted.load(Relaxed) > 0 {
             // One client that retries with bad credentials does so less than once a second.
             length >= STREAK_ALONE && u64::from(length) >= now.saturating_duration_since(first_at).as_secs()
         } else {

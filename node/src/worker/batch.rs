@@ -31,6 +31,8 @@ pub(crate) enum WorkerMessage {
     Linked(Arc<Link>),
     Batch(Batch),
     Unlinked(LinkId),
+    /// The connections of a paused worker leave it within this time, for as long as it stays paused.
+    Evacuate(Arc<Link>, Duration),
     /// The set of workers that take clients may have changed.
     Reviewed,
     /// A client has claimed its session, so a connection that has the socket under an earlier claim must close.

@@ -51,8 +51,10 @@ pub(crate) struct Link {
     last: AtomicU64,
     visible: AtomicU64,
     page_requests: Gauge,
+    pages_cut: CancellationToken,
     silent: AtomicBool,
     stopping: AtomicBool,
+    paused: AtomicBool,
     ready: AtomicBool,
     profile: Mutex<Option<Profile>>,
     serving: AtomicBool,
@@ -240,6 +242,11 @@ impl Link {
         &self.page_requests
     }
 
+    /// Cancelled to break off those requests, and event streams, when they keep a stopping process from exiting.
+    pub(crate) fn pages_cut(&self) -> &CancellationToken {
+        &self.pages_cut
+    }
+
     /// Where the worker serves HTTP: the port that it names, at the address from which it has linked.
     pub(crate) fn http_address(&self) -> Option<std::net::SocketAddr> {
         let port = self.read_profile(Profile::http_port)??;
@@ -318,8 +325,13 @@ impl Link {
         self.stopping.store(true, Relaxed);
     }
 
+    /// As [`Link::set_stopping`], but for the supervisor, which can undo it. Returns whether that was a change.
+    pub(crate) fn set_paused(&self, paused: bool) -> bool {
+        self.paused.swap(paused, Relaxed) != paused
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
-        self.stopping.load(Relaxed)
+        self.stopping.load(Relaxed) || self.paused.load(Relaxed)
     }
 
     /// Ends the link. Only the first reason counts; `message` is logged and sent to the worker.

@@ -44,7 +44,7 @@ impl Vetting<'_> {
     }
 
     /// Decides about every link again, and makes the shards move the connections that are at the wrong worker.
-    pub(super) fn review(&self) {
+    pub(crate) fn review(&self) {
         // Several threads review, and an older decision must not overwrite a newer one.
         static REVIEWING: Mutex<()> = Mutex::new(());
         let _reviewing = REVIEWING.lock().unwrap_or_else(PoisonError::into_inner);

@@ -4,15 +4,21 @@
 //! |---|---|---|
 //! | An [`Announcement`] as JSON | worker | First, and again when its options change |
 //! | `accepted` | supervisor | The node has adopted those options |
-//! | `drain MILLISECONDS` | supervisor | Close within this window |
+//! | `drain WINDOW RESPONSES` | supervisor | Close within the window, and wait so long for HTTP responses |
 //! | `drained` | worker | It has closed |
+//! | `settle RESPONSES NEEDS_HANDLER` | supervisor | Finish the work in progress, and keep the clients |
+//! | `settled`, `declined` | worker | It is ready for its signal, or must be drained first |
+//! | `isolate FLAG` | supervisor | Whether another generation runs, whose clients a plain process must not reach |
+//! | `leaving FLAG` | supervisor | Whether the node may be closing the worker's connections |
+//!
+//! Times are in milliseconds, and flags are 0 or 1. A worker before revision 2 gets only `accepted` and `drain WINDOW`.
 //!
 //! Invariants:
 //! - A connection belongs to the instance whose token it presents. Any other is closed.
 //! - A worker keeps its connection open until its process ends.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     convert::Infallible,
     io,
     net::Ipv4Addr,
@@ -28,13 +34,13 @@ use tokio::{
         TcpListener, TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
-    sync::watch,
     time::{sleep, timeout},
 };
 
 use super::{
     adoption::{ServerOptions, adopt},
-    claims::{self, Claims},
+    claims,
+    members::{Members, Requests},
 };
 use crate::{logging::log_limit::warn_limited, shard::context::Context};
 
@@ -51,44 +57,12 @@ struct Announcement {
     /// Its process, if that should get the stop signal before the rest of the group.
     pid: Option<u32>,
     #[serde(default)]
+    revision: u8,
+    /// Whether the application has no adapter, is no `cluster`, and uses neither the package nor its options.
+    #[serde(default)]
+    plain: bool,
+    #[serde(default)]
     settings: ServerOptions,
-}
-
-/// A worker with an open control connection.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Member {
-    pub(super) pid: Option<u32>,
-    pub(super) options: ServerOptions,
-    pub(super) drained: bool,
-}
-
-/// The workers of one instance. A server such as Gunicorn has several.
-#[derive(Default)]
-pub(super) struct Members {
-    claims: Claims,
-    by_id: watch::Sender<BTreeMap<String, Member>>,
-    drain: watch::Sender<Option<Duration>>,
-}
-
-impl Members {
-    pub(super) fn claims(&self) -> &Claims {
-        &self.claims
-    }
-
-    pub(super) fn all(&self) -> BTreeMap<String, Member> {
-        self.by_id.borrow().clone()
-    }
-
-    /// Requests that every worker closes, also one that connects later.
-    pub(super) fn drain(&self, window: Duration) {
-        self.drain.send_replace(Some(window));
-    }
-
-    /// Completes when `condition` holds for every worker that is left.
-    pub(super) async fn until_all(&self, condition: impl Fn(&Member) -> bool) {
-        // This cannot fail, because `self` holds the sender.
-        let _ = self.by_id.subscribe().wait_for(|members| members.values().all(&condition)).await;
-    }
 }
 
 /// The listener, and the instances by their tokens.
@@ -116,6 +90,11 @@ impl Control {
         instances.retain(|_, members| members.strong_count() > 0);
         instances.insert(token.clone(), Arc::downgrade(&members));
         Ok((format!("{}:{token}", self.listener.local_addr()?.port()), members))
+    }
+
+    pub(super) fn has_plain_instance(&self) -> bool {
+        let instances = self.instances.lock().unwrap_or_else(PoisonError::into_inner);
+        instances.values().filter_map(Weak::upgrade).any(|members| members.is_plain())
     }
 
     pub(super) async fn serve(&self) -> Infallible {
@@ -152,7 +131,7 @@ impl Control {
         let members = self.instance(&request.token)?;
         let mut grant = None;
         loop {
-            grant = members.claims.replace(&self.context, grant, request, !members.all().is_empty());
+            grant = members.claims().replace(&self.context, grant, request, !members.all().is_empty());
             let _ = writer.write_all(if grant.is_some() { b"granted\n" } else { b"taken\n" }).await;
             let Some(line) = lines.next().await else { return Ok(()) };
             request = serde_json::from_slice(&line).map_err(|_| "its claim is malformed")?;
@@ -168,32 +147,30 @@ impl Control {
         }
         let first: Announcement = serde_json::from_slice(&first).map_err(|_| "its first line is malformed")?;
         let members = self.instance(&first.token)?;
-        let (id, mut drain, mut announced) = (first.worker.clone(), members.drain.subscribe(), Some(first));
-        drain.mark_changed();
+        let (id, is_revised, mut announced) = (first.worker.clone(), first.revision >= 2, Some(first));
+        let (mut requests, mut sent) = (members.requests(), Requests::default());
         loop {
-            // A write fails only if the process has ended, which the next read reports.
-            if let Some(Announcement { pid, settings: options, .. }) = announced.take() {
-                adopt(&self.context, &options);
-                members.by_id.send_modify(|all| _ = all.insert(id.clone(), Member { pid, options, drained: false }));
-                let _ = writer.write_all(b"accepted\n").await;
+            let mut text = String::new();
+            if let Some(Announcement { pid, plain, settings, .. }) = announced.take() {
+                adopt(&self.context, &settings);
+                members.update(&id, |member| (member.pid, member.is_plain, member.options) = (pid, plain, settings));
+                text += "accepted\n";
             }
+            text += &sent.advance(*requests.borrow_and_update(), is_revised);
+            // A write fails only if the process has ended, which the next read reports.
+            let _ = writer.write_all(text.as_bytes()).await;
             tokio::select! {
-                line = lines.next() => match line {
-                    Some(line) if line.trim_ascii() == b"drained" => {
-                        members.by_id.send_modify(|all| _ = all.entry(id.clone()).and_modify(|it| it.drained = true));
-                    }
-                    Some(line) => announced = serde_json::from_slice(&line).ok(),
+                line = lines.next() => match line.as_deref().map(<[u8]>::trim_ascii) {
+                    Some(b"drained") => members.update(&id, |member| member.drained = true),
+                    Some(b"settled") => members.update(&id, |member| member.settled = Some(true)),
+                    Some(b"declined") => members.update(&id, |member| member.settled = Some(false)),
+                    Some(line) => announced = serde_json::from_slice(line).ok(),
                     None => break,
                 },
-                Ok(()) = drain.changed() => {
-                    let window = *drain.borrow_and_update();
-                    if let Some(window) = window {
-                        let _ = writer.write_all(format!("drain {}\n", window.as_millis()).as_bytes()).await;
-                    }
-                }
+                Ok(()) = requests.changed() => {}
             }
         }
-        members.by_id.send_modify(|all| _ = all.remove(&id));
+        members.remove(&id);
         Ok(())
     }
 }

@@ -3,48 +3,104 @@
 //! Invariant: the directory and the Node.js package are looked up at each start, so that a reload finds a new release.
 
 use std::{
+    collections::BTreeMap,
     env,
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     io::{self, IsTerminal},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
-    process::Stdio,
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use anyhow::{Context as _, anyhow};
 use tokio::process::Command;
 
-use crate::config::{KeyRole, KeyRow, Launch, NodeConfig, read_api_key};
+use super::{directory, preload};
+use crate::{
+    config::{KeyRole, KeyRow, Launch, NodeConfig, read_api_key},
+    state::reloads::{Folders, Update},
+};
 
-const PRELOAD: &str = "node_modules/starling-worker/dist/cjs/preload.js";
-/// The npm package with the `starling` command, which depends on the package with the preload.
-const COMMAND_PACKAGE: &str = "node_modules/starling-gateway";
-/// The commands that certainly start a Node.js application.
-const NODE_COMMANDS: [&str; 6] = ["node", "npm", "npx", "pnpm", "yarn", "tsx"];
+/// pm2's number for a process. An application uses it to run a job only once.
+const INSTANCE: &str = "NODE_APP_INSTANCE";
+/// These connect the application to its service manager, so an update does not change them.
+const MANAGER_VARIABLES: [&str; 4] = [INSTANCE, "NODE_CHANNEL_FD", "NODE_CHANNEL_SERIALIZATION_MODE", "NOTIFY_SOCKET"];
 
-/// What stays the same for all processes.
+/// What a deploy can change.
+#[derive(Clone)]
+pub(super) struct Source {
+    folders: Folders,
+    variables: BTreeMap<OsString, OsString>,
+}
+
+/// What is the same for all processes.
 pub(super) struct Environment {
     launch: Launch,
-    directory: PathBuf,
+    /// The directory of the first release.
+    first: PathBuf,
+    source: Mutex<Source>,
 }
 
 impl Environment {
     pub(super) fn new(launch: Launch) -> io::Result<Environment> {
-        // The shell's name for the directory keeps a symbolic link such as `current`, which a deploy may move.
-        let (resolved, named) = (env::current_dir()?, env::var_os("PWD").map(PathBuf::from));
-        let named = named.filter(|named| named.is_absolute() && named.canonicalize().is_ok_and(|it| it == resolved));
-        Ok(Environment { launch, directory: named.unwrap_or(resolved) })
+        let first = env::current_dir()?;
+        let aliases = directory::aliases(&first);
+        let followed = directory::choose(&first, env::var_os("PWD").map(PathBuf::from), &aliases);
+        let folders = Folders { followed, running: first.clone(), aliases };
+        Ok(Environment { launch, first, source: Mutex::new(Source { folders, variables: env::vars_os().collect() }) })
+    }
+
+    pub(super) fn processes(&self) -> u16 {
+        self.launch.processes
+    }
+
+    pub(super) fn folders(&self) -> Folders {
+        self.source().folders.clone()
+    }
+
+    /// Begins a deploy. Returns the previous state.
+    pub(super) fn update(&self, Update { directory, variables }: Update) -> Source {
+        let mut source = self.source();
+        let before = source.clone();
+        if let Some(variables) = variables {
+            source.variables.retain(|name, _| is_of_manager(name));
+            source.variables.extend(variables.into_iter().filter(|(name, _)| !is_of_manager(name)));
+        }
+        let followed = directory.unwrap_or_else(|| before.folders.followed.clone());
+        source.folders.running = followed.canonicalize().unwrap_or_else(|_| followed.clone());
+        source.folders.followed = followed;
+        before
+    }
+
+    pub(super) fn restore(&self, before: Source) {
+        *self.source() = before;
+    }
+
+    /// The names of the variables that an update would remove.
+    pub(super) fn removed_by(&self, update: &Update) -> Vec<String> {
+        let Some(new) = &update.variables else { return Vec::new() };
+        let is_removed = |name: &&OsString| !is_of_manager(name) && !new.iter().any(|(kept, _)| kept == *name);
+        self.source().variables.keys().filter(is_removed).map(|name| name.to_string_lossy().into_owned()).collect()
     }
 
     pub(super) fn program(&self) -> &Path {
         Path::new(&self.launch.program)
     }
 
-    /// The command for one process. `control` is the value of `STARLING_RUN`.
-    pub(super) fn command(&self, config: &NodeConfig, control: &str) -> anyhow::Result<Command> {
+    /// The command for the process of one slot. `control` is the value of `STARLING_RUN`.
+    pub(super) fn command(&self, config: &NodeConfig, control: &str, slot: u16) -> anyhow::Result<Command> {
         let (launch, admin) = (&self.launch, admin_address(config));
         let mut command = Command::new(&launch.program);
-        command.args(&launch.arguments).current_dir(&self.directory).stdin(Stdio::null());
+        let Source { folders: Folders { followed, .. }, variables } = self.source().clone();
+        let variable = |name: &str| variables.get(OsStr::new(name)).cloned();
+        let directory = followed.canonicalize().with_context(|| format!("cannot enter {}", followed.display()))?;
+        command.args(&launch.arguments).current_dir(&directory).env_clear().envs(&variables).env("PWD", &followed);
+        command.envs(variable("PATH").and_then(|path| Some(("PATH", self.follow_path(&path, &directory)?))));
+        let inherited = variable(INSTANCE).unwrap_or_else(|| "0".into());
+        // node-config also allows a name there.
+        if let Ok(number) = inherited.to_string_lossy().parse::<u16>() {
+            command.env(INSTANCE, (u32::from(number) * u32::from(launch.processes) + u32::from(slot)).to_string());
+        }
         let options = [("STARLING_RECOVER", launch.recover), ("STARLING_RESUME", launch.resume)];
         command.env("STARLING_RUN", control).envs(options.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, "1")));
         command.env("STARLING_RUN_REVISION", "2");
@@ -57,49 +113,37 @@ impl Environment {
             command.envs(names.map(|name| (name, port.port().to_string())));
             command.envs(["STARLING_HTTP_HOST", "UVICORN_HOST", "FLASK_RUN_HOST"].map(|name| (name, host.to_string())));
             let address = SocketAddr::new(host, port.port());
-            command.env("GUNICORN_CMD_ARGS", gunicorn_options(address, env::var_os("GUNICORN_CMD_ARGS")));
+            command.env("GUNICORN_CMD_ARGS", gunicorn_options(address, variable("GUNICORN_CMD_ARGS")));
             command.env("STARLING_RUN_NODE_PORT", config.server.listen.port().to_string());
         }
         // The output is a pipe, which would otherwise be buffered and lose its colours.
-        let has_colour = io::stdout().is_terminal() && env::var_os("NO_COLOR").is_none();
+        let has_colour = io::stdout().is_terminal() && variable("NO_COLOR").is_none();
         let wanted = [("PYTHONUNBUFFERED", true), ("FORCE_COLOR", has_colour)];
-        command.envs(wanted.iter().filter(|(name, is_on)| *is_on && env::var_os(name).is_none()).map(|it| (it.0, "1")));
-        match self.preload() {
-            Some(preload) => _ = command.env("NODE_OPTIONS", node_options(&preload, env::var_os("NODE_OPTIONS"))),
-            None if NODE_COMMANDS.iter().any(|name| self.program().ends_with(name)) => tracing::warn!(
-                "the package starling-worker is missing or too old: install it in the application, unless it is bundled"
-            ),
-            None => {}
-        }
+        command.envs(wanted.iter().filter(|(name, is_on)| *is_on && variable(name).is_none()).map(|it| (it.0, "1")));
+        preload::add(&mut command, &directory, variable("NODE_OPTIONS"));
         Ok(command)
     }
 
-    fn preload(&self) -> Option<PathBuf> {
-        find_preload(&self.directory.canonicalize().ok()?, &env::current_exe().unwrap_or_default())
+    /// `npx` and a virtual environment put a folder of the first release into `PATH`.
+    fn follow_path(&self, path: &OsStr, directory: &Path) -> Option<OsString> {
+        let follow = |entry: PathBuf| {
+            let moved = entry.strip_prefix(&self.first).ok().map(|rest| directory.join(rest));
+            moved.filter(|moved| moved.is_dir()).unwrap_or(entry)
+        };
+        env::join_paths(env::split_paths(path).map(follow)).ok()
+    }
+
+    fn source(&self) -> MutexGuard<'_, Source> {
+        self.source.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Prefers the application's packages to those that npm or `cargo xtask install` has installed with this `program`.
-fn find_preload(directory: &Path, program: &Path) -> Option<PathBuf> {
-    let among_packages = |from: &Path| {
-        // pnpm shows the dependencies of a package only from that package's real directory.
-        resolve(from, PRELOAD).or_else(|| resolve(&resolve(from, COMMAND_PACKAGE)?.canonicalize().ok()?, PRELOAD))
-    };
-    among_packages(directory).or_else(|| {
-        if program.iter().any(|name| name == "node_modules") {
-            return among_packages(program);
-        }
-        Some(program.parent()?.parent()?.join("lib/starling").join(PRELOAD)).filter(|file| file.is_file())
-    })
-}
-
-/// Searches upwards, as Node.js does.
-fn resolve(from: &Path, path: &str) -> Option<PathBuf> {
-    from.ancestors().map(|folder| folder.join(path)).find(|found| found.exists())
+fn is_of_manager(name: &OsStr) -> bool {
+    MANAGER_VARIABLES.iter().any(|known| name == *known)
 }
 
 /// The address at which a process on this machine reaches the admin port.
-fn admin_address(config: &NodeConfig) -> SocketAddr {
+pub(super) fn admin_address(config: &NodeConfig) -> SocketAddr {
     let listener = config.server.admin_listen;
     if listener.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, listener.port()).into() } else { listener }
 }
@@ -117,14 +161,6 @@ fn worker_key(config: &NodeConfig) -> anyhow::Result<String> {
     let row = rows.iter().find(|row| row.role == KeyRole::Worker);
     let row = row.context("the application needs a key: add one with the role \"worker\" to [[admin.keys]]")?;
     Ok(String::from_utf8(read_api_key(&row.key_file).map_err(|why| anyhow!(why))?)?)
-}
-
-/// The preload comes first, so that it also sees what the user's own preloads load.
-fn node_options(preload: &Path, existing: Option<OsString>) -> OsString {
-    let quoted = preload.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
-    let mut options = OsString::from(format!("--require \"{quoted}\" "));
-    options.push(existing.unwrap_or_default());
-    options
 }
 
 /// Gunicorn has no variable for its host, and with `PORT` it would listen on every interface.
@@ -145,11 +181,5 @@ mod tests {
         let options = |existing: &str| gunicorn_options((Ipv6Addr::LOCALHOST, 8).into(), Some(existing.into()));
         assert_eq!(options("--backlog 9"), "--backlog 9 --bind [::1]:8");
         assert_eq!([options("-b :7"), options("--bind=:7")], ["-b :7", "--bind=:7"]);
-    }
-
-    #[test]
-    fn the_preload_is_quoted_and_keeps_the_options_of_the_user() {
-        let options = node_options(Path::new(r#"/my "app"/a\b.js"#), Some("--trace-warnings".into()));
-        assert_eq!(options, r#"--require "/my \"app\"/a\\b.js" --trace-warnings"#);
     }
 }

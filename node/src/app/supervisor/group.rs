@@ -4,20 +4,65 @@
 //! also works after a SIGKILL, and keeps the group's id from being reused.
 
 use std::{
+    collections::BTreeSet,
+    convert::Infallible,
     io,
     process::{ExitStatus, Stdio},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
-use tokio::process::{Child, Command};
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, kill_process, kill_process_group, waitpid};
+use tokio::{
+    process::{Child, Command},
+    signal::unix::{SignalKind, signal},
+    task::spawn_blocking,
+};
 
-use crate::logging::log_limit::warn_limited;
+use crate::{logging::log_limit::warn_limited, platform};
 
 const GUARD: &str = "trap '' HUP INT TERM; read line; kill -KILL 0";
+
+/// The processes whose exit status a group still needs.
+static COMMANDS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+
+fn commands() -> MutexGuard<'static, BTreeSet<u32>> {
+    COMMANDS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// As process 1 of a container, waits for the orphans that it inherits. They would otherwise fill the process table.
+pub(super) async fn reap_orphans() -> io::Result<Infallible> {
+    if std::process::id() != 1 {
+        return std::future::pending().await;
+    }
+    let mut ended = signal(SignalKind::child())?;
+    loop {
+        let orphans = platform::ended_children().into_iter().filter(|pid| !commands().contains(pid));
+        for pid in orphans.filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
+            // A failure means that it is gone.
+            let _ = waitpid(Some(pid), WaitOptions::NOHANG);
+        }
+        ended.recv().await;
+    }
+}
+
+/// The processes of a group, for reading their state.
+#[derive(Clone, Copy)]
+pub(super) struct Processes(Pid);
+
+impl Processes {
+    /// Calls `read` with their ids, on a thread that may block.
+    pub(super) async fn inspect<T: Default + Send + 'static>(
+        self,
+        read: impl FnOnce(&[u32]) -> T + Send + 'static,
+    ) -> T {
+        spawn_blocking(move || read(&platform::group_members(self.0.as_raw_pid()))).await.unwrap_or_default()
+    }
+}
 
 /// Dropping a group kills all its processes.
 pub(super) struct Group {
     id: Pid,
+    pid: u32,
     child: Child,
     _guard: Option<Child>,
 }
@@ -32,12 +77,18 @@ impl Group {
         let leader = guard.as_ref().ok().and_then(pid_of);
         let child = command.process_group(Pid::as_raw(leader)).spawn()?;
         let id = leader.or_else(|| pid_of(&child)).ok_or_else(|| io::Error::other("the process has no id"))?;
-        Ok(Group { id, child, _guard: guard.ok() })
+        let pid = child.id().unwrap_or_default();
+        commands().insert(pid);
+        Ok(Group { id, pid, child, _guard: guard.ok() })
     }
 
-    /// The id of the command's own process, while that runs.
-    pub(super) fn pid(&self) -> Option<u32> {
-        self.child.id()
+    /// The id of the command's own process.
+    pub(super) fn pid(&self) -> u32 {
+        self.pid
+    }
+
+    pub(super) fn processes(&self) -> Processes {
+        Processes(self.id)
     }
 
     /// Completes when the command's own process has exited. Cancel safe.
@@ -60,6 +111,7 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
+        commands().remove(&self.pid);
     }
 }
 

@@ -1,160 +1,112 @@
-//! One run of the application's command: its start, whether it serves, and its graceful stop.
+//! One run of the application's command: its start and its graceful stop.
 //!
-//! Invariant: an instance gets a signal only after its workers have closed and its HTTP responses have ended, or after
-//! the time for that. A handler that exits at once therefore cuts nothing short.
+//! Invariants:
+//! - An instance gets its signal only after its handlers and its HTTP responses have ended, or after the time for that.
+//! - A plain process then still has its clients, as on a stock server. The clients of any other have left.
 
-use std::{io, process::ExitStatus, sync::Arc, time::Duration};
+use std::{future::pending, io, process::ExitStatus, time::Duration};
 
 use anyhow::Context as _;
 use rustix::process::Signal;
-use tokio::{
-    net::TcpStream,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use super::{
-    adoption::adopt,
-    control::{Control, Members},
+    claims,
+    control::Control,
     environment::Environment,
-    group::Group,
+    exclusive::Holdings,
+    group::{Group, Processes},
+    input::Input,
+    members::Drain,
     output::Output,
     signals::Signals,
+    workers::Workers,
 };
-use crate::{
-    config::Launch,
-    state::{NodeState, shutdown::Urgency},
-    worker::link::Link,
-};
+use crate::{shard::context::Context, state::shutdown::Urgency};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the workers may take to close, and their HTTP responses to end.
+/// How long the workers may take to close. In a reload, HTTP responses have as long.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long HTTP responses delay the signal while no other process serves.
+const RESPONSES_BEFORE_SIGNAL: Duration = Duration::from_secs(2);
+/// How long they continue after it. A server that waits for an endless one can then still exit within Docker's 10 s.
+const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(5);
+/// How long a plain process keeps its clients after its signal, and how long a hung one has to wake up.
+const FAREWELL: Duration = Duration::from_secs(2);
 /// How long the processes may take to exit after their signal.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long killed processes may take to end. One that has left the group can keep the output open for ever.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a new process does not serve.
-pub(super) struct Failure {
-    pub(super) reason: String,
-    pub(super) output: String,
+/// Why an instance stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// Its successor serves.
+    Reload,
+    /// Its successor starts afterwards.
+    Restart,
+    Shutdown,
+    /// It has failed to replace its predecessor, which serves.
+    Discard,
 }
 
-impl Failure {
-    pub(super) fn stopping() -> Failure {
-        Failure { reason: "the node is shutting down".to_owned(), output: String::new() }
+impl Occasion {
+    /// The time over which the clients move to other processes.
+    pub(super) fn window(self) -> Duration {
+        Duration::from_secs(match self {
+            Occasion::Reload => 5,
+            Occasion::Restart | Occasion::Shutdown => 1,
+            Occasion::Discard => 0,
+        })
+    }
+
+    fn responses(self) -> Duration {
+        if self == Occasion::Reload { DRAIN_TIMEOUT } else { RESPONSES_BEFORE_SIGNAL }
     }
 }
 
 /// What all instances share.
 pub(super) struct Launcher<'a> {
-    node: &'a NodeState,
-    environment: Environment,
+    node: &'a Context,
+    environment: &'a Environment,
     control: &'a Control,
     signals: &'a Signals,
+    input: Input,
 }
 
 impl<'a> Launcher<'a> {
     pub(super) fn new(
-        node: &'a NodeState,
-        launch: Launch,
+        node: &'a Context,
+        environment: &'a Environment,
         control: &'a Control,
         signals: &'a Signals,
     ) -> io::Result<Launcher<'a>> {
-        Ok(Launcher { node, environment: Environment::new(launch)?, control, signals })
+        Ok(Launcher { node, environment, control, signals, input: Input::open(environment.processes())? })
     }
 
-    /// Shuts the node down, and with it the other processes.
-    pub(super) fn give_up(&self) {
-        self.node.shutdown.request(Urgency::Paced, "the application did not start");
+    pub(super) fn node(&self) -> &'a Context {
+        self.node
     }
 
-    /// Where clients reach the application.
-    pub(super) fn url(&self) -> String {
-        let server = &self.node.settings().config.server;
-        format!("http{}://{}", if server.tls.cert.is_some() { "s" } else { "" }, server.listen)
+    pub(super) fn environment(&self) -> &'a Environment {
+        self.environment
     }
 
-    pub(super) fn start(&self) -> anyhow::Result<Instance<'a>> {
+    /// Starts the process of the slot with this number.
+    pub(super) fn start(&self, slot: u16) -> anyhow::Result<Instance<'a>> {
         let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open()?);
-        let mut command = self.environment.command(&self.node.settings().config, &control)?;
-        command.envs(super::claims::variables(self.node)).stdout(stdout).stderr(stderr);
+        let mut command = self.environment.command(&self.node.settings().config, &control, slot)?;
+        command.envs(claims::variables(self.node));
+        command.stdin(self.input.connect()?).stdout(stdout).stderr(stderr);
         let group =
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;
-        let (pid, workers) = (group.pid().unwrap_or_default(), Workers { node: self.node, members });
-        Ok(Instance { pid, group, output, workers, signals: self.signals })
-    }
-}
-
-/// The workers of an instance, as the node sees them.
-#[derive(Clone)]
-pub(super) struct Workers<'a> {
-    node: &'a NodeState,
-    members: Arc<Members>,
-}
-
-impl Workers<'_> {
-    /// Completes when a worker takes clients and HTTP requests.
-    pub(super) async fn until_serving(&self) {
-        while self.obstacle().await.is_some() {
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// What keeps the instance from serving.
-    pub(super) async fn obstacle(&self) -> Option<String> {
-        if self.members.all().is_empty() {
-            let text = "it has no Socket.IO server that listens (a Python or a bundled application must call the worker package)";
-            return Some(text.to_owned());
-        }
-        let mut obstacle = "its worker has not linked to the node".to_owned();
-        for link in self.links() {
-            obstacle = self.obstacle_of(&link).await?;
-        }
-        Some(obstacle)
-    }
-
-    async fn obstacle_of(&self, link: &Link) -> Option<String> {
-        if link.is_starting() || !link.is_open() {
-            return Some("its worker is not ready; does its HTTP server listen, on the port in PORT?".to_owned());
-        }
-        if !link.is_serving() {
-            return Some("its Socket.IO server has no middleware or handlers".to_owned());
-        }
-        let address = link.http_address().filter(|_| self.node.settings().config.workers.serve_http)?;
-        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-        (!matches!(connected, Ok(Ok(_)))).then(|| format!("nothing listens on {address}: use the port in PORT"))
-    }
-
-    /// Makes the node use this instance's options again, after those of a failed successor.
-    pub(super) fn restore_options(&self) {
-        if let Some((_, member)) = self.members.all().pop_first() {
-            adopt(self.node, &member.options);
-        }
-    }
-
-    fn links(&self) -> Vec<Arc<Link>> {
-        let (members, mut links) = (self.members.all(), self.node.workers.links());
-        links.retain(|link| members.contains_key(&link.hello().id));
-        links
-    }
-
-    async fn drain(&self, window: Duration) {
-        let links = self.links();
-        // An application that runs as one process may keep shared state in memory, so its clients move together.
-        let all = self.node.workers.links().iter().filter(|link| link.is_open() && link.is_serving()).count();
-        let is_single = all <= links.len() + 1 && !links.iter().any(|link| link.hello().resume);
-        self.members.drain(if is_single { Duration::ZERO } else { window });
-        self.members.until_all(|member| member.drained).await;
-        while links.iter().any(|link| link.page_requests().get() > 0) {
-            sleep(POLL_INTERVAL).await;
-        }
+        let (pid, workers) = (group.pid(), Workers::new(self.node, members));
+        Ok(Instance { node: self.node, pid, group, output, workers, signals: self.signals })
     }
 }
 
 /// Dropping an instance kills its processes.
 pub(super) struct Instance<'a> {
+    node: &'a Context,
     pid: u32,
     group: Group,
     output: Output,
@@ -171,8 +123,16 @@ impl<'a> Instance<'a> {
         self.workers.clone()
     }
 
-    pub(super) fn output(&self) -> String {
-        self.output.tail()
+    pub(super) fn processes(&self) -> Processes {
+        self.group.processes()
+    }
+
+    pub(super) fn output(&self) -> &Output {
+        &self.output
+    }
+
+    pub(super) async fn holdings(&self) -> Holdings {
+        Holdings::of(self.processes(), &self.workers).await
     }
 
     /// Completes with a description when the command has exited. Cancel safe.
@@ -180,20 +140,71 @@ impl<'a> Instance<'a> {
         self.group.exited().await.as_ref().map_or_else(ToString::to_string, ExitStatus::to_string)
     }
 
-    /// Moves the clients away within `window`, and ends the processes. Returns their last output.
-    pub(super) async fn stop(mut self, window: Duration) -> String {
-        if timeout(DRAIN_TIMEOUT, self.workers.drain(window)).await.is_err() {
-            tracing::warn!(pid = self.pid, "no longer waiting for the application's clients and HTTP responses");
+    /// Ends the processes gracefully. Returns their last output.
+    pub(super) async fn stop(self, occasion: Occasion) -> String {
+        let is_settled = self.settle(occasion).await;
+        self.finish(occasion, is_settled).await
+    }
+
+    /// The first part of a stop, after which the instance can still go on. Returns whether the signal is due.
+    pub(super) async fn settle(&self, occasion: Occasion) -> bool {
+        if !self.workers.is_plain() {
+            return false;
         }
-        if timeout(EXIT_TIMEOUT, self.terminate()).await.is_err() {
-            tracing::warn!(pid = self.pid, "the application did not exit after its signal; killing it");
+        // In a shutdown no other process could serve a request.
+        self.workers.pause(occasion != Occasion::Shutdown);
+        let needs_handler = matches!(occasion, Occasion::Reload | Occasion::Discard);
+        timeout(DRAIN_TIMEOUT, self.workers.settle(occasion.responses(), needs_handler)).await.unwrap_or(true)
+    }
+
+    /// The rest of a stop, given the result of [`Instance::settle`].
+    pub(super) async fn finish(mut self, occasion: Occasion, is_settled: bool) -> String {
+        let (workers, pid, grace) = (self.workers(), self.pid, self.node.settings().config.drain.grace);
+        let links = workers.links();
+        if !is_settled {
+            self.drain(occasion).await;
+        }
+        let has_replied = || workers.members().all().values().any(|member| member.drained);
+        let was_hung = !is_settled && workers.is_hung();
+        let hung = async {
+            sleep(FAREWELL).await;
+            if is_settled {
+                workers.members().drain(Drain { window: Duration::ZERO, responses: Duration::ZERO });
+            }
+            if !(was_hung && workers.is_hung()) || has_replied() {
+                pending::<()>().await;
+            }
+        };
+        let overdue = async {
+            sleep(RESPONSES_AFTER_SIGNAL.max(grace)).await;
+            links.iter().for_each(|link| link.pages_cut().cancel());
+            sleep(EXIT_TIMEOUT - RESPONSES_AFTER_SIGNAL).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.terminate() => {}
+            () = hung => tracing::warn!(pid, "the application does not respond; killing it"),
+            () = overdue => tracing::warn!(pid, "the application did not exit after its signal; killing it"),
         }
         self.kill().await
     }
 
+    async fn drain(&self, occasion: Occasion) {
+        let shutdown = async {
+            self.node.shutdown.reaches(Urgency::Paced).await;
+            sleep(RESPONSES_BEFORE_SIGNAL).await;
+        };
+        tokio::select! {
+            () = self.workers.drain(occasion.window(), occasion.responses()) => return,
+            () = sleep(DRAIN_TIMEOUT) => {}
+            () = shutdown, if occasion == Occasion::Reload => {}
+        }
+        tracing::warn!(pid = self.pid, "no longer waiting for the application's clients and HTTP responses");
+    }
+
     /// A launcher such as npm passes a signal on, so its child would get two if the whole group got the first one.
     async fn terminate(&mut self) {
-        let (signal, members) = (self.signals.for_application(), &self.workers.members);
+        let (signal, members) = (self.signals.for_application(), self.workers.members());
         let mut pids: Vec<u32> = members.all().values().filter_map(|member| member.pid).collect();
         pids.retain(|pid| self.group.signal_member(*pid, signal));
         members.until_all(|member| member.pid.is_none_or(|pid| !pids.contains(&pid))).await;

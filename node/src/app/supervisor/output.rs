@@ -11,8 +11,10 @@ use std::{
 use tokio::sync::watch;
 
 const TAIL_BYTES: usize = 16 * 1024;
+const LINE_CHARS: usize = 200;
 
 /// The standard output and the standard error of one process.
+#[derive(Clone)]
 pub(super) struct Output(watch::Receiver<VecDeque<u8>>);
 
 impl Output {
@@ -25,6 +27,11 @@ impl Output {
     /// Completes when every process that has the pipes has ended, and its output has been passed on.
     pub(super) async fn ended(&mut self) {
         while self.0.changed().await.is_ok() {}
+    }
+
+    /// The start of the last line that is not blank.
+    pub(super) fn last_line(&self) -> Option<String> {
+        Some(self.tail().trim_end().lines().next_back()?.chars().take(LINE_CHARS).collect())
     }
 
     pub(super) fn tail(&self) -> String {

@@ -1,125 +1,125 @@
-//! Keeps one process of the application running: restarts it after a crash, and replaces it in a reload.
+//! Keeps one process of the application running: watches it, and restarts it after a crash or a long hang.
 //!
-//! Invariants:
-//! - Unless a reload stops it first, an old process is stopped only after its successor has served for `PROBATION`.
-//! - A command that exits before it has ever served is not restarted, because it is most likely wrong.
+//! Invariant: a command that exits before it has ever served is not restarted, because it is most likely wrong.
 
-use std::{future::pending, pin::pin, time::Duration};
+use std::{future::pending, time::Duration};
 
 use anyhow::bail;
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::{Instant, sleep, sleep_until, timeout},
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    exclusive::Holdings,
+    instance::{Instance, Launcher, Occasion},
+    preload,
+    vitals::{State, Troubles, Vitals},
+    workers::POLL_INTERVAL,
 };
-use tokio_util::sync::CancellationToken;
 
-use super::instance::{Failure, Instance, Launcher};
-use crate::state::reloads::ReloadOptions;
+/// A process that does not serve is reported after this time, and again whenever the reason has changed.
+const SLOW_START: Duration = Duration::from_secs(5);
+/// What a process holds after it has served for this long belongs to its start.
+pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The pause before a restart doubles from the first value to the second.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// A process that has run for this long is restarted after the shortest pause.
-const STABLE_AFTER: Duration = Duration::from_secs(30);
-/// A process that does not serve after this time is reported.
-const SLOW_START: Duration = Duration::from_secs(10);
-/// Many applications fail just after they listen, at their first connection to a database.
-const PROBATION: Duration = Duration::from_secs(1);
-/// The time over which clients move to other processes, and that for a process that has no successor yet.
-const WINDOW: Duration = Duration::from_secs(5);
-const SHORT_WINDOW: Duration = Duration::from_secs(1);
-
-/// A request to replace a slot's process.
-pub(super) struct Replacement {
-    pub(super) options: ReloadOptions,
-    pub(super) done: oneshot::Sender<Result<(), Failure>>,
+/// What a slot knows about its present process.
+#[derive(Default)]
+struct Findings {
+    serves: bool,
+    reported: Option<String>,
+    holdings: Option<Holdings>,
 }
 
 pub(super) struct Slot<'a> {
+    number: u16,
     launcher: &'a Launcher<'a>,
-    stop: &'a CancellationToken,
+    troubles: &'a Troubles,
     current: Option<Instance<'a>>,
-    /// When the current process started, or else when the next one does.
-    start: Instant,
-    backoff: Duration,
-    is_serving: bool,
+    findings: Findings,
+    vitals: Vitals,
+    /// When a slow start is next reported or, without a process, when the next one starts.
+    due: Instant,
     has_served: bool,
 }
 
 /// What happens to the process of a slot.
-enum Change {
+pub(super) enum Change {
     StartDue,
-    Serves,
+    CheckDue,
     Exited(String),
 }
 
 impl<'a> Slot<'a> {
-    pub(super) fn new(launcher: &'a Launcher<'a>, stop: &'a CancellationToken) -> Slot<'a> {
-        let (start, backoff) = (Instant::now(), BACKOFF_MIN);
-        Slot { launcher, stop, current: None, start, backoff, is_serving: false, has_served: false }
+    pub(super) fn new(number: u16, launcher: &'a Launcher<'a>, troubles: &'a Troubles) -> Slot<'a> {
+        let (due, findings) = (Instant::now(), Findings::default());
+        let vitals = Vitals::new(State::New, due);
+        Slot { number, launcher, troubles, current: None, findings, vitals, due, has_served: false }
     }
 
-    /// Runs until `stop` is cancelled and the process has stopped.
-    ///
-    /// # Errors
-    /// The first process could not be started, or exited before it served. The node then shuts down.
-    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Replacement>) -> anyhow::Result<()> {
-        let stop = self.stop;
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => break,
-                change = self.next_change() => self.apply(change).await.inspect_err(|_| self.launcher.give_up())?,
-                Some(Replacement { options, done }) = requests.recv() => {
-                    let _ = done.send(self.replace(options).await);
-                }
-            }
+    pub(super) fn launcher(&self) -> &'a Launcher<'a> {
+        self.launcher
+    }
+
+    pub(super) fn current(&self) -> Option<&Instance<'a>> {
+        self.current.as_ref()
+    }
+
+    /// What the process held shortly after its start.
+    pub(super) fn first_holdings(&self) -> Option<&Holdings> {
+        self.findings.holdings.as_ref()
+    }
+
+    /// Starts a process, which is not yet that of the slot.
+    pub(super) fn start(&self) -> anyhow::Result<Instance<'a>> {
+        self.launcher.start(self.number)
+    }
+
+    /// Makes `new` the process of the slot, and returns the previous one.
+    pub(super) async fn replace(&mut self, new: Instance<'a>) -> Option<Instance<'a>> {
+        let old = self.set_current(new);
+        self.vitals = Vitals::new(State::New, Instant::now());
+        self.check().await;
+        old
+    }
+
+    pub(super) async fn stop(&mut self, occasion: Occasion) {
+        if let Some(instance) = self.current.take() {
+            instance.stop(occasion).await;
         }
-        drop(requests);
-        if let Some(instance) = self.current {
-            instance.stop(WINDOW).await;
-        }
-        Ok(())
+        self.due = Instant::now();
     }
 
     /// Cancel safe.
-    async fn next_change(&mut self) -> Change {
+    pub(super) async fn next_change(&mut self) -> Change {
         let Some(instance) = &mut self.current else {
-            sleep_until(self.start).await;
-            return Change::StartDue;
-        };
-        let (workers, pid, is_serving) = (instance.workers(), instance.pid(), self.is_serving);
-        let serves = async {
-            if is_serving {
+            // Some managers send their signal to the application too.
+            if !self.launcher.node().shutdown.is_accepting() {
                 return pending().await;
             }
-            if timeout(SLOW_START, workers.until_serving()).await.is_err()
-                && let Some(reason) = workers.obstacle().await
-            {
-                tracing::warn!(pid, reason, "the application does not serve yet");
-                workers.until_serving().await;
-            }
+            sleep_until(self.due.min(Instant::now() + WATCH_INTERVAL)).await;
+            return if Instant::now() >= self.due { Change::StartDue } else { Change::CheckDue };
         };
         tokio::select! {
             status = instance.exited() => Change::Exited(status),
-            () = serves => Change::Serves,
+            () = sleep(if self.findings.serves { WATCH_INTERVAL } else { POLL_INTERVAL }) => Change::CheckDue,
         }
     }
 
-    async fn apply(&mut self, change: Change) -> anyhow::Result<()> {
+    /// # Errors
+    /// The first process could not be started, or exited before it served.
+    pub(super) async fn apply(&mut self, change: Change) -> anyhow::Result<()> {
         match change {
-            Change::StartDue => match self.launcher.start() {
-                Ok(instance) => (self.current, self.start, self.is_serving) = (Some(instance), Instant::now(), false),
+            Change::StartDue => match self.start() {
+                Ok(instance) => drop(self.set_current(instance)),
                 Err(error) if self.has_served => self.back_off(&format!("{error:#}")),
                 Err(error) => return Err(error),
             },
-            Change::Serves => self.note_serving(),
+            Change::CheckDue => self.check().await,
             Change::Exited(status) => {
-                if let Some(instance) = self.current.take() {
-                    instance.kill().await;
-                }
+                let Some(instance) = self.current.take() else { return Ok(()) };
+                let output = instance.kill().await;
                 if !self.has_served {
-                    bail!("the application ended before it served ({status})");
+                    let hint = preload::hint_after_exit(&output, self.launcher.node().settings().config.server.listen);
+                    bail!("the application ended before it served ({status}){hint}");
                 }
                 self.back_off(&status);
             }
@@ -127,77 +127,58 @@ impl<'a> Slot<'a> {
         Ok(())
     }
 
-    fn note_serving(&mut self) {
-        (self.is_serving, self.has_served) = (true, true);
-        let pid = self.current.as_ref().map(Instance::pid);
-        tracing::info!(pid, url = %self.launcher.url(), "the application serves");
+    fn set_current(&mut self, instance: Instance<'a>) -> Option<Instance<'a>> {
+        (self.findings, self.due) = (Findings::default(), Instant::now() + SLOW_START);
+        self.current.replace(instance)
     }
 
     fn back_off(&mut self, reason: &str) {
-        if self.start.elapsed() >= STABLE_AFTER {
-            self.backoff = BACKOFF_MIN;
-        }
-        tracing::error!(reason, pause = ?self.backoff, "the application has ended; starting it again");
-        self.start = Instant::now() + self.backoff;
-        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        let pause = self.vitals.note_crash(Instant::now());
+        tracing::error!(reason, ?pause, "the application has ended; starting it again");
+        self.due = Instant::now() + pause;
     }
 
-    async fn replace(&mut self, options: ReloadOptions) -> Result<(), Failure> {
-        if let Some(old) = self.current.take_if(|_| options.stop_first) {
-            old.stop(SHORT_WINDOW).await;
+    async fn check(&mut self) {
+        let (node, workers) = (self.launcher.node(), self.current.as_ref().map(Instance::workers));
+        if !self.findings.serves {
+            self.check_start().await;
         }
-        let started = self.launcher.start();
-        let mut new = started.map_err(|error| Failure { reason: format!("{error:#}"), output: String::new() })?;
-        if let Err(reason) = self.probe(&mut new, options.timeout).await {
-            let output = new.stop(Duration::ZERO).await;
-            self.current.iter().for_each(|old| old.workers().restore_options());
-            let old = if self.current.is_some() { "; the old one keeps running" } else { "" };
-            return Err(Failure { reason: format!("{reason}{old}"), output });
-        }
-        let old = self.current.replace(new);
-        (self.start, self.backoff) = (Instant::now(), BACKOFF_MIN);
-        self.note_serving();
-        let Some(old) = old else { return Ok(()) };
-        self.retire(old).await
-    }
-
-    /// Waits until a new process has served for `PROBATION`.
-    async fn probe(&self, new: &mut Instance<'a>, limit: Duration) -> Result<(), String> {
-        let workers = new.workers();
-        let serves = async {
-            let _ = timeout(limit, workers.until_serving()).await;
-            if workers.obstacle().await.is_none() {
-                sleep(PROBATION).await;
-            }
-            let late = |why| format!("the new process does not serve within {} s: {why}", limit.as_secs());
-            let Some(why) = workers.obstacle().await else { return Ok(()) };
-            // A crash ends the link a moment before the exit is reported, and is the better explanation.
-            sleep(BACKOFF_MIN).await;
-            Err(late(why))
+        let state = match workers {
+            Some(workers) if workers.is_hung() => State::Hung,
+            Some(workers) if self.findings.serves && !workers.links().is_empty() => State::Serving,
+            Some(workers) if workers.serves_only_pages() => State::Serving,
+            Some(_) | None => State::Down,
         };
-        tokio::select! {
-            biased;
-            status = new.exited() => Err(format!("the new process ended ({status})")),
-            () = self.stop.cancelled() => Err(Failure::stopping().reason),
-            result = serves => result,
+        let now = Instant::now();
+        self.vitals.observe(state, now);
+        self.troubles.report(node, self.number, &self.vitals);
+        let Some(instance) = &self.current else { return };
+        if self.findings.holdings.is_none() && self.vitals.has_been(State::Serving, STARTED_AFTER, now) {
+            (self.findings.holdings, self.has_served) = (Some(instance.holdings().await), true);
+        }
+        if self.vitals.has_hung_too_long(now) && !node.settings().config.development {
+            self.stop(Occasion::Restart).await;
+            self.back_off("it has not responded for five minutes");
         }
     }
 
-    /// Stops the old process. Its successor is restarted if it crashes meanwhile, and the reload then fails.
-    async fn retire(&mut self, old: Instance<'a>) -> Result<(), Failure> {
-        let (mut stopped, mut result) = (pin!(old.stop(WINDOW)), Ok(()));
-        loop {
-            let change = tokio::select! {
-                biased;
-                change = self.next_change() => change,
-                _ = &mut stopped => return result,
-            };
-            if let (Change::Exited(status), Some(new), Ok(())) = (&change, &self.current, &result) {
-                let reason = format!("the new process ended after it had replaced the old one ({status})");
-                result = Err(Failure { reason, output: new.output() });
-            }
-            // This cannot fail, because the slot has served.
-            let _ = self.apply(change).await;
+    async fn check_start(&mut self) {
+        let Some(instance) = &self.current else { return };
+        let (pid, workers) = (instance.pid(), instance.workers());
+        let Some(obstacle) = workers.obstacle().await else {
+            (self.findings.serves, self.has_served) = (true, true);
+            let server = &self.launcher.node().settings().config.server;
+            let url = format!("http{}://{}", if server.tls.cert.is_some() { "s" } else { "" }, server.listen);
+            return tracing::info!(pid, %url, "the application serves");
+        };
+        if Instant::now() < self.due {
+            return;
+        }
+        self.due = Instant::now() + SLOW_START;
+        let reason = preload::explain(obstacle, instance.processes(), &workers).await;
+        if self.findings.reported.as_ref() != Some(&reason) {
+            tracing::warn!(pid, reason, pages = workers.serves_only_pages(), "the application does not serve yet");
+            self.findings.reported = Some(reason);
         }
     }
 }

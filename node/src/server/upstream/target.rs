@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - A request is offered again only after a failed connect, so none that may have had an effect is repeated.
-//! - Requests wait only during the first `server.upstream_wait` of an outage. Later ones fail at once.
+//! - Requests wait only during the first `server.upstream_wait` of an outage, or for as long as `starling restart` runs.
+//!   Later ones fail at once.
 //! - A worker is reached only at the address from which it has linked, and never at one of this node's own ports.
 
 use std::{
@@ -14,10 +15,14 @@ use std::{
 
 use http::{Request, Response, Uri, request::Parts};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use tokio::time::sleep;
 
-use super::{Open, headers::add_peer, upload::SharedUpload};
+use super::{
+    Open,
+    download::{CUT, Download},
+    headers::add_peer,
+    upload::SharedUpload,
+};
 use crate::{
     config::Server,
     logging::log_limit::warn_limited,
@@ -51,7 +56,7 @@ pub(super) struct Target {
 }
 
 /// A response, and its unit of the worker's open requests.
-pub(super) type Delivered = (Response<Incoming>, Option<Open>);
+pub(super) type Delivered = (Response<Download>, Option<Open>);
 
 /// The server that gets a request.
 struct Choice {
@@ -92,10 +97,15 @@ impl Target {
                     add_peer(request.headers_mut(), visitor, token);
                 }
                 let open = link.as_ref().map(|link| Open::count(link.page_requests()));
-                match self.client.send(&origin, request).await {
+                let (sending, cut) = (self.client.send(&origin, request), link.as_deref().map(Link::pages_cut));
+                let sent = match cut {
+                    Some(cut) => cut.run_until_cancelled(sending).await.ok_or(CUT)?,
+                    None => sending.await,
+                };
+                match sent {
                     Ok(response) => {
                         self.outage.set(None);
-                        return Ok((response, open));
+                        return Ok((response.map(|body| Download::new(body, cut)), open));
                     }
                     Err(error @ HttpError::Unreachable(_)) => reason = error.to_string(),
                     Err(error) => return Err(error.to_string()),
@@ -104,7 +114,8 @@ impl Target {
                 unreachable.push(link.id());
             }
             let now = clock::now();
-            if now >= deadline.min(self.note_failure(now) + wait) || node.shutdown.last_call().is_cancelled() {
+            let is_late = now >= deadline.min(self.note_failure(now) + wait) && !node.reloads.is_restarting();
+            if is_late || node.shutdown.last_call().is_cancelled() {
                 return Err(reason);
             }
             sleep(pause).await;

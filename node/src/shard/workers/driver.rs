@@ -58,6 +58,11 @@ impl<'a, G: LinkHost> Driver<'a, G> {
         match message {
             WorkerMessage::Linked(link) => self.link(link),
             WorkerMessage::Evict { socket, claim } => Restorer::new(self.gateway, self.now).evict(&socket, claim),
+            WorkerMessage::Evacuate(link, window) => {
+                if self.gateway.peers().is_linked(link.id()) {
+                    self.schedule(&link, Step::Shared(Shared::Stop(self.now + window)), None);
+                }
+            }
             WorkerMessage::Reviewed => self.review_workers(),
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::Batch(Batch { link, inputs, turn, lease, .. }) => {

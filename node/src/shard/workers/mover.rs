@@ -256,6 +256,7 @@ impl<G: MoveHost> Mover<'_, G> {
     /// Records that the new worker has refused the connection, and returns whether another worker can be tried.
     fn note_refusal(&mut self, key: ConnKey) -> bool {
         let (links, connections) = (self.gateway.peers().running(), self.gateway.connections_mut());
+        connections.get(key).inspect(|owned| owned.link.admissions().note_refused_move());
         let link = connections.get(key).filter(|owned| owned.route.is_none()).map(|owned| owned.link.id());
         let Some((link, plan)) = link.zip(connections.moves_mut().plan_mut(key)) else { return false };
         if !plan.refused_by.contains(&link) {

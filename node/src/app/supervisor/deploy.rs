@@ -1,0 +1,111 @@
+//! Performs the restarts and reloads that the admin port has requested.
+//!
+//! Invariants:
+//! - A restart starts no process before all have stopped. A reload replaces one after the other, and ends at a failure.
+//! - A failed reload leaves the directory and the variables as they were.
+
+use std::{convert::Infallible, sync::Arc};
+
+use futures_util::future::join_all;
+use tokio::sync::{Barrier, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    environment::Environment,
+    instance::Occasion,
+    replacement::{Failure, Replacement, STOPPING},
+    slot::Slot,
+    stragglers::Stragglers,
+};
+use crate::state::{
+    NodeState,
+    reloads::{ReloadOptions, Strategy},
+    shutdown::Urgency,
+};
+
+/// A request to replace a slot's process.
+pub(super) struct Request {
+    options: ReloadOptions,
+    /// Shared by the slots that are replaced together.
+    stopped: Arc<Barrier>,
+    done: oneshot::Sender<Result<(), Failure>>,
+}
+
+/// Runs a slot until `stop` is cancelled and its process has stopped.
+///
+/// # Errors
+/// The application did not start. The node then shuts down.
+pub(super) async fn run_slot<'a>(
+    mut slot: Slot<'a>,
+    mut requests: mpsc::Receiver<Request>,
+    stragglers: &Stragglers<'a>,
+    stop: &CancellationToken,
+) -> anyhow::Result<()> {
+    let shutdown = &slot.launcher().node().shutdown;
+    loop {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            change = slot.next_change() => {
+                slot.apply(change).await.inspect_err(|_| shutdown.request(Urgency::Paced, "the application did not start"))?;
+            }
+            Some(Request { options, stopped, done }) = requests.recv() => {
+                let replacement = Replacement::new(&mut slot, stragglers, options);
+                let _ = done.send(match options.strategy {
+                    Strategy::StartFirst => Box::pin(replacement.reload()).await,
+                    Strategy::StopFirst | Strategy::Restart => Box::pin(replacement.restart(&stopped)).await,
+                });
+            }
+        }
+    }
+    drop(requests);
+    tokio::join!(slot.stop(Occasion::Shutdown), stragglers.stop());
+    Ok(())
+}
+
+pub(super) async fn serve(node: &NodeState, environment: &Environment, slots: &[mpsc::Sender<Request>]) -> Infallible {
+    loop {
+        let (options, update) = node.reloads.requested().await;
+        let before = environment.update(update);
+        let directory = environment.folders().running;
+        node.reloads.update(|report| report.directory = directory.display().to_string());
+        let failure = replace_all(node, options, slots).await.err();
+        let command = if options.strategy == Strategy::Restart { "restart" } else { "reload" };
+        match &failure {
+            Some(failure) => tracing::error!(reason = failure.reason, "the {command} failed"),
+            None => tracing::info!(directory = %directory.display(), "the {command} is complete"),
+        }
+        if failure.is_some() && options.strategy == Strategy::StartFirst {
+            environment.restore(before);
+        }
+        node.reloads.update(|report| {
+            (report.running, report.progress) = (false, String::new());
+            if let Some(Failure { reason, output }) = failure {
+                (report.error, report.output) = (Some(reason), output);
+            }
+        });
+    }
+}
+
+async fn replace_all(node: &NodeState, options: ReloadOptions, slots: &[mpsc::Sender<Request>]) -> Result<(), Failure> {
+    for together in slots.chunks(if options.strategy == Strategy::Restart { slots.len() } else { 1 }) {
+        let stopped = Arc::new(Barrier::new(together.len()));
+        let replaced: Vec<_> = together.iter().map(|slot| replace(node, options, slot, stopped.clone())).collect();
+        join_all(replaced).await.into_iter().collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+async fn replace(
+    node: &NodeState,
+    options: ReloadOptions,
+    slot: &mpsc::Sender<Request>,
+    stopped: Arc<Barrier>,
+) -> Result<(), Failure> {
+    let (done, result) = oneshot::channel();
+    // A slot that has stopped drops `done`.
+    let _ = slot.send(Request { options, stopped, done }).await;
+    result.await.unwrap_or_else(|_| Err(Failure::new(STOPPING)))?;
+    node.reloads.update(|report| report.replaced += 1);
+    Ok(())
+}

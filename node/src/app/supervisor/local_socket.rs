@@ -1,0 +1,84 @@
+//! The Unix socket on which `restart` and `reload` find this application, and pass it a directory or variables.
+//!
+//! The supervisor sends a [`Description`] as a line of JSON. The command may then send an [`Update`] and close its side,
+//! and gets an [`UpdateReply`]. Its ticket applies the update in a request to the admin port.
+//!
+//! Invariant: only root and the node's own user can send an update. The admin port cannot distinguish local users.
+
+use std::{convert::Infallible, io, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use rustix::process::geteuid;
+use serde::Serialize;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{UnixListener, UnixStream},
+    time::{sleep, timeout},
+};
+
+use super::environment::{Environment, admin_address};
+use crate::{
+    logging::log_limit::warn_limited,
+    platform,
+    state::{
+        NodeState,
+        reloads::{Description, Update, UpdateReply},
+    },
+};
+
+const CONNECTIONS_MAX: usize = 16;
+const UPDATE_BYTES_MAX: u64 = 8 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) async fn serve(node: &NodeState, environment: &Environment) -> Infallible {
+    let listener = match bind() {
+        Ok(listener) => listener,
+        Err(error) => {
+            tracing::warn!(%error, "cannot open a Unix socket, so a deploy needs --port and cannot use --update-env");
+            return std::future::pending().await;
+        }
+    };
+    let mut connections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                Ok((stream, _)) => connections.push(timeout(TIMEOUT, respond(node, environment, stream))),
+                Err(error) => {
+                    warn_limited!(%error, "cannot accept the connection of a deploy command");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            },
+            // The command reports a failure.
+            Some(_) = connections.next() => {}
+        }
+    }
+}
+
+fn bind() -> anyhow::Result<UnixListener> {
+    let listener = platform::bind_local_socket(getrandom::u64()?)?;
+    listener.set_nonblocking(true)?;
+    Ok(UnixListener::from_std(listener)?)
+}
+
+async fn respond(node: &NodeState, environment: &Environment, mut stream: UnixStream) -> anyhow::Result<()> {
+    let settings = node.settings().clone();
+    let (port, admin) = (settings.config.server.listen.port(), admin_address(&settings.config));
+    send(&mut stream, &Description { port, admin, folders: environment.folders() }).await?;
+    if ![0, geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
+        return Ok(());
+    }
+    let mut bytes = Vec::new();
+    if (&mut stream).take(UPDATE_BYTES_MAX).read_to_end(&mut bytes).await? > 0 {
+        let update: Update = serde_json::from_slice(&bytes)?;
+        let reply = UpdateReply { ticket: getrandom::u64()?, removed: environment.removed_by(&update) };
+        node.reloads.offer(reply.ticket, update);
+        send(&mut stream, &reply).await?;
+    }
+    Ok(())
+}
+
+async fn send(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
+    let line = serde_json::to_string(message)? + "\n";
+    stream.write_all(line.as_bytes()).await
+}

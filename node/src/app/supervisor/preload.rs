@@ -1,0 +1,96 @@
+//! Loads the Node.js package into the application through `NODE_OPTIONS`, and finds out why that has not worked.
+
+use std::{
+    env,
+    ffi::OsString,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
+
+use tokio::process::Command;
+
+use super::{group::Processes, workers::Workers};
+use crate::platform;
+
+const PRELOAD: &str = "node_modules/starling-worker/dist/cjs/preload.js";
+/// The npm package with the `starling` command, which depends on the package with the preload.
+const COMMAND_PACKAGE: &str = "node_modules/starling-gateway";
+/// The commands that certainly start a Node.js application.
+const NODE_COMMANDS: [&str; 6] = ["node", "npm", "npx", "pnpm", "yarn", "tsx"];
+/// The variable with the preload's part of `NODE_OPTIONS`, from which the package restores it for child processes.
+const OWN_OPTIONS: &str = "STARLING_RUN_PRELOAD";
+const REPLACED: &str =
+    "a script has replaced NODE_OPTIONS, which loads Starling: write NODE_OPTIONS=\"$NODE_OPTIONS ...\" there";
+
+/// Adds the preload to the `existing` options of a command that runs in `directory`.
+pub(super) fn add(command: &mut Command, directory: &Path, existing: Option<OsString>) {
+    let program = Path::new(command.as_std().get_program());
+    if let Some(preload) = find_preload(directory, &env::current_exe().unwrap_or_default()) {
+        command.env("NODE_OPTIONS", node_options(&preload, existing)).env(OWN_OPTIONS, node_options(&preload, None));
+    } else if resolve(directory, ".pnp.cjs").is_some() {
+        tracing::warn!(
+            "Yarn PnP keeps the package starling-worker from being preloaded: install Starling outside the project, or \
+             set `nodeLinker: node-modules` in .yarnrc.yml"
+        );
+    } else if NODE_COMMANDS.iter().any(|name| program.ends_with(name)) {
+        tracing::warn!(
+            "the package starling-worker is missing or too old: install it in the application, unless it is bundled"
+        );
+    }
+}
+
+/// Returns `obstacle`, or its cause if a Node.js process has lost the preload.
+pub(super) async fn explain(obstacle: String, processes: Processes, workers: &Workers<'_>) -> String {
+    let is_lost = |pids: &[u32]| pids.iter().any(|pid| has_lost_preload(*pid) == Some(true));
+    if workers.members().all().is_empty() && processes.inspect(is_lost).await { REPLACED.to_owned() } else { obstacle }
+}
+
+fn has_lost_preload(pid: u32) -> Option<bool> {
+    let (program, options) = platform::program_and_variable(pid, "NODE_OPTIONS")?;
+    let (_, own) = platform::program_and_variable(pid, OWN_OPTIONS)?;
+    Some(program.ends_with("node") && !options.to_string_lossy().contains(own.to_string_lossy().trim()))
+}
+
+/// With the preload, no server fails to listen on the node's port.
+pub(super) fn hint_after_exit(output: &str, client_port: SocketAddr) -> String {
+    let is_refused = |line: &str| line.contains("EADDRINUSE") && line.ends_with(&format!(":{}", client_port.port()));
+    if output.lines().any(is_refused) { format!("; perhaps {REPLACED}") } else { String::new() }
+}
+
+/// Prefers the application's packages to those that npm or `cargo xtask install` has installed with this `program`.
+fn find_preload(directory: &Path, program: &Path) -> Option<PathBuf> {
+    let among_packages = |from: &Path| {
+        // pnpm shows the dependencies of a package only from that package's real directory.
+        resolve(from, PRELOAD).or_else(|| resolve(&resolve(from, COMMAND_PACKAGE)?.canonicalize().ok()?, PRELOAD))
+    };
+    among_packages(directory).or_else(|| {
+        if program.iter().any(|name| name == "node_modules") {
+            return among_packages(program);
+        }
+        Some(program.parent()?.parent()?.join("lib/starling").join(PRELOAD)).filter(|file| file.is_file())
+    })
+}
+
+/// Searches upwards, as Node.js does.
+fn resolve(from: &Path, path: &str) -> Option<PathBuf> {
+    from.ancestors().map(|folder| folder.join(path)).find(|found| found.exists())
+}
+
+/// The preload comes first, so that it also sees what the user's own preloads load.
+fn node_options(preload: &Path, existing: Option<OsString>) -> OsString {
+    let quoted = preload.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
+    let mut options = OsString::from(format!("--require \"{quoted}\" "));
+    options.push(existing.unwrap_or_default());
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_preload_is_quoted_and_keeps_the_options_of_the_user() {
+        let options = node_options(Path::new(r#"/my "app"/a\b.js"#), Some("--trace-warnings".into()));
+        assert_eq!(options, r#"--require "/my \"app\"/a\\b.js" --trace-warnings"#);
+    }
+}

@@ -1,0 +1,296 @@
+//! Replaces the process of one slot, in a restart or a reload.
+//!
+//! Invariants:
+//! - A reload stops the old process only after its successor has served for `PROBATION`. Until the old one is drained or
+//!   signalled, a failure returns the clients to it.
+//! - A process is never stopped merely because it is slow to start.
+
+use std::{pin::pin, time::Duration};
+
+use tokio::{
+    sync::Barrier,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    exclusive::Holdings,
+    group::Processes,
+    instance::{Instance, Occasion},
+    output::Output,
+    preload,
+    returns::{Decisions, Returns},
+    slot::{Change, STARTED_AFTER, Slot},
+    stragglers::Stragglers,
+    workers::{POLL_INTERVAL, Workers, until},
+};
+use crate::{
+    shard::context::Context,
+    state::{reloads::ReloadOptions, shutdown::Urgency},
+};
+
+/// Many applications fail just after they listen, at their first connection to a database.
+const PROBATION: Duration = Duration::from_secs(1);
+/// The same for a process that serves only pages, because its Socket.IO server usually follows.
+const PAGES_PROBATION: Duration = Duration::from_secs(5);
+/// A lock counts if it is held in so many samples. That of a database's transaction is not.
+const SAMPLES: usize = 8;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(125);
+pub(super) const STOPPING: &str = "the node is shutting down";
+
+/// Why a deploy has failed.
+pub(super) struct Failure {
+    pub(super) reason: String,
+    /// The last output of the new process.
+    pub(super) output: String,
+}
+
+impl Failure {
+    pub(super) fn new(reason: impl Into<String>) -> Failure {
+        Failure { reason: reason.into(), output: String::new() }
+    }
+}
+
+/// Why a new process does not take over.
+enum Fault {
+    /// It is still starting.
+    Late(String),
+    Failed(String),
+}
+
+/// What remains to be done for an old process that will be stopped.
+struct Handover {
+    is_settled: bool,
+    returns: Option<Returns>,
+}
+
+/// The view of a new instance, while the instance itself is watched for its exit.
+struct Candidate<'a> {
+    workers: Workers<'a>,
+    processes: Processes,
+    output: Output,
+}
+
+impl<'a> Candidate<'a> {
+    fn of(instance: &Instance<'a>) -> Candidate<'a> {
+        Candidate { workers: instance.workers(), processes: instance.processes(), output: instance.output().clone() }
+    }
+}
+
+pub(super) struct Replacement<'s, 'a> {
+    slot: &'s mut Slot<'a>,
+    stragglers: &'s Stragglers<'a>,
+    node: &'a Context,
+    options: ReloadOptions,
+}
+
+impl<'s, 'a> Replacement<'s, 'a> {
+    pub(super) fn new(slot: &'s mut Slot<'a>, stragglers: &'s Stragglers<'a>, options: ReloadOptions) -> Self {
+        Replacement { node: slot.launcher().node(), slot, stragglers, options }
+    }
+
+    /// Stops the old process, waits until the other slots at `stopped` have done so, and starts the new one.
+    pub(super) async fn restart(self, stopped: &Barrier) -> Result<(), Failure> {
+        let returns = self.slot.current().and_then(|old| self.returns(old, Decisions::default()));
+        self.progress("stopping the old process");
+        tokio::join!(self.slot.stop(Occasion::Restart), self.stragglers.stop());
+        tokio::select! {
+            biased;
+            () = self.node.shutdown.reaches(Urgency::Paced) => return Err(Failure::new(STOPPING)),
+            _ = stopped.wait() => {}
+        }
+        let mut new = self.start()?;
+        let candidate = Candidate::of(&new);
+        let serves = async {
+            self.probe(&candidate, true).await?;
+            let Some(returns) = returns else { return Ok(()) };
+            self.progress("waiting for clients to return");
+            returns.check(&candidate.workers, Duration::ZERO).await.map_err(Fault::Failed)
+        };
+        let result = self.while_running(&mut new, serves).await;
+        self.slot.replace(new).await;
+        let reason = match result {
+            Ok(()) => return Ok(()),
+            Err(Fault::Late(reason)) => format!("{reason}; it keeps starting"),
+            Err(Fault::Failed(reason)) => reason,
+        };
+        // The output of a process that has ended may still be in its pipes.
+        let mut output = candidate.output;
+        let _ = timeout(PROBATION, output.ended()).await;
+        Err(Failure { reason, output: output.tail() })
+    }
+
+    /// Starts the new process while the old one serves.
+    pub(super) async fn reload(mut self) -> Result<(), Failure> {
+        let Some(old) = self.slot.current() else { return self.restart(&Barrier::new(1)).await };
+        if self.stragglers.is_full() {
+            return Err(Failure::new(
+                "the processes of earlier reloads are still starting; `starling restart` stops them",
+            ));
+        }
+        let (holdings, old_workers) = (self.holdings(old).await?, old.workers());
+        let mut new = self.start()?;
+        let candidate = Candidate::of(&new);
+        let is_isolated = old_workers.is_plain() && old_workers.others() == 0;
+        for workers in [&old_workers, &candidate.workers] {
+            workers.members().isolate(is_isolated);
+        }
+        let takes_over = async {
+            self.probe(&candidate, old_workers.members().all().is_empty()).await?;
+            compare_ports(&holdings, &candidate).await?;
+            self.hand_over(old, &candidate.workers).await
+        };
+        let (result, survivor) = match self.while_running(&mut new, takes_over).await {
+            Ok(handover) => (self.retire(new, handover).await, candidate.workers),
+            Err(fault) => (Err(self.discard(new, &old_workers, fault).await), old_workers),
+        };
+        survivor.members().isolate(false);
+        result
+    }
+
+    fn start(&self) -> Result<Instance<'a>, Failure> {
+        self.slot.start().map_err(|error| Failure::new(format!("{error:#}")))
+    }
+
+    fn progress(&self, text: &str) {
+        self.node.reloads.update(|report| text.clone_into(&mut report.progress));
+    }
+
+    fn returns(&self, old: &Instance<'a>, before: Decisions) -> Option<Returns> {
+        Returns::expect(&old.workers(), before).filter(|_| !self.options.force)
+    }
+
+    /// Returns what the old process has held since its start. Fails if that is certainly exclusive.
+    async fn holdings(&self, old: &Instance<'a>) -> Result<Holdings, Failure> {
+        if self.options.force || old.workers().members().all().is_empty() {
+            return Ok(Holdings::default());
+        }
+        let (mut holdings, mut samples) = (old.holdings().await, 1);
+        while let Some(conflict) = holdings.conflict(self.slot.launcher().environment().processes()) {
+            if samples == SAMPLES {
+                return Err(Failure::new(cannot_run_twice(&conflict)));
+            }
+            sleep(SAMPLE_INTERVAL).await;
+            holdings.intersect(&old.holdings().await);
+            samples += 1;
+        }
+        self.slot.first_holdings().inspect(|first| holdings.intersect(first));
+        Ok(holdings)
+    }
+
+    /// Runs `work`, unless the new process or the node ends first.
+    async fn while_running<T>(
+        &self,
+        new: &mut Instance<'a>,
+        work: impl Future<Output = Result<T, Fault>>,
+    ) -> Result<T, Fault> {
+        tokio::select! {
+            biased;
+            status = new.exited() => Err(Fault::Failed(format!("the new process ended ({status})"))),
+            () = self.node.shutdown.reaches(Urgency::Paced) => Err(Fault::Failed(STOPPING.to_owned())),
+            result = work => result,
+        }
+    }
+
+    /// Waits until a new process has served for its probation.
+    async fn probe(&self, new: &Candidate<'a>, accepts_pages: bool) -> Result<(), Fault> {
+        let (deadline, mut pages_since) = (Instant::now() + self.options.timeout, None);
+        loop {
+            let output = new.output.last_line().map(|line| format!(", which has printed: {line}"));
+            self.progress(&format!("waiting for the new process{}", output.unwrap_or_default()));
+            let Some(obstacle) = new.workers.obstacle().await else {
+                sleep(PROBATION).await;
+                if new.workers.obstacle().await.is_none() {
+                    return Ok(());
+                }
+                continue;
+            };
+            let now = Instant::now();
+            pages_since = (accepts_pages && new.workers.serves_only_pages()).then(|| pages_since.unwrap_or(now));
+            if pages_since.is_some_and(|since| now >= deadline.min(since + PAGES_PROBATION)) {
+                self.node.reloads.update(|report| report.only_pages = true);
+                return Ok(());
+            }
+            if now >= deadline {
+                let why = preload::explain(obstacle, new.processes, &new.workers).await;
+                let limit = self.options.timeout.as_secs();
+                return Err(Fault::Late(format!("the new process does not serve within {limit} s: {why}")));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Takes the steps that can still be undone.
+    async fn hand_over(&self, old: &Instance<'a>, new: &Workers<'a>) -> Result<Handover, Fault> {
+        self.progress("waiting for the handlers and HTTP responses of the old process");
+        let is_settled = old.settle(Occasion::Reload).await;
+        let mut returns = self.returns(old, Decisions::of(new));
+        // The keys of `workers.route_by` must leave a worker on all nodes at once.
+        let can_return =
+            !is_settled && !old.workers().is_hung() && self.node.settings().config.workers.route_by.is_none();
+        if let Some(returns) = returns.take_if(|_| can_return) {
+            self.progress("waiting for clients to return");
+            returns.check(new, old.workers().evacuate(Occasion::Reload.window())).await.map_err(Fault::Failed)?;
+        }
+        Ok(Handover { is_settled, returns })
+    }
+
+    async fn discard(&self, new: Instance<'a>, old: &Workers<'a>, fault: Fault) -> Failure {
+        old.pause(false);
+        new.workers().pause(true);
+        let (reason, output) = match fault {
+            Fault::Failed(reason) => (reason, new.stop(Occasion::Discard).await),
+            Fault::Late(reason) => {
+                let output = new.output().tail();
+                self.stragglers.add(new, old.clone());
+                (format!("{reason}; it is stopped once it has started"), output)
+            }
+        };
+        old.restore_options();
+        let is_taken = ["EADDRINUSE", "ddress already in use"].iter().any(|text| output.contains(text));
+        let hint = if is_taken { ". If the application cannot run twice, use `starling restart`" } else { "" };
+        Failure { reason: format!("{reason}; the old one keeps running{hint}"), output }
+    }
+
+    /// Stops the old process. Its successor is restarted if it crashes meanwhile, and the reload then fails.
+    async fn retire(&mut self, new: Instance<'a>, Handover { is_settled, returns }: Handover) -> Result<(), Failure> {
+        let Candidate { workers, output, .. } = Candidate::of(&new);
+        let Some(old) = self.slot.replace(new).await else { return Ok(()) };
+        self.progress("stopping the old process");
+        let links = old.workers().links();
+        let admits = async {
+            let Some(returns) = returns else { return Ok(()) };
+            until(|| links.iter().all(|link| link.has_ended() || link.connections() == 0)).await;
+            returns.check(&workers, Duration::ZERO).await.map_err(|why| format!("{why}, and the old one has stopped"))
+        };
+        let mut retired = pin!(async { tokio::join!(old.finish(Occasion::Reload, is_settled), admits).1 });
+        let mut result = Ok(());
+        loop {
+            let change = tokio::select! {
+                biased;
+                change = self.slot.next_change() => change,
+                admits = &mut retired => return result.and(admits).map_err(|reason| Failure { reason, output: output.tail() }),
+            };
+            if let (Change::Exited(status), Ok(())) = (&change, &result) {
+                result = Err(format!("the new process ended after it had replaced the old one ({status})"));
+            }
+            result = result.and(self.slot.apply(change).await.map_err(|error| format!("{error:#}")));
+        }
+    }
+}
+
+/// Fails unless the new process opens as many ports as the old one did in its start.
+async fn compare_ports(old: &Holdings, new: &Candidate<'_>) -> Result<(), Fault> {
+    let (deadline, mut found) = (Instant::now() + 2 * STARTED_AFTER, Holdings::default());
+    while let Some(missing) = old.missing_in(&found) {
+        if Instant::now() >= deadline {
+            return Err(Fault::Failed(cannot_run_twice(&missing)));
+        }
+        sleep(SAMPLE_INTERVAL).await;
+        found = Holdings::of(new.processes, &new.workers).await;
+    }
+    Ok(())
+}
+
+fn cannot_run_twice(why: &str) -> String {
+    format!("the application cannot run twice: {why}. Use `starling restart`, or add --force if it can")
+}

@@ -1,0 +1,107 @@
+//! Decides whether a new version admits the users of the old one, from its replies to those that return.
+//!
+//! Invariant: this only counts. No credentials are sent for it.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::workers::{POLL_INTERVAL, Workers};
+
+/// Fewer users are no evidence, because a token may simply have expired.
+const USERS_MIN: u64 = 3;
+/// So many refusals without an admission decide at once.
+const REFUSALS_ENOUGH: u64 = 10;
+/// A stock client reconnects within 1.5 s.
+const RETURN_TIME: Duration = Duration::from_secs(4);
+
+/// The sockets that an instance has admitted and refused.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Decisions {
+    admitted: u64,
+    refused: u64,
+}
+
+impl Decisions {
+    pub(super) fn of(workers: &Workers<'_>) -> Decisions {
+        workers.links().iter().map(|link| link.admissions().counts()).fold(Decisions::default(), |sum, counts| {
+            Decisions { admitted: sum.admitted + counts.0, refused: sum.refused + counts.1 }
+        })
+    }
+}
+
+/// The users that are expected at a new instance.
+#[derive(Clone, Copy)]
+pub(super) struct Returns {
+    users: u64,
+    /// What the new instance has decided about other clients.
+    before: Decisions,
+    /// Whether clients are being refused in any case, so that refusals decide nothing until the users have had time.
+    has_strangers: bool,
+}
+
+impl Returns {
+    /// `None` if `old` has too few users.
+    pub(super) fn expect(old: &Workers<'_>, before: Decisions) -> Option<Returns> {
+        let links = old.links();
+        // A client that was refused can keep its connection.
+        let users = links.iter().map(|link| link.connections() as u64).sum::<u64>().min(Decisions::of(old).admitted);
+        let has_strangers = links.iter().any(|link| link.admissions().is_refusing(Instant::now().into_std()));
+        (users >= USERS_MIN).then_some(Returns { users, before, has_strangers })
+    }
+
+    /// Watches `new` while the users leave the old instance within `window`.
+    pub(super) async fn check(self, new: &Workers<'_>, window: Duration) -> Result<(), String> {
+        let deadline = Instant::now() + window + RETURN_TIME;
+        loop {
+            let now = Decisions::of(new);
+            let admitted = now.admitted.saturating_sub(self.before.admitted);
+            let refused = now.refused.saturating_sub(self.before.refused);
+            match self.admits(Decisions { admitted, refused }, Instant::now() >= deadline) {
+                None => sleep(POLL_INTERVAL).await,
+                Some(true) => return Ok(()),
+                Some(false) => {
+                    let all = admitted + refused;
+                    return Err(format!(
+                        "the new process refused {refused} of {all} returning clients (--force accepts that)"
+                    ));
+                }
+            }
+        }
+    }
+
+    /// `None` until it is evident.
+    fn admits(self, Decisions { admitted, refused }: Decisions, is_final: bool) -> Option<bool> {
+        if admitted * 10 > self.users || (admitted >= USERS_MIN && admitted > refused) {
+            return Some(true);
+        }
+        let refuses = |margin| refused >= 9 * admitted + margin;
+        if is_final {
+            return Some(refused < USERS_MIN || !refuses(0));
+        }
+        (!self.has_strangers && refuses(REFUSALS_ENOUGH.min(self.users))).then_some(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_version_that_refuses_nearly_all_users_fails() {
+        for (users, has_strangers, admitted, refused, early, last) in [
+            (1_000, false, 0, 10, Some(false), false),
+            (1_000, false, 3, 1, Some(true), true),
+            (1_000, false, 20, 30, None, true),
+            (100, false, 5, 95, Some(false), false),
+            (4, false, 0, 4, Some(false), false),
+            (30, false, 0, 2, None, true),
+            (30, true, 0, 500, None, false),
+            (30, true, 4, 500, Some(true), true),
+        ] {
+            let returns = Returns { users, before: Decisions::default(), has_strangers };
+            let verdicts = [false, true].map(|is_final| returns.admits(Decisions { admitted, refused }, is_final));
+            assert_eq!(verdicts, [early, Some(last)], "{admitted} and {refused} of {users}");
+        }
+    }
+}

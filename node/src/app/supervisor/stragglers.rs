@@ -1,0 +1,85 @@
+//! The new processes that a reload has given up on. They may be migrating a database, so they can finish their start.
+//!
+//! Invariant: a straggler is paused as soon as it links, and is stopped once it has started.
+
+use std::{convert::Infallible, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::{
+    sync::{mpsc, watch},
+    time::timeout,
+};
+
+use super::{
+    instance::{Instance, Occasion},
+    workers::{Workers, until},
+};
+
+/// With so many, a reload starts no further process.
+const COUNT_MAX: usize = 4;
+const START_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+struct Straggler<'a> {
+    instance: Instance<'a>,
+    /// The instance that serves instead.
+    serving: Workers<'a>,
+    stop: watch::Receiver<()>,
+}
+
+pub(super) struct Stragglers<'a> {
+    queue: mpsc::UnboundedSender<Straggler<'a>>,
+    /// Each straggler holds a receiver until it has ended.
+    stop: watch::Sender<()>,
+}
+
+impl<'a> Stragglers<'a> {
+    /// Also returns the future that runs them.
+    pub(super) fn new() -> (Stragglers<'a>, impl Future<Output = Infallible>) {
+        let (queue, mut added) = mpsc::unbounded_channel::<Straggler<'a>>();
+        let run = async move {
+            let mut running = FuturesUnordered::new();
+            loop {
+                tokio::select! {
+                    Some(straggler) = added.recv() => running.push(straggler.run()),
+                    Some(()) = running.next() => {}
+                    else => return std::future::pending().await,
+                }
+            }
+        };
+        (Stragglers { queue, stop: watch::Sender::new(()) }, run)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.stop.receiver_count() >= COUNT_MAX
+    }
+
+    pub(super) fn add(&self, instance: Instance<'a>, serving: Workers<'a>) {
+        // If the supervisor has ended, this kills the process.
+        let _ = self.queue.send(Straggler { instance, serving, stop: self.stop.subscribe() });
+    }
+
+    /// Stops all, whether they have started or not.
+    pub(super) async fn stop(&self) {
+        self.stop.send_replace(());
+        self.stop.closed().await;
+    }
+}
+
+impl Straggler<'_> {
+    async fn run(self) {
+        let Straggler { mut instance, serving, mut stop } = self;
+        let (workers, pid) = (instance.workers(), instance.pid());
+        let started = until(|| {
+            workers.pause(true);
+            workers.links().iter().any(|link| !link.is_starting())
+        });
+        tokio::select! {
+            _ = instance.exited() => {}
+            _ = timeout(START_TIMEOUT, started) => {}
+            _ = stop.changed() => {}
+        }
+        serving.restore_options();
+        instance.stop(Occasion::Discard).await;
+        tracing::info!(pid, "the process of the failed reload has ended");
+    }
+}

@@ -1,0 +1,100 @@
+//! What `/proc` shows about other processes, for `starling run`. One that has ended or is not readable is left out.
+
+use std::{
+    collections::HashSet,
+    ffi::{OsStr, OsString},
+    fs, io,
+    ops::RangeInclusive,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixListener},
+    },
+    path::PathBuf,
+};
+
+use procfs::{
+    net::{self, TcpState, UdpState},
+    process::{FDTarget, Process, Stat, all_processes},
+};
+use socket2::Type;
+
+use crate::platform::OpenFile;
+
+const SOCKET_PREFIX: &str = "starling-run/";
+
+fn pids_where(condition: impl Fn(&Stat) -> bool) -> Vec<u32> {
+    let all = all_processes().into_iter().flatten().flatten().filter_map(|process| process.stat().ok());
+    all.filter(condition).map(|stat| stat.pid.cast_unsigned()).collect()
+}
+
+pub(crate) fn group_members(group: i32) -> Vec<u32> {
+    pids_where(|stat| stat.pgrp == group)
+}
+
+/// The children of this process that have ended and have not been waited for.
+pub(crate) fn ended_children() -> Vec<u32> {
+    pids_where(|stat| stat.state == 'Z' && stat.ppid.cast_unsigned() == std::process::id())
+}
+
+/// The executable of a process, and the value that a variable had at its start, which is empty if it had none.
+pub(crate) fn program_and_variable(pid: u32, name: &str) -> Option<(PathBuf, OsString)> {
+    let process = Process::new(pid.cast_signed()).ok()?;
+    Some((process.exe().ok()?, process.environ().ok()?.remove(OsStr::new(name)).unwrap_or_default()))
+}
+
+/// The listening sockets and the exclusively locked files of some processes.
+pub(crate) fn open_files(pids: &[u32]) -> Vec<OpenFile> {
+    let (mut files, mut inodes) = (Vec::new(), HashSet::new());
+    for pid in pids {
+        for file in Process::new(pid.cast_signed()).and_then(|process| process.fd()).into_iter().flatten().flatten() {
+            if let FDTarget::Socket(inode) = file.target {
+                inodes.insert(inode);
+            } else if let FDTarget::Path(path) = file.target
+                && let Ok(info) = fs::read_to_string(format!("/proc/{pid}/fdinfo/{}", file.fd))
+                && info.lines().any(is_exclusive_lock)
+            {
+                files.push(OpenFile::Locked(path));
+            }
+        }
+    }
+    let tcp = [net::tcp(), net::tcp6()].into_iter().flatten().flatten().filter(|it| it.state == TcpState::Listen);
+    let udp = [net::udp(), net::udp6()].into_iter().flatten().flatten().filter(|it| it.state == UdpState::Close);
+    let tcp = tcp.map(|it| (it.inode, OpenFile::Socket(it.local_address, Type::STREAM)));
+    let udp = udp.map(|it| (it.inode, OpenFile::Socket(it.local_address, Type::DGRAM)));
+    files.extend(tcp.chain(udp).filter(|(inode, _)| inodes.contains(inode)).map(|(_, socket)| socket));
+    files
+}
+
+/// A line ends with the locked range. With single bytes, SQLite and LMDB coordinate processes that share a file.
+fn is_exclusive_lock(line: &str) -> bool {
+    let mut range = line.split_whitespace().rev();
+    let (last, first) = (range.next(), range.next());
+    line.starts_with("lock:") && line.contains(" WRITE ") && (first != last || first == Some("0"))
+}
+
+/// The ports that the system assigns for port 0.
+pub(crate) fn ephemeral_ports() -> Option<RangeInclusive<u16>> {
+    let text = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok()?;
+    let mut bounds = text.split_whitespace().flat_map(str::parse);
+    Some(bounds.next()?..=bounds.next()?)
+}
+
+/// Whether this process ignores SIGHUP, as under `nohup`.
+pub(crate) fn ignores_hangup() -> Option<bool> {
+    Some(Process::myself().ok()?.status().ok()?.sigign & 1 != 0)
+}
+
+/// Binds a socket that [`local_sockets`] lists. It has an abstract address, which needs no writable disk.
+pub(crate) fn bind_local_socket(id: u64) -> io::Result<UnixListener> {
+    UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("{SOCKET_PREFIX}{id:x}"))?)
+}
+
+/// The sockets of all supervisors, as Tokio's `UnixStream::connect` takes them.
+pub(crate) fn local_sockets() -> Vec<PathBuf> {
+    let table = fs::read("/proc/net/unix").unwrap_or_default();
+    let table = String::from_utf8_lossy(&table);
+    let names = table.lines().filter_map(|line| line.rsplit(' ').next()?.strip_prefix('@'));
+    // An accepted connection is listed with the name of its listener.
+    let names: HashSet<&str> = names.filter(|name| name.starts_with(SOCKET_PREFIX)).collect();
+    names.into_iter().map(|name| format!("\0{name}").into()).collect()
+}
