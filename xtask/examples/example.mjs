@@ -14,6 +14,7 @@ import { until } from "../e2e/lib/wait.mjs";
 const WAIT_MS = 600_000;
 /** The commands that the shared installation replaces. */
 const INSTALLS = /^(npm install|python3 -m venv .*|\. \.venv\/bin\/activate|pip install -r requirements\.txt)$/gm;
+const DEPLOY = /starling (restart|reload)/;
 /** What a run by hand leaves in an example's folder. */
 const LEFTOVERS = ["node_modules", "package-lock.json", ".venv", ".next", "dist", "starling-data"];
 
@@ -59,7 +60,7 @@ export class Example {
       example.#serve(`redis-server --bind 127.0.0.1 --port ${new URL(example.#env.REDIS_URL).port} --save ""`);
       await example.until(() => example.#output.includes("Ready to accept connections"));
     }
-    for (const block of example.#blocks.filter((block) => !block.includes("starling reload"))) example.#serve(block);
+    for (const block of example.#blocks.filter((block) => !DEPLOY.test(block))) example.#serve(block);
     const workers = Number(/--workers (\d+)/.exec(example.#blocks[0])?.[1] ?? 1);
     await example.until(() => example.#output.split("the application serves").length > workers);
     return example;
@@ -79,7 +80,7 @@ export class Example {
         .replace(INSTALLS, "")
         .replace("http://127.0.0.1:3001", adminUrl)
         .replace("starling run", `$& --port ${port}`)
-        .replace("starling reload", `$& --admin ${adminUrl} --timeout ${WAIT_MS / 1000}`),
+        .replace(DEPLOY, `$& --admin ${adminUrl} --timeout ${WAIT_MS / 1000}`),
     );
     assert.ok(process.env.EXAMPLES_PYTHON, "set EXAMPLES_PYTHON to the interpreter of an environment with requirements.txt");
     this.#env = {
@@ -98,9 +99,9 @@ export class Example {
     return this.#output;
   }
 
-  /** Runs the README's block with `starling reload`, and fails unless it succeeds. */
+  /** Runs the README's block with the deploy command, and fails unless it succeeds. */
   async deploy() {
-    const shell = this.#run(this.#blocks.find((block) => block.includes("starling reload")));
+    const shell = this.#run(this.#blocks.find((block) => DEPLOY.test(block)));
     await this.until(() => !shells.has(shell));
     assert.equal(shell.exitCode, 0, this.#output);
   }

@@ -89,7 +89,7 @@ describe("starling run", { concurrency: 3 }, () => {
     assert.equal(await (await fetch(`http://127.0.0.1:${app.port + 6}`)).text(), "metrics");
     assert.equal(await (await fetch(`http://127.0.0.1:${app.port + 5}`)).text(), "page");
 
-    assert.match((await app.reload()).output, /EADDRINUSE/);
+    assert.match((await app.reload("--force")).output, /EADDRINUSE.*starling restart/s);
     app.output = "";
     const reloaded = assertReloads(app, "--stop-first");
     await app.until(() => app.output.includes("saved"));

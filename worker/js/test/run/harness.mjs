@@ -1,5 +1,6 @@
 // An application's folder, and `starling run` in it.
 
+import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, readdirSync, readFileSync, readlinkSync, symlinkSync, writeFileSync } from "node:fs";
@@ -29,20 +30,41 @@ const server = app.listen(${port}, () => console.log("started ${version} as " + 
 const io = require("socket.io")(server);
 io.on("connection", (socket) => socket.emit("hello", ${version}) && socket.on("say", (text) => io.emit("said", text)));`;
 
+/** A plain server that greets each client with its process id. `extra` can use `app`, `http`, `io`, `fs` and `log`. */
+export const server = (extra = "") => `
+const fs = require("fs"), app = require("express")(), http = require("http").createServer(app), io = require("socket.io")(http);
+const log = (text) => void fs.writeSync(1, "> " + text + "\\n");
+app.get("/", (_, response) => response.send("page"));
+io.on("connection", (socket) => socket.emit("hello", process.pid));
+${extra}
+http.listen(process.env.PORT, "127.0.0.1");`;
+
+const environment = (variables) => ({ ...process.env, npm_config_update_notifier: "false", ...variables });
+
 export class Application {
   folder = freshFolder();
   output = "";
   #clients = [];
 
-  /** `port` has 98 free ones above it. */
-  static async create() {
+  /** `port` has 98 free ones above it. The application is killed after `test`, if that is given. */
+  static async create(test) {
     const [port] = await reserveBlock();
     const application = Object.assign(new Application(), { port, url: `http://127.0.0.1:${port}` });
     const packages = join(application.folder, "node_modules");
     mkdirSync(packages);
     symlinkSync(inPackage(""), join(packages, "starling-worker"));
     for (const name of ["socket.io", "express"]) symlinkSync(inPackage(`node_modules/${name}`), join(packages, name));
+    test?.after(() => application.kill());
     return application;
+  }
+
+  /** What the processes have passed to `log`. */
+  get log() {
+    return [...this.output.matchAll(/^> (.*)/gm)].map(([, text]) => text);
+  }
+
+  get admin() {
+    return ["--admin", `http://127.0.0.1:${this.port + 1}`];
   }
 
   write(name, text) {
@@ -50,12 +72,21 @@ export class Application {
   }
 
   /** Runs `starling run` with these words. `exited` resolves to its exit code. */
-  start(words, variables = {}) {
-    const env = { ...process.env, npm_config_update_notifier: "false", ...variables };
-    this.child = spawn(starling(), ["run", "--port", this.port, ...words], { cwd: this.folder, env });
+  start(words, variables = {}, { launcher = [], cwd } = {}) {
+    return this.spawn([...launcher, starling(), "run", "--port", this.port, ...words], variables, cwd);
+  }
+
+  /** As `start`, for a whole command line. */
+  spawn([program, ...words], variables, cwd = this.folder) {
+    this.child = spawn(program, words, { cwd, env: environment(variables) });
     for (const stream of [this.child.stdout, this.child.stderr]) stream.on("data", (text) => (this.output += text));
     this.exited = once(this.child, "close").then(([code]) => code);
     return this;
+  }
+
+  async stop() {
+    this.child.kill("SIGTERM");
+    assert.equal(await this.exited, 0, this.output);
   }
 
   until(condition) {
@@ -71,9 +102,22 @@ export class Application {
   }
 
   /** Resolves to the exit code and the output of `starling reload`. */
-  async reload(...flags) {
+  reload(...flags) {
     const timeout = flags.includes("--timeout") ? [] : ["--timeout", WAIT_MS / 1000];
-    const child = spawn(starling(), ["reload", "--admin", `127.0.0.1:${this.port + 1}`, ...timeout, ...flags]);
+    return this.command(["reload", ...this.admin, ...timeout, ...flags]);
+  }
+
+  /** Resolves to the output of a `restart` or a `reload` that must succeed. With `cwd` it has no `--admin`. */
+  async deploy(verb, flags = [], options = {}) {
+    const target = options.cwd ? [] : this.admin;
+    const { code, output } = await this.command([verb, ...target, "--timeout", WAIT_MS / 1000, ...flags], options);
+    assert.equal(code, 0, output + this.output);
+    return output;
+  }
+
+  /** Resolves to the exit code and the output of a command of `starling`. */
+  async command(words, { cwd = this.folder, variables } = {}) {
+    const child = spawn(starling(), words, { cwd, env: environment(variables) });
     let output = "";
     for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (output += text));
     const [code] = await once(child, "close");
