@@ -106,8 +106,8 @@ fn follow(node: &AdminArgs, mut report: ReloadReport, verb: &str) -> Result<Exit
         print_line(json!(report));
     } else if !report.output.is_empty() {
         print_error(report.output.trim_end());
-    } else if report.only_pages {
-        print_error("warning: the new process serves pages, but has no Socket.IO server yet");
+    } else if let Some(warning) = &report.warning {
+        print_error(format_args!("warning: {warning}"));
     }
     Ok(report.error.map_or(Exit::Ok, fail))
 }

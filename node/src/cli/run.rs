@@ -65,7 +65,7 @@ pub(super) fn load(arguments: RunArgs, overrides: &str) -> Result<NodeConfig, Ve
             launch.defaults.push(flag(COMMAND, "workers.timeout", "1h"));
         }
     }
-    let variable = env::var("PORT").ok().filter(|value| !value.is_empty() && port.is_none());
+    let variable = env::var("PORT").ok().filter(|value| !value.is_empty());
     if production {
         launch.defaults.extend(production_defaults(port, variable.as_deref()).map_err(|problem| vec![problem])?);
     }
@@ -80,7 +80,7 @@ pub(super) fn load(arguments: RunArgs, overrides: &str) -> Result<NodeConfig, Ve
         sources.flags.push(flag("--port", "server.admin_listen", &moved(configured.server.admin_listen, port + 1)));
     }
     let mut config = sources::warn_if_unread(&serve, NodeConfig::load_for(Some(launch), &sources, overrides))?;
-    if variable.is_some() && !config.origins.contains_key("server.listen") {
+    if variable.is_some() && (config.development || !config.origins.contains_key("server.listen")) {
         let message = format!("the variable PORT is ignored, and the node listens on {}", config.server.listen);
         let hint = "add --production to listen on PORT and on all interfaces";
         config.warnings.push(Problem::new(Code::Ignored, message).hint(hint));
@@ -91,7 +91,11 @@ pub(super) fn load(arguments: RunArgs, overrides: &str) -> Result<NodeConfig, Ve
 /// `variable` is the value of `PORT`.
 fn production_defaults(port: Option<u16>, variable: Option<&str>) -> Result<[Flag; 3], Problem> {
     let invalid = |_| Problem::new(Code::Value, "the variable PORT is not a port number");
-    let assigned = variable.map(|value| value.trim().parse::<NonZeroU16>()).transpose().map_err(invalid)?;
+    let assigned = variable
+        .filter(|_| port.is_none())
+        .map(|value| value.trim().parse::<NonZeroU16>())
+        .transpose()
+        .map_err(invalid)?;
     let port = port.or(assigned.map(u16::from)).unwrap_or(3000);
     // A platform assigns only one port, so the next one may belong to another service.
     let free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).and_then(|it| it.local_addr());

@@ -63,9 +63,8 @@ pub(crate) struct ReloadReport {
     /// What the reload is waiting for, as text for the operator.
     #[serde(default)]
     pub(crate) progress: String,
-    /// Whether a new process was accepted that serves pages, but has no Socket.IO server yet.
-    #[serde(default)]
-    pub(crate) only_pages: bool,
+    /// What the operator should know about a new process that was accepted.
+    pub(crate) warning: Option<String>,
 }
 
 /// What a supervisor sends to the deploy commands of its machine.

@@ -94,7 +94,7 @@ describe("deploys under starling run", { concurrency: 3 }, () => {
       await app.until(() => clients.every((client) => (client.active ? client : client.connect()).connected));
       assert.equal(new Set(clients.flatMap(({ seen }) => seen.hello)).size, 2);
       if (option === "--resume") await app.deploy("reload", ["--force"]);
-      else await assertFails(app.command(["restart", ...app.admin]), /refused \d+ of \d+ returning clients/);
+      else assert.match(await app.deploy("restart"), /warning: the new process refused \d+ of \d+ returning clients/);
     });
   }
 

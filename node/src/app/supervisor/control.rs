@@ -93,8 +93,20 @@ impl Control {
     }
 
     pub(super) fn has_plain_instance(&self) -> bool {
-        let instances = self.instances.lock().unwrap_or_else(PoisonError::into_inner);
-        instances.values().filter_map(Weak::upgrade).any(|members| members.is_plain())
+        self.running().iter().any(|members| members.is_plain())
+    }
+
+    /// Makes the node use the options of the newest worker that takes clients.
+    pub(super) fn restore_options(&self) {
+        let members: HashMap<_, _> = self.running().iter().flat_map(|members| members.all()).collect();
+        let mut serving = self.context.workers.links().into_iter().rev().filter(|link| link.takes_clients());
+        if let Some(member) = serving.find_map(|link| members.get(&link.hello().id)) {
+            adopt(&self.context, &member.options);
+        }
+    }
+
+    fn running(&self) -> Vec<Arc<Members>> {
+        self.instances.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) async fn serve(&self) -> Infallible {

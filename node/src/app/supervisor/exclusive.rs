@@ -5,9 +5,9 @@
 //! A port in the range that the system assigns may have been requested as port 0. It counts only if the old process has
 //! had it since its start, and the new one opens none in its place.
 
-use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf};
 
-use socket2::{Domain, Socket, Type};
+use socket2::Type;
 
 use super::{group::Processes, workers::Workers};
 use crate::platform::{self, OpenFile};
@@ -40,7 +40,7 @@ impl Holdings {
                     port if assignable.contains(&port) => {
                         holdings.assignable_ports.extend((kind == Type::STREAM).then_some(port));
                     }
-                    port => holdings.fixed_ports.extend((!is_shared(address, kind)).then_some(port)),
+                    port => _ = holdings.fixed_ports.insert(port),
                 },
                 OpenFile::Locked(path) => {
                     // No other process opens a file that is deleted, or is named after this one.
@@ -78,14 +78,4 @@ impl Holdings {
 
 fn second_port(port: &u16) -> String {
     format!("it also listens on port {port}")
-}
-
-/// Whether another socket can bind the address, as with `reusePort` or multicast DNS.
-fn is_shared(address: SocketAddr, kind: Type) -> bool {
-    let bound = Socket::new(Domain::for_address(address), kind, None).and_then(|socket| {
-        socket.set_reuse_address(true)?;
-        socket.set_reuse_port(true)?;
-        socket.bind(&address.into())
-    });
-    bound.is_ok()
 }

@@ -29,8 +29,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long HTTP responses delay the signal while no other process serves.
 const RESPONSES_BEFORE_SIGNAL: Duration = Duration::from_secs(2);
 /// How long they continue after it. A server that waits for an endless one can then still exit within Docker's 10 s.
-const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(5);
-/// How long a plain process keeps its clients after its signal, and how long a hung one has to wake up.
+const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(4);
+/// How long a plain process keeps its clients after its signal, and how long a hung one delays a reload.
 const FAREWELL: Duration = Duration::from_secs(2);
 /// How long the processes may take to exit after their signal.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -100,7 +100,7 @@ impl<'a> Launcher<'a> {
         let group =
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;
         let (pid, workers) = (group.pid(), Workers::new(self.node, members));
-        Ok(Instance { node: self.node, pid, group, output, workers, signals: self.signals })
+        Ok(Instance { node: self.node, pid, group, output, workers, control: self.control, signals: self.signals })
     }
 }
 
@@ -111,6 +111,7 @@ pub(super) struct Instance<'a> {
     group: Group,
     output: Output,
     workers: Workers<'a>,
+    control: &'a Control,
     signals: &'a Signals,
 }
 
@@ -146,6 +147,17 @@ impl<'a> Instance<'a> {
         self.finish(occasion, is_settled).await
     }
 
+    /// Stops an instance that has failed to replace its predecessor, whose options then apply again.
+    pub(super) async fn discard(self) -> String {
+        let control = self.control;
+        self.workers.pause(true);
+        control.restore_options();
+        let output = self.stop(Occasion::Discard).await;
+        // It may have announced its own while it stopped.
+        control.restore_options();
+        output
+    }
+
     /// The first part of a stop, after which the instance can still go on. Returns whether the signal is due.
     pub(super) async fn settle(&self, occasion: Occasion) -> bool {
         if !self.workers.is_plain() {
@@ -165,7 +177,8 @@ impl<'a> Instance<'a> {
             self.drain(occasion).await;
         }
         let has_replied = || workers.members().all().values().any(|member| member.drained);
-        let was_hung = !is_settled && workers.is_hung();
+        // In any other stop, a process that is merely busy must still get to save its state.
+        let was_hung = occasion == Occasion::Reload && !is_settled && workers.is_hung();
         let hung = async {
             sleep(FAREWELL).await;
             if is_settled {

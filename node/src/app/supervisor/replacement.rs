@@ -25,7 +25,10 @@ use super::{
 };
 use crate::{
     shard::context::Context,
-    state::{reloads::ReloadOptions, shutdown::Urgency},
+    state::{
+        reloads::{ReloadOptions, Strategy},
+        shutdown::Urgency,
+    },
 };
 
 /// Many applications fail just after they listen, at their first connection to a database.
@@ -92,7 +95,9 @@ impl<'s, 'a> Replacement<'s, 'a> {
     pub(super) async fn restart(self, stopped: &Barrier) -> Result<(), Failure> {
         let returns = self.slot.current().and_then(|old| self.returns(old, Decisions::default()));
         self.progress("stopping the old process");
-        tokio::join!(self.slot.stop(Occasion::Restart), self.stragglers.stop());
+        // The process that has served saves its state last.
+        self.stragglers.stop().await;
+        self.slot.stop(Occasion::Restart).await;
         tokio::select! {
             biased;
             () = self.node.shutdown.reaches(Urgency::Paced) => return Err(Failure::new(STOPPING)),
@@ -104,7 +109,12 @@ impl<'s, 'a> Replacement<'s, 'a> {
             self.probe(&candidate, true).await?;
             let Some(returns) = returns else { return Ok(()) };
             self.progress("waiting for clients to return");
-            returns.check(&candidate.workers, Duration::ZERO).await.map_err(Fault::Failed)
+            match returns.check(&candidate.workers, Duration::ZERO).await {
+                // An application with its sessions in memory does that after every restart.
+                Err(why) if self.options.strategy == Strategy::Restart => self.warn(&why),
+                result => result.map_err(Fault::Failed)?,
+            }
+            Ok(())
         };
         let result = self.while_running(&mut new, serves).await;
         self.slot.replace(new).await;
@@ -153,6 +163,10 @@ impl<'s, 'a> Replacement<'s, 'a> {
 
     fn progress(&self, text: &str) {
         self.node.reloads.update(|report| text.clone_into(&mut report.progress));
+    }
+
+    fn warn(&self, text: &str) {
+        self.node.reloads.update(|report| report.warning = Some(text.to_owned()));
     }
 
     fn returns(&self, old: &Instance<'a>, before: Decisions) -> Option<Returns> {
@@ -207,7 +221,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
             let now = Instant::now();
             pages_since = (accepts_pages && new.workers.serves_only_pages()).then(|| pages_since.unwrap_or(now));
             if pages_since.is_some_and(|since| now >= deadline.min(since + PAGES_PROBATION)) {
-                self.node.reloads.update(|report| report.only_pages = true);
+                self.warn("the new process serves pages, but has no Socket.IO server yet");
                 return Ok(());
             }
             if now >= deadline {
@@ -236,16 +250,14 @@ impl<'s, 'a> Replacement<'s, 'a> {
 
     async fn discard(&self, new: Instance<'a>, old: &Workers<'a>, fault: Fault) -> Failure {
         old.pause(false);
-        new.workers().pause(true);
         let (reason, output) = match fault {
-            Fault::Failed(reason) => (reason, new.stop(Occasion::Discard).await),
+            Fault::Failed(reason) => (reason, new.discard().await),
             Fault::Late(reason) => {
                 let output = new.output().tail();
-                self.stragglers.add(new, old.clone());
+                self.stragglers.add(new);
                 (format!("{reason}; it is stopped once it has started"), output)
             }
         };
-        old.restore_options();
         let is_taken = ["EADDRINUSE", "ddress already in use"].iter().any(|text| output.contains(text));
         let hint = if is_taken { ". If the application cannot run twice, use `starling restart`" } else { "" };
         Failure { reason: format!("{reason}; the old one keeps running{hint}"), output }

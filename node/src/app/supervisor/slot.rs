@@ -15,7 +15,7 @@ use super::{
     workers::POLL_INTERVAL,
 };
 
-/// A process that does not serve is reported after this time, and again whenever the reason has changed.
+/// A process that does not serve is examined this often. A reason is reported when it has been found twice in a row.
 const SLOW_START: Duration = Duration::from_secs(5);
 /// What a process holds after it has served for this long belongs to its start.
 pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
@@ -25,6 +25,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Default)]
 struct Findings {
     serves: bool,
+    suspected: Option<String>,
     reported: Option<String>,
     holdings: Option<Holdings>,
 }
@@ -36,7 +37,7 @@ pub(super) struct Slot<'a> {
     current: Option<Instance<'a>>,
     findings: Findings,
     vitals: Vitals,
-    /// When a slow start is next reported or, without a process, when the next one starts.
+    /// When a slow start is next examined or, without a process, when the next one starts.
     due: Instant,
     has_served: bool,
 }
@@ -176,7 +177,8 @@ impl<'a> Slot<'a> {
         }
         self.due = Instant::now() + SLOW_START;
         let reason = preload::explain(obstacle, instance.processes(), &workers).await;
-        if self.findings.reported.as_ref() != Some(&reason) {
+        let is_lasting = self.findings.suspected.replace(reason.clone()).as_ref() == Some(&reason);
+        if is_lasting && self.findings.reported.as_ref() != Some(&reason) {
             tracing::warn!(pid, reason, pages = workers.serves_only_pages(), "the application does not serve yet");
             self.findings.reported = Some(reason);
         }

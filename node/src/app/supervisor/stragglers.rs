@@ -10,10 +10,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{
-    instance::{Instance, Occasion},
-    workers::{Workers, until},
-};
+use super::{instance::Instance, workers::until};
 
 /// With so many, a reload starts no further process.
 const COUNT_MAX: usize = 4;
@@ -21,8 +18,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 struct Straggler<'a> {
     instance: Instance<'a>,
-    /// The instance that serves instead.
-    serving: Workers<'a>,
     stop: watch::Receiver<()>,
 }
 
@@ -53,9 +48,9 @@ impl<'a> Stragglers<'a> {
         self.stop.receiver_count() >= COUNT_MAX
     }
 
-    pub(super) fn add(&self, instance: Instance<'a>, serving: Workers<'a>) {
+    pub(super) fn add(&self, instance: Instance<'a>) {
         // If the supervisor has ended, this kills the process.
-        let _ = self.queue.send(Straggler { instance, serving, stop: self.stop.subscribe() });
+        let _ = self.queue.send(Straggler { instance, stop: self.stop.subscribe() });
     }
 
     /// Stops all, whether they have started or not.
@@ -67,7 +62,7 @@ impl<'a> Stragglers<'a> {
 
 impl Straggler<'_> {
     async fn run(self) {
-        let Straggler { mut instance, serving, mut stop } = self;
+        let Straggler { mut instance, mut stop } = self;
         let (workers, pid) = (instance.workers(), instance.pid());
         let started = until(|| {
             workers.pause(true);
@@ -78,8 +73,7 @@ impl Straggler<'_> {
             _ = timeout(START_TIMEOUT, started) => {}
             _ = stop.changed() => {}
         }
-        serving.restore_options();
-        instance.stop(Occasion::Discard).await;
+        instance.discard().await;
         tracing::info!(pid, "the process of the failed reload has ended");
     }
 }

@@ -11,10 +11,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{
-    adoption::adopt,
-    members::{Drain, Member, Members},
-};
+use super::members::{Drain, Member, Members};
 use crate::{
     api::workers::vetting::Vetting,
     shard::context::Context,
@@ -124,13 +121,6 @@ impl<'a> Workers<'a> {
 
 /// Commands.
 impl Workers<'_> {
-    /// Makes the node use this instance's options again, after those of a failed successor.
-    pub(super) fn restore_options(&self) {
-        if let Some((_, member)) = self.members.all().pop_first() {
-            adopt(self.node, &member.options);
-        }
-    }
-
     /// Sets whether this node keeps new clients and requests away from the instance.
     pub(super) fn pause(&self, is_paused: bool) {
         if self.links().iter().filter(|link| link.set_paused(is_paused)).count() > 0 {

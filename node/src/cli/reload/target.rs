@@ -54,9 +54,14 @@ impl Target {
     pub(super) fn find(admin: Option<String>, port: Option<u16>, has_secrets: bool) -> anyhow::Result<Target> {
         let (runtime, caller) = (runtime::single_threaded()?, Caller::of_process());
         let running = runtime.block_on(join_all(platform::local_sockets().into_iter().map(connect)));
-        let mut found: Vec<Application> = running.into_iter().flatten().collect();
+        let has_silent = running.iter().flatten().any(|it| it.as_ref().is_err_and(|user| caller.trusts(*user)));
+        let mut found: Vec<Application> = running.into_iter().flatten().flatten().collect();
         let nearest = found.iter().filter_map(|it| caller.distance(&it.description.folders)).min();
         let is_named = admin.is_some() || port.is_some();
+        ensure!(
+            is_named || nearest.is_some() || !has_silent,
+            "a `starling run` of this machine does not respond, and may be that of this folder: use --port or --admin"
+        );
         found.retain(|Application { description, .. }| match (&admin, port) {
             (Some(admin), _) => is_address_of(admin, description.admin),
             (None, Some(port)) => description.port == port,
@@ -124,10 +129,12 @@ fn is_address_of(url: &str, admin: SocketAddr) -> bool {
     authority.parse() == Ok(admin) || (admin.ip().is_loopback() && authority == format!("localhost:{}", admin.port()))
 }
 
-async fn connect(socket: PathBuf) -> Option<Application> {
+/// `None` if the supervisor has ended. The error is the user of one that does not respond.
+async fn connect(socket: PathBuf) -> Option<Result<Application, u32>> {
     let mut stream = BufReader::new(UnixStream::connect(socket).await.ok()?);
     let user = stream.get_ref().peer_cred().ok()?.uid();
-    Some(Application { description: receive(&mut stream).await.ok()?, user, stream })
+    let received = receive(&mut stream).await;
+    Some(received.map(|description| Application { description, user, stream }).map_err(|_| user))
 }
 
 async fn receive<T: DeserializeOwned>(stream: &mut BufReader<UnixStream>) -> anyhow::Result<T> {

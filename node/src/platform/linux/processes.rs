@@ -16,7 +16,7 @@ use procfs::{
     net::{self, TcpState, UdpState},
     process::{FDTarget, Process, Stat, all_processes},
 };
-use socket2::Type;
+use socket2::{Domain, Socket, Type};
 
 use crate::platform::OpenFile;
 
@@ -42,7 +42,7 @@ pub(crate) fn program_and_variable(pid: u32, name: &str) -> Option<(PathBuf, OsS
     Some((process.exe().ok()?, process.environ().ok()?.remove(OsStr::new(name)).unwrap_or_default()))
 }
 
-/// The listening sockets and the exclusively locked files of some processes.
+/// The listening sockets and the locked files that some processes have for themselves.
 pub(crate) fn open_files(pids: &[u32]) -> Vec<OpenFile> {
     let (mut files, mut inodes) = (Vec::new(), HashSet::new());
     for pid in pids {
@@ -59,10 +59,21 @@ pub(crate) fn open_files(pids: &[u32]) -> Vec<OpenFile> {
     }
     let tcp = [net::tcp(), net::tcp6()].into_iter().flatten().flatten().filter(|it| it.state == TcpState::Listen);
     let udp = [net::udp(), net::udp6()].into_iter().flatten().flatten().filter(|it| it.state == UdpState::Close);
-    let tcp = tcp.map(|it| (it.inode, OpenFile::Socket(it.local_address, Type::STREAM)));
-    let udp = udp.map(|it| (it.inode, OpenFile::Socket(it.local_address, Type::DGRAM)));
-    files.extend(tcp.chain(udp).filter(|(inode, _)| inodes.contains(inode)).map(|(_, socket)| socket));
+    let tcp = tcp.map(|it| (it.inode, it.local_address, Type::STREAM));
+    let udp = udp.map(|it| (it.inode, it.local_address, Type::DGRAM));
+    let own = tcp.chain(udp).filter(|(inode, address, kind)| inodes.contains(inode) && !is_shared(*address, *kind));
+    files.extend(own.map(|(_, address, kind)| OpenFile::Socket(address, kind)));
     files
+}
+
+/// Whether another socket can bind the address, as with `reusePort` or multicast DNS.
+fn is_shared(address: std::net::SocketAddr, kind: Type) -> bool {
+    let bound = Socket::new(Domain::for_address(address), kind, None).and_then(|socket| {
+        socket.set_reuse_address(true)?;
+        socket.set_reuse_port(true)?;
+        socket.bind(&address.into())
+    });
+    bound.is_ok()
 }
 
 /// A line ends with the locked range. With single bytes, SQLite and LMDB coordinate processes that share a file.
