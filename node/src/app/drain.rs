@@ -34,6 +34,8 @@ use crate::{
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
 /// The time that is added in worker mode, where a closed connection still receives what its client has written.
 const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
+/// Under `starling run`, the time for a polling client to fetch its last packets once no worker has a connection.
+const LAST_POLL_MAX: Duration = Duration::from_secs(1);
 /// How long the node stays up after handing over its last slot, to reply to the new owners' presence queries, which
 /// arrive within a second.
 const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
@@ -83,9 +85,19 @@ async fn close_with_application(context: &Context, application: &Supervisor) {
         }
         port_closed.cancel();
     };
+    // A polling session whose client never fetches its end must not delay the application's signal.
+    let only_leftovers = async {
+        while has_successors(context) || context.workers.links().iter().any(|link| link.connections() > 0) {
+            sleep(STEP).await;
+        }
+        sleep(LAST_POLL_MAX).await;
+    };
     tokio::join!(port_closed.run_until_cancelled(close_port), async {
         application.stop_if_plain(context).await;
-        close_connections(context).await;
+        tokio::select! {
+            () = close_connections(context) => {}
+            () = only_leftovers => {}
+        }
         end_requests(context).await;
         port_closed.cancel();
     });

@@ -27,7 +27,7 @@ use crate::{
 
 /// How long a handshake waits for the remaining workers to link to a node that has just started.
 const LINK_WAIT: Duration = Duration::from_secs(4);
-/// How long a handshake waits for any worker. The JavaScript client gives an attempt 20 s.
+/// How long a handshake waits for any worker, except in a restart. The JavaScript client gives an attempt 20 s.
 const WORKER_WAIT: Duration = Duration::from_secs(10);
 /// The most handshakes that wait for that on a node.
 const WAITING_MAX: i64 = 10_000;
@@ -130,7 +130,8 @@ async fn begin(
     route: Option<RouteKey>,
     deadline: Instant,
 ) -> Result<(Offer, oneshot::Receiver<Verdict>), Box<Response<Body>>> {
-    let (context, deadline) = (shard.context(), deadline.min(Instant::now() + WORKER_WAIT));
+    let context = shard.context();
+    let deadline = if context.reloads.is_restarting() { deadline } else { deadline.min(Instant::now() + WORKER_WAIT) };
     let (workers, mut waiting) = (&context.workers, None);
     loop {
         if !workers.is_complete()

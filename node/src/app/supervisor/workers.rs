@@ -60,7 +60,8 @@ impl<'a> Workers<'a> {
     /// What keeps a client from connecting to the instance.
     pub(super) async fn obstacle(&self) -> Option<String> {
         if self.members.all().is_empty() {
-            let text = "it has no Socket.IO server that listens (a Python or a bundled application must call the worker package)";
+            let text = "it has no Socket.IO server that listens (it is still starting, or it is in Python or bundled and \
+                        does not call the worker package)";
             return Some(text.to_owned());
         }
         let mut obstacle = "its worker has not linked to the node".to_owned();
