@@ -36,6 +36,9 @@ describe("the hosting guide", { concurrency: 2 }, () => {
     const app = await Application.create();
     const variables = { PM2_HOME: join(app.folder, "pm2"), PM2_DISCRETE_MODE: "true", PM2_DISABLE_VERSION_CHECK: "true" };
     t.after(() => shell(app, "pm2 kill", variables).finally(() => app.kill()));
+    // Without this file, pm2 reports its installation to a server.
+    mkdirSync(variables.PM2_HOME);
+    app.write("pm2/touch", "");
     // Without the message, `pm2 start` would outlast the wait below.
     app.write("ecosystem.config.cjs", recipe(app, "ecosystem.config.cjs").replace("wait_ready", "listen_timeout: 600000, $&"));
     app.write("server.js", server(`${SAVES} log(process.env.NODE_APP_INSTANCE); http.on("listening", () => process.send("ready"));`));
