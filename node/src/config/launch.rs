@@ -21,6 +21,8 @@ pub(crate) struct Launch {
     pub(crate) defaults: Vec<Flag>,
     /// The defaults that the application's Socket.IO options give.
     pub(crate) adopted: Vec<Flag>,
+    /// The application keeps its polling clients from upgrading, for which the node has no key.
+    pub(crate) refuses_upgrades: bool,
 }
 
 impl NodeConfig {

@@ -112,7 +112,7 @@ fn with_any_namespace(config: &Config) -> Config {
     config
 }
 
-fn session(config: &Config) -> SessionConfig {
+fn session(config: &NodeConfig) -> SessionConfig {
     let socketio = &config.socketio;
     SessionConfig {
         ping_interval: socketio.ping_interval,
@@ -120,7 +120,8 @@ fn session(config: &Config) -> SessionConfig {
         upgrade_timeout: socketio.upgrade_timeout,
         max_payload: socketio.max_payload.bytes(),
         packets_per_payload: config.limits.packets_per_poll,
-        websocket_upgrade: socketio.transports.websocket,
+        websocket_upgrade: socketio.transports.websocket
+            && !config.launch.as_ref().is_some_and(|launch| launch.refuses_upgrades),
         polling_close_wait: POLLING_CLOSE_WAIT_MAX.min(socketio.ping_interval + socketio.ping_timeout),
     }
 }

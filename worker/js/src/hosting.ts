@@ -10,6 +10,7 @@ export interface Hosting {
   /** The private port for pages. */
   readonly port: number | undefined;
   readonly router: { readonly token: string };
+  peerOf(address: string): string;
 }
 
 export interface WorkerOptions extends StarlingOptions {

@@ -10,12 +10,17 @@ import type { Server } from "socket.io";
 import { exitWith, StarlingError, warningPrinter } from "./errors.js";
 import { acceptReadyMessage, keepPreload } from "./preload/launchers.js";
 import { currentRun, type Run } from "./preload/run.js";
+import { setTimeout } from "./timers.js";
 import { until } from "./wait.js";
 
 const SOCKET_IO = /[\\/]socket\.io[\\/](dist|lib)[\\/]index\.js$/;
 const STICKY = /[\\/]@socket\.io[\\/]sticky[\\/]index\.js$/;
 /** How long an application that has loaded this package has for its own call, after it listens. */
 const OWN_CALL_MS = 3000;
+const UNATTACHED_MS = 8000;
+const UNATTACHED =
+  "Socket.IO is not attached to the HTTP server that listens, as with io.bind(engine) or own routing, so it is no " +
+  "worker and its clients are forwarded like pages. Unless this is a setup page, pass that server to new Server";
 const SIDE_SERVER =
   "a second Socket.IO server stays a stock server, whose rooms exist in this process only: make it a namespace";
 
@@ -37,7 +42,7 @@ function watchModules(run: Run): void {
 }
 
 function watchServers(run: Run, prototype: unknown, filename: string): void {
-  const methods = prototype as { attach: Attach; listen: Attach };
+  const methods = prototype as { attach: Attach; listen: Attach; bind: Attach };
   const attach = methods.attach;
   run.site?.ports.expectSocketIo();
   const watched: Attach = function (...args) {
@@ -49,6 +54,14 @@ function watchServers(run: Run, prototype: unknown, filename: string): void {
   // Before version 3, `listen` is the same function instead of a call of it.
   if (methods.listen === attach) methods.listen = watched;
   methods.attach = watched;
+  const bind = methods.bind;
+  methods.bind = function (...args) {
+    setTimeout(() => {
+      const isAside = !run.takeover && !this.httpServer?.listening && run.site?.servesPages;
+      if (isAside) warningPrinter()(new StarlingError("unsupported", UNATTACHED));
+    }, UNATTACHED_MS).unref();
+    return bind.apply(this, args);
+  };
 }
 
 async function takeOver(run: Run, io: Server, listening: Promise<void>, filename: string): Promise<void> {

@@ -63,7 +63,7 @@ describe("the site of starling run", { concurrency: 3 }, () => {
       const server = require("http").createServer(({ socket, headers }, response) =>
         response.end([socket.remoteAddress, headers["starling-peer"], headers.script_name].join()));
       server.on("connection", (socket) => socket.remoteAddress === "127.0.0.3" && socket.destroy());
-      require("socket.io")(server.listen(process.env.PORT)).on("connection", () => {});
+      require("socket.io")(server.listen(process.env.PORT, "127.0.0.1")).on("connection", () => {});
       console.log("private", process.env.PORT);`);
     await app.start(["node", "server.js"]).serving();
     const headers = { "starling-peer": `${"0".repeat(32)} 127.0.0.1 https`, script_name: "/admin" };

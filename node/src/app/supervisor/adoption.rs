@@ -1,7 +1,7 @@
 //! Applies the application's Socket.IO options to the node, except for the keys that the operator has set.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
 };
 
@@ -30,6 +30,7 @@ pub(super) struct ServerOptions {
     allow_eio3: Option<bool>,
     /// The transports, if the application does not allow both.
     transports: Option<Vec<String>>,
+    allow_upgrades: Option<bool>,
     own: Option<Requested>,
 }
 
@@ -51,10 +52,8 @@ impl Requested {
         if self.port == 0 || self.port == client_port.port() {
             return None;
         }
-        let resolve = |host: &str| {
-            let found = (host.trim_matches(['[', ']']), 0).to_socket_addrs().into_iter().flatten();
-            found.map(|address| address.ip()).min().unwrap_or(Ipv4Addr::LOCALHOST.into())
-        };
+        // Loopback is no wider than any host name, and needs no lookup.
+        let resolve = |host: &str| host.trim_matches(['[', ']']).parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         let host = match self.host.as_deref().filter(|host| !host.is_empty()).map(resolve) {
             Some(host @ IpAddr::V4(_)) if client_port.ip().is_unspecified() => host,
             Some(host) if !host.is_unspecified() => host,
@@ -99,7 +98,10 @@ pub(super) fn adopt(node: &NodeState, options: &ServerOptions) {
         flags.retain(|flag| with_adopted(&before.config, vec![flag.clone()]).map_err(warn).is_ok());
         with_adopted(&before.config, flags.clone())
     });
-    let Ok(config) = loaded.map_err(warn) else { return };
+    let Ok(mut config) = loaded.map_err(warn) else { return };
+    if let Some(launch) = &mut config.launch {
+        launch.refuses_upgrades = options.allow_upgrades == Some(false);
+    }
     let overruled =
         flags.iter().map(|flag| flag.path).filter(|path| config.origins.get(*path) != Some(&Origin::Flag(SOURCE)));
     for key in overruled {

@@ -55,8 +55,9 @@ export function checkEngine(engine: unknown): void {
 export function bindEngine(io: Server, engine: Engine, options: BindOptions, reconfigured: () => void): void {
   const { hosting, isSupervised = false, requireGuards = isSupervised, report } = options;
   const server = () => hosting?.server ?? io.httpServer;
-  const replayer = new Replayer(engine, { server, isStrict: requireGuards, report });
+  const replayer = new Replayer(engine, { server, isStrict: requireGuards, isSupervised, report });
   engine.guard({
+    peerOf: ({ address, peer = address }) => hosting?.peerOf(peer) ?? address,
     run: (connection, handshake) => replayer.run(connection, handshake),
     review: (verdict, handshake) => (isSupervised ? checkOrigin(engine.opts, verdict, handshake) : verdict),
   });

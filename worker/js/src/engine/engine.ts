@@ -24,6 +24,8 @@ export interface EngineEvents {
 
 /** The checks that surround those of the engine. */
 export interface Guards {
+  /** The address of the request's socket. */
+  peerOf(handshake: Handshake): string;
   /** Undefined if only the engine has to decide. */
   run(connection: Connection, handshake: Handshake): Verdict | Promise<Verdict> | undefined;
   review(verdict: Verdict, handshake: Handshake): Verdict;
@@ -103,6 +105,7 @@ export class Engine extends EventEmitter {
   }
 
   open(link: Link, conn: number, handshake: Handshake): void {
+    handshake.peer = this.#guards?.peerOf(handshake);
     const connection = new Connection(link, conn, handshake, this.#scopes.create());
     const ofLink = this.#connections.get(link) ?? new Map<number, Connection>();
     this.#connections.set(link, ofLink.set(conn, connection));

@@ -27,6 +27,7 @@ export interface ReplayParts {
   server(): Server | undefined;
   /** Whether a client is refused if the server redirects it. */
   isStrict: boolean;
+  isSupervised: boolean;
   report: Report;
 }
 
@@ -51,7 +52,7 @@ export class Replayer {
     if (handshake.resumed) return undefined;
     const server = this.#parts.server();
     if (server && isBlocked(server, handshake.peer ?? handshake.address)) return CLOSED;
-    if (server && !isPlain(server)) return this.#replay(server, connection, handshake);
+    if (server && (!isPlain(server) || this.#lacksSlash(handshake))) return this.#replay(server, connection, handshake);
     return handshake.other_path && !handshake.url.startsWith(this.#path) ? FOR_ANOTHER_SERVER : undefined;
   }
 
@@ -70,6 +71,11 @@ export class Replayer {
     return true;
   }
 
+  /** A node accepts the path without its last slash. Under `starling run` the application decides about that. */
+  #lacksSlash({ url }: Handshake): boolean {
+    return this.#parts.isSupervised && `${url.slice(0, url.indexOf("?"))}/` === this.#path;
+  }
+
   get #path(): string {
     const { path = "/socket.io", addTrailingSlash } = this.#engine.opts;
     return path.replace(/\/$/, "") + (addTrailingSlash === false ? "" : "/");
@@ -83,7 +89,8 @@ export class Replayer {
     server.emit(connectionEvent(server), socket);
     // The node may serve the engine at another path than the application does.
     const { url, other_path: isOtherPath } = handshake;
-    const path = isOtherPath || url.startsWith(this.#path) ? url : url.replace(/^[^?]*/, () => this.#path);
+    const isKept = isOtherPath || url.startsWith(this.#path) || this.#lacksSlash(handshake);
+    const path = isKept ? url : url.replace(/^[^?]*/, () => this.#path);
     const reply = await exchange(client, path, handshake.headers);
     const verdict = await attempt.verdict;
     if (verdict?.accepted && reply?.status === 101 && socket.writable) {

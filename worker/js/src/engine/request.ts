@@ -64,11 +64,13 @@ export class RequestHead {
   readonly _query: Record<string, string>;
   readonly remoteAddress: string;
   readonly encrypted: boolean;
+  readonly #peer: string;
 
-  constructor({ method, url, headers, address, secure }: Handshake) {
+  constructor({ method, url, headers, address, peer = address, secure }: Handshake) {
     this.method = method;
     this.url = shared(url);
     this.remoteAddress = address;
+    this.#peer = peer;
     this.encrypted = secure;
     for (const [spelling, value] of headers) {
       const name = spelling.toLowerCase();
@@ -86,7 +88,7 @@ export class RequestHead {
   /** A full request that shares the headers and the query. */
   toRequest(): EngineRequest {
     const { method, url, headers, _query } = this;
-    const request = new IncomingMessage(new RemoteEnd(this.remoteAddress, this.encrypted) as unknown as Socket);
+    const request = new IncomingMessage(new RemoteEnd(this.#peer, this.encrypted) as unknown as Socket);
     request.push(null);
     const version = { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1 };
     const rawHeaders = Object.entries(headers).flat();

@@ -2,6 +2,8 @@
 //
 // Invariant: the application gets no event for a change between the two, unless that fails.
 
+import { Server as HttpServer } from "node:http";
+import { Server as HttpsServer } from "node:https";
 import { type AddressInfo, isIP, isIPv6, Server } from "node:net";
 import { intercept } from "./events.js";
 
@@ -20,6 +22,17 @@ export const stockListen = Server.prototype.listen as Listen;
 export function addressIn([first, second]: unknown[]): Address {
   const options = typeof first === "object" && first ? (first as Partial<Address>) : { port: first, host: second };
   return { host: (typeof options.host === "string" && options.host) || undefined, port: Number(options.port) || 0 };
+}
+
+/** Packages such as httpolyglot replace the listener of an HTTPS server, so that it also accepts plain HTTP. */
+export function servesPlainHttp(server: Server): boolean {
+  if (!(server instanceof HttpsServer)) return server instanceof HttpServer;
+  return !server.listeners("connection").some(({ name }) => name === "tlsConnectionListener");
+}
+
+/** A visitor's address as a server at the requested address would report it. */
+export function asSeenAt({ host = "::" }: Address, address: string): string {
+  return host === "::" && !isIPv6(address) ? `::ffff:${address}` : address;
 }
 
 export function isLoopback(host: string | undefined): boolean {

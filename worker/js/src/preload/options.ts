@@ -11,11 +11,13 @@ export interface Settings {
   ping_interval_ms: number | undefined;
   ping_timeout_ms: number | undefined;
   allow_eio3: true | undefined;
+  allow_upgrades: boolean | undefined;
   transports: string[] | undefined;
 }
 
 /** The start of the warning about each of these options. The node reports those that it does not adopt. */
-export const ADOPTED = /^(path|cors\.origin|maxHttpBufferSize|pingInterval|pingTimeout|allowEIO3|transports) is /;
+export const ADOPTED =
+  /^(path|cors\.origin|maxHttpBufferSize|pingInterval|pingTimeout|allowEIO3|transports|allowUpgrades: false) is /;
 
 const optionsOf = (io: Server) => io.engine.opts as Partial<ServerOptions>;
 
@@ -31,6 +33,7 @@ export function settingsOf(io: Server): Settings {
     ping_interval_ms: amount(pingInterval, 25_000),
     ping_timeout_ms: amount(pingTimeout, 20_000),
     allow_eio3: allowEIO3 ? true : undefined,
+    allow_upgrades: (optionsOf(io).allowUpgrades ?? true) ? undefined : false,
     // The worker refuses handshakes itself, but does not see upgrades.
     transports: transports?.includes("websocket") === false ? ["polling"] : undefined,
   };

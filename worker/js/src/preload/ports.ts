@@ -3,9 +3,9 @@
 // Which server that is may become known only later. Until then, one whose port is taken gets a private port
 // provisionally. It gets its error when the application turns out to use another.
 
-import { Server as HttpServer } from "node:http";
 import { Server } from "node:net";
-import { type Address, addressIn, Binding, type Failure, isLoopback, type Listen, stockListen } from "./binding.js";
+import type { Address, Failure, Listen } from "./binding.js";
+import { addressIn, Binding, isLoopback, servesPlainHttp, stockListen } from "./binding.js";
 
 const UNAVAILABLE = new Set<string | undefined>(["EADDRINUSE", "EACCES", "EADDRNOTAVAIL"]);
 
@@ -96,7 +96,7 @@ export class Ports {
     const requested = addressIn(args);
     const { port } = requested;
     // An application may test with a TCP server whether its port is free.
-    const mayServe = server instanceof HttpServer || passesConnections(server) || port === this.#own;
+    const mayServe = servesPlainHttp(server) || passesConnections(server) || port === this.#own;
     if (!mayServe || server.listening || !this.#rules.isCandidate(server, requested))
       return stockListen.apply(server, args);
     const binding = this.#bindings.get(server) ?? new Binding(server);

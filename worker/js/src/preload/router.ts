@@ -49,6 +49,7 @@ export class Router {
     this.#servers.add(server);
     receiveVisitors(server, {
       token: this.token,
+      requested,
       reroute: (event, args, isForwarded) =>
         isForwarded ? this.#toMain(server, event, args) : this.#fromStranger(requested, args),
     });

@@ -6,12 +6,11 @@
 // Invariant: a server gets no visitor before the supervisor has granted this process's claim.
 
 import cluster from "node:cluster";
-import { Server as HttpServer } from "node:http";
 import { type AddressInfo, isIPv6, type Server } from "node:net";
 import { Server as TlsServer } from "node:tls";
 import { exitWith, StarlingError, warningPrinter } from "../errors.js";
 import { nextTurn, sleep } from "../timers.js";
-import { type Address, type Binding, isLoopback, reachable } from "./binding.js";
+import { type Address, asSeenAt, type Binding, isLoopback, reachable, servesPlainHttp } from "./binding.js";
 import type { Claim, ClaimRequest } from "./claim.js";
 import { Handoff } from "./handoff.js";
 import { Ports } from "./ports.js";
@@ -61,10 +60,19 @@ export class Site {
     return Boolean(this.#main && this.ports.isPublic(this.#main.requested));
   }
 
+  get servesPages(): boolean {
+    return this.ports.bindings.some(({ server }) => this.router.has(server));
+  }
+
   /** The private port for pages. */
   get port(): number | undefined {
     const other = this.ports.bindings.find((it) => this.router.has(it.server) && this.#takesPages(it.requested));
     return other?.port ?? this.#main?.port();
+  }
+
+  /** A visitor's address as the server of the handshakes would report it. */
+  peerOf(address: string): string {
+    return this.#main ? asSeenAt(this.#main.requested, address) : address;
   }
 
   /** Marks a server as one of Socket.IO. Resolves when it listens on its final port, if this is the application. */
@@ -100,7 +108,7 @@ export class Site {
   }
 
   async #listening(binding: Binding): Promise<void> {
-    if (this.handoff.offer(binding) || !(binding.server instanceof HttpServer)) return;
+    if (this.handoff.offer(binding) || !servesPlainHttp(binding.server)) return;
     const [isAttached, isKnown] = [this.#attached.has(binding.server), this.ports.isKnown(binding.requested)];
     const decide = () => this.#decide(() => this.#consider(binding));
     if (isAttached && (isKnown || !this.#isNested)) return decide();

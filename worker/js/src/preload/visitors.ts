@@ -7,6 +7,7 @@ import http, { type IncomingMessage, ServerResponse } from "node:http";
 import { isIPv6, type Server, type Socket } from "node:net";
 import { isBlocked } from "../engine/listeners.js";
 import { isReplay } from "../engine/memory_socket.js";
+import { type Address, asSeenAt } from "./binding.js";
 import { intercept } from "./events.js";
 
 const HEADER = "starling-peer";
@@ -15,6 +16,7 @@ const readHttp = (http as unknown as { _connectionListener: (this: Server, socke
 
 export interface VisitorRules {
   readonly token: string;
+  readonly requested: Address;
   /** Returns whether it has taken a request away from this server. `isForwarded` is set for one of a node. */
   reroute(event: string, args: unknown[], isForwarded: boolean): boolean;
 }
@@ -22,7 +24,7 @@ export interface VisitorRules {
 /** The last request on each connection of a node, and its peer. */
 const latest = new WeakMap<Socket, { request: IncomingMessage; peer: string }>();
 
-export function receiveVisitors(server: Server, { token, reroute }: VisitorRules): void {
+export function receiveVisitors(server: Server, { token, requested, reroute }: VisitorRules): void {
   const secret = Buffer.from(token);
   /** The connections that the application's `connection` listeners get once the visitor is known. */
   const unannounced = new WeakSet<Socket>();
@@ -40,7 +42,7 @@ export function receiveVisitors(server: Server, { token, reroute }: VisitorRules
     const { socket } = request;
     // The application may emit a request again, or one of its own making.
     if (!request.rawHeaders || !socket || isReplay(socket) || latest.get(socket)?.request === request) return false;
-    const peer = takePeer(request, secret);
+    const peer = takePeer(request, secret)?.replace(/^\S+/, (address) => asSeenAt(requested, address));
     if (peer) setPeer(request, peer);
     if (peer && isBlocked(server, socket.remoteAddress!)) socket.destroy();
     if (unannounced.delete(socket)) {

@@ -72,6 +72,7 @@ class Profiler:
             **own,
             "path": self._site.path and "/" + self._site.path.strip("/"),
             "origins": origins,
+            "allow_upgrades": bool(eio.allow_upgrades),
             "max_payload": int(min(eio.max_http_buffer_size, 2**53)),
             "ping_interval_ms": round((eio.ping_interval + eio.ping_interval_grace_period) * 1000),
             "ping_timeout_ms": round(eio.ping_timeout * 1000),
@@ -83,8 +84,6 @@ class Profiler:
     def note_settings(self, node: Json) -> None:
         # The supervisor reports the settings that its node does not adopt.
         if self._is_supervised:
-            if not self._server.eio.allow_upgrades and len(self._server.eio.transports) > 1:
-                self._notices.once('The node ignores allow_upgrades=False: pass transports=["polling"] in its place')
             return
         self._node_path = node.get("path")
         self._compare_paths()
