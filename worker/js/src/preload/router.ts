@@ -2,7 +2,7 @@
 
 import { createHash } from "node:crypto";
 import type { IncomingMessage } from "node:http";
-import { isIP, type Server } from "node:net";
+import { isIP, type Server, type Socket } from "node:net";
 import { type Address, isLoopback, reachable } from "./binding.js";
 import { relay } from "./relay.js";
 import { receiveVisitors } from "./visitors.js";
@@ -31,7 +31,7 @@ export class Router {
   readonly #nodeUrl: string | undefined;
   readonly #main: () => Main | undefined;
   readonly #worker: () => SiteWorker | undefined;
-  readonly #servers = new WeakSet<Server>();
+  readonly #servers = new Set<Server>();
 
   constructor(env: NodeJS.ProcessEnv, main: () => Main | undefined, worker: () => SiteWorker | undefined) {
     this.token = createHash("sha256").update(env.STARLING_RUN!).digest("hex").slice(0, 32);
@@ -45,8 +45,11 @@ export class Router {
   }
 
   add(server: Server, requested: Address): void {
-    if (this.#servers.has(server)) return;
+    const isKnown = this.#servers.has(server);
     this.#servers.add(server);
+    const main = this.#main()?.server;
+    for (const other of this.#servers) if (main && other !== main) acceptUpgrades(other);
+    if (isKnown) return;
     receiveVisitors(server, {
       token: this.token,
       requested,
@@ -75,4 +78,10 @@ export class Router {
     relay(this.#nodeUrl, args);
     return true;
   }
+}
+
+/** Without a listener, Node.js would treat an upgrade for the other server as an ordinary request. */
+function acceptUpgrades(server: Server): void {
+  if (server.listenerCount("upgrade") > 0) return;
+  server.on("upgrade", (_request, socket: Socket) => server.listenerCount("upgrade") > 1 || socket.destroy());
 }
