@@ -59,6 +59,7 @@ async def test_supervisor_gets_the_settings_and_drains_the_worker(cluster, urls,
         assert hello["settings"] == {
             "path": "/socket.io",
             "origins": ["https://a.test"],
+            "allow_upgrades": True,
             "max_payload": 1_000_000,
             "ping_interval_ms": 25_000,
             "ping_timeout_ms": 7000,
