@@ -27,7 +27,7 @@ function released() {
 
 async function runTrial() {
   const [seed, clients, upgrade] = [options.number("seed", 1), options.number("clients", 1000), options.get("upgrade")];
-  const setup = { ...options.setup(), nodes: 3, tick: 100, groups: Math.max(6, Math.ceil(clients / GROUP_SIZE)) };
+  const setup = { ...options.setup(), nodes: 3, tick: options.number("tick", 100), groups: Math.max(6, Math.ceil(clients / GROUP_SIZE)) };
   const packages = resolve(process.env.WORKER_PACKAGES ?? fileURLToPath(new URL("../../../worker", import.meta.url)));
   const current = { binary: starling(), packages };
   const first = upgrade ? released() : current;

@@ -19,6 +19,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --kinds A,B           Run these steps instead: ${Object.keys(STEPS).join(", ")}
   --short               The form of cargo xtask test --all: a few trials with 30 clients, a few steps, and --in-flight 3000
   --in-flight MS        How long an event may be on its way (1000). Raise it on a busy machine
+  --tick MS             The time between two rounds of traffic (100). Raise it on a busy machine
   --upgrade             First replace the nodes of RELEASED_BIN and the workers of RELEASED_WORKERS, a built worker/ folder
   --from COMMIT         The release that those are: ${Object.keys(RELEASES).join(" or ")}. Without it, cargo xtask builds and runs each
   --order ORDER         Upgrade only nodes-first, or only workers-first
@@ -38,7 +39,7 @@ const SHORT_BY_LANGUAGE = {
   js: ["--level recover --route-by query --kinds restart-node+replace-worker", "--level both --own-recovery --kinds silent-drop,broken-version"],
   python: ["--level recover --route-by namespace --kinds deploy"],
 };
-const STRINGS = "language level sign-in route-by round-trip presence seed clients steps kinds in-flight from order dir check examples";
+const STRINGS = "language level sign-in route-by round-trip presence seed clients steps kinds in-flight tick from order dir check examples";
 const FLAGS = "own-recovery short upgrade help";
 const typed = (type, names) => names.split(" ").map((name) => [name, { type }]);
 
