@@ -69,7 +69,8 @@ class Node:
         self.url, self.admin = (f"http://127.0.0.1:{port}" for port in ports[:2])
         self._folder, self._log = folder, folder / f"{name}.log"
         self._command = [os.path.abspath(os.environ["STARLING_BIN"]), "serve", "--config", "starling.toml"]
-        self._command += ["--node", name, "--data-dir", name, "--cluster-key-file", "cluster.key"]
+        self._command += ["--node", name, "--data-dir", name]
+        self._command += ["--cluster-key-file", "cluster.key"] if len(seeds) > 1 else []
         for flag, port in zip(["--listen", "--admin-listen", "--mesh-listen"], ports, strict=True):
             self._command += [flag, f"127.0.0.1:{port}"]
         self._command += [f"--seed=127.0.0.1:{seed}" for seed in seeds if seed != ports[2]]
@@ -102,13 +103,13 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, folder, settings="", workers=""):
+    def __init__(self, folder, settings="", workers="", size=3):
         (folder / "starling.toml").write_text(CONFIG.format(workers=workers) + settings)
         for name, key in {"cluster": secrets.token_hex(32), "worker": WORKER_KEY, "admin": ADMIN_KEY}.items():
             (folder / f"{name}.key").touch(0o600)
             (folder / f"{name}.key").write_text(key)
-        ports = free_ports(9)
-        self.nodes = [Node(folder, f"gw-{n}", ports[3 * n : 3 * n + 3], ports[2::3]) for n in range(3)]
+        ports = free_ports(3 * size)
+        self.nodes = [Node(folder, f"gw-{n}", ports[3 * n : 3 * n + 3], ports[2::3]) for n in range(size)]
 
     async def ready(self):
         await until(lambda: all(node.sees(len(self.nodes)) for node in self.nodes))
