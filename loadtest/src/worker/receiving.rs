@@ -38,6 +38,7 @@ pub(super) struct Receiving {
     finder: Finder,
     result: ReceiveResult,
     last_ns: u64,
+    slowest_ns: u64,
     recent: Latency,
     keeps_slowest: bool,
 }
@@ -89,6 +90,7 @@ impl Receiving {
         }
         self.result.delivered += 1;
         let latency = now_ns.saturating_sub(marker.intended_ns);
+        self.slowest_ns = self.slowest_ns.max(latency);
         let is_local = spec.target(u32::from(marker.publisher)) == placement.target;
         let series = if is_local { &mut self.result.local } else { &mut self.result.remote };
         series.record_ns(latency);
@@ -127,6 +129,11 @@ impl Receiving {
     /// When the latest message of this measurement arrived.
     pub(super) fn last_ns(&self) -> u64 {
         self.last_ns
+    }
+
+    /// The longest latency of this measurement.
+    pub(super) fn slowest_ns(&self) -> u64 {
+        self.slowest_ns
     }
 
     /// Takes the latencies since the previous call. Empty in a closed loop, where latency only reflects the window

@@ -22,7 +22,7 @@ const HANDSHAKE_NS: u64 = 10_000_000_000;
 const JOIN_RESEND_NS: u64 = 2_000_000_000;
 /// Idle time to wait for duplicates once all messages have arrived.
 const QUIET_COMPLETE_NS: u64 = 150_000_000;
-/// Idle time after which missing messages count as lost.
+/// Idle time after which missing messages count as lost, in addition to twice the longest latency so far.
 const QUIET_INCOMPLETE_NS: u64 = 2_000_000_000;
 /// This long after publishing has ended, the worker stops waiting for duplicates before it reports its final counts.
 const SETTLE_MAX_NS: u64 = 60_000_000_000;
@@ -194,7 +194,8 @@ impl Worker {
         let stayed = || self.peers.iter().filter(is_ready).map(|peer| (peer.placement, &peer.tracker));
         let complete =
             stayed().all(|(placement, tracker)| missing(&self.spec, placement, tracker, &settling.accounts) == 0);
-        if !complete && quiet < QUIET_INCOMPLETE_NS {
+        let limit = QUIET_INCOMPLETE_NS.saturating_add(self.receiving.slowest_ns().saturating_mul(2));
+        if !complete && quiet < limit.min(SETTLE_MAX_NS) {
             return Ok(());
         }
         let away = self.peers.iter().skip(self.own_publishers).filter(|peer| peer.wanted && peer.state != State::Ready);
