@@ -13,6 +13,8 @@ import { pause } from "./lib/wait.mjs";
 
 /** Bytes a second of the slow line. */
 const SLOW = 4_000_000;
+/** A message waits this long for a slow node. With 3,000 in flight, a room that carries under 1,000 a second exceeds it. */
+const WAIT_MAX_MS = 3_000;
 /**
  * Within this the quiet rooms have 99 of 100 messages. The slow line needs a quarter of a second for what a hot room may have in a lane, and
  * a message crosses it up to three times: to its owner, as its replica's ack, and to its members.
@@ -46,9 +48,14 @@ async function trial({ nodes, lines }, rate) {
   const [hot, quiet] = await Promise.all([run(room, HOT), pause(1_500).then(() => run("quiet", QUIET))]);
   const overflows = await Promise.all(nodes.map((node) => node.metric("starling_mesh_lane_refused_total")));
   const p99 = (step) => Math.round(step.latency.deliver.p99_ms);
-  console.log(`  hot room: ${Math.round(hot.accepted / hot.seconds)} messages/s, ${hot.lost} deliveries lost, ${hot.refused} refused`);
-  console.log(`  64 quiet rooms: p99 ${p99(quiet)} ms beside it, ${p99(alone)} ms alone, ${quiet.lost} lost, ${quiet.refused} refused`);
+  const silent = (step) => step.lost - step.lost_announced;
+  const losses = (step) => `${silent(step)} lost silently, ${step.lost_announced} in ${step.gaps} announced gaps, ${step.refused} refused`;
+  console.log(`  hot room: ${Math.round(hot.accepted / hot.seconds)} messages/s, slowest ack ${Math.round(hot.latency.publish.max_ms)} ms, ${losses(hot)}`);
+  console.log(`  64 quiet rooms: p99 ${p99(quiet)} ms beside it, ${p99(alone)} ms alone, ${losses(quiet)}`);
   console.log(`  frames that found a lane full: ${overflows.join(", ")}`);
+  assert.deepEqual([hot, quiet].map(silent), [0, 0], "deliveries were lost without room:gap");
+  const isTooSlow = hot.latency.publish.max_ms >= WAIT_MAX_MS;
+  if (isTooSlow) console.log(`  messages waited for more than ${WAIT_MAX_MS} ms, after which gaps are expected; is the machine busy?`);
   for (const { sent, lost, refused, disconnects, orders } of [hot, quiet]) {
     assert.ok(sent > 1_000, `only ${sent} messages were sent`);
     assert.deepEqual({ lost, refused, disconnects, orders }, { lost: 0, refused: 0, disconnects: 0, orders: 1 });
