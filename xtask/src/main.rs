@@ -37,6 +37,7 @@ mod server;
 mod sim;
 mod soak;
 mod steps;
+mod stock;
 mod store;
 mod tidy;
 mod trials;
@@ -74,6 +75,8 @@ enum Command {
     Install(local_install::Options),
     /// Reload a chat twenty times under 1,000 clients, in Chromium and behind Caddy; checks that nothing is lost.
     Reloads(reloads::Options),
+    /// Run the same applications on a stock server and under `starling run`; fails on an undocumented difference.
+    Stock(stock::Options),
     /// Benchmark Starling against other servers; writes docs/benchmarks.md.
     Bench(bench::Options),
     /// Count the instructions of the hot functions; fails if a count is 10 % above its baseline.
@@ -152,6 +155,7 @@ fn main() -> ExitCode {
         Command::Dist(options) => dist::command(&options),
         Command::Install(options) => local_install::command(&options),
         Command::Reloads(options) => reloads::command(&options),
+        Command::Stock(options) => stock::command(&options),
         Command::Bench(options) => bench::command(&options),
         Command::Instructions(options) => instructions::command(&options),
         Command::Micro => instructions::time(),
