@@ -21,6 +21,7 @@ from harness import (
     running_cluster,
     until,
 )
+from starling_worker._mounts import route_to
 from visitors import (
     GUNICORN,
     UVICORN,
@@ -182,6 +183,12 @@ async def test_worker_that_requires_guards_waits_for_its_server(cluster: Cluster
         assert not starling._worker.is_ready()
         async with listening(app):
             assert await first_status(urls[0]) == 101
+
+
+async def test_private_server_that_only_uses_the_worker_is_not_the_application(cluster: Cluster) -> None:
+    sio, app = application()
+    async with listening(app), linked(cluster, sio) as starling:
+        assert route_to(sio, app) and not route_to(sio, lambda: (starling, sio, sio.eio))
 
 
 async def test_every_kind_of_refusal_stands(cluster: Cluster, urls: list[str]) -> None:

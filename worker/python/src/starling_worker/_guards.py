@@ -221,7 +221,7 @@ def _enter(context: Context) -> list[str]:
 
 
 def _has_arrived(replay: Replay) -> bool:
-    headers = replay.response.headers if replay.response else ()
+    headers = replay.response.headers if replay.response and replay.can_reach_sibling else ()
     return bool(replay.arrival) or any(
         (name.lower(), value) == (SIBLING_HEADER, replay.ticket) for name, value in headers
     )

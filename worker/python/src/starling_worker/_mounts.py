@@ -67,6 +67,9 @@ def _references(item: Any) -> list[Any]:
     kind = type(item)
     if issubclass(kind, (*_HUBS, *_SERVERS, getattr(sys.modules.get("flask_socketio"), "SocketIO", ()))):
         return []
+    if str(kind.__module__).startswith(f"{__package__}."):
+        # A worker refers to every HTTP server of the process. Only its ASGI middleware is part of a route.
+        return [getattr(item, "app", None)]
     if kind is FunctionType:
         named = [item.__globals__.get(name) for name in item.__code__.co_names]
         modules = [vars(each) for each in named if type(each) is ModuleType]

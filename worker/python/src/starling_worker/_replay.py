@@ -55,6 +55,7 @@ class Replay:
         self.arrival: tuple[dict[str, Any], Context] | None = None
         """The environ and the context variables with which the request has passed all of Engine.IO's checks."""
         self.is_decided = False
+        self.can_reach_sibling = isinstance(to, int)
         self.response: Response | None = None
         self.error: Exception | None = None
         self._url = url

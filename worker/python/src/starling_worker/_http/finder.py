@@ -72,8 +72,8 @@ class Finder:
         return any(server.is_starting() for server in self._routes.copy())
 
     def best(self) -> Found | None:
-        """Of the servers that listen, prefers one that leads to Socket.IO, and then the one with the pages."""
-        return max(self._listening(), key=lambda it: (bool(it.route), self.has_pages(it)), default=None)
+        """Of the servers that listen, prefers one that leads to Socket.IO, then that of the pages, then the nearest."""
+        return max(self._listening(), key=lambda it: (bool(it.route), self.has_pages(it), -len(it.route)), default=None)
 
     def has_pages(self, found: Found) -> bool:
         # Another thread may just have closed the server.
