@@ -8,7 +8,18 @@ from pathlib import Path
 
 import pytest
 import socketio
-from harness import SERVERS, TIMEOUT, Clients, Cluster, Node, RecoveringClient, linked, run, served, until
+from harness import (
+    SERVERS,
+    TIMEOUT,
+    Clients,
+    Cluster,
+    Node,
+    RecoveringClient,
+    linked,
+    run,
+    served,
+    until,
+)
 
 Create = Callable[..., socketio.Server | socketio.AsyncServer]
 
