@@ -86,6 +86,12 @@ pub struct Responder {
 }
 
 impl Responder {
+    /// A responder with the receiver of its reply, for passing a request to a [`Handler`] without a link.
+    pub fn channel() -> (Responder, oneshot::Receiver<Bytes>) {
+        let (reply, replied) = oneshot::channel();
+        (Responder { reply }, replied)
+    }
+
     /// Sends the reply. A body larger than [`crate::MAX_MESSAGE`] refuses the request. Does nothing if the requester is
     /// gone.
     pub fn answer(self, body: Bytes) {

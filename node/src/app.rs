@@ -55,7 +55,7 @@ use crate::{
     shard::{
         context::Context,
         handler::{self, Handler, NoHandler},
-        workers::journals,
+        workers::{audit, journals},
     },
     state::{anti_entropy, memory, repair, shutdown::Urgency},
 };
@@ -152,6 +152,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &presence_use) => Ok(()),
         () = api::workers::emitters::hub::run(&context) => Ok(()),
+        () = audit::run(&context) => Ok(()),
         () = journals::expire(&context) => Ok(()),
         () = context.old_peers.watch(context.mesh.as_ref(), context.node) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),

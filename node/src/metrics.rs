@@ -178,6 +178,8 @@ metrics! {
     worker_handshakes_waiting: Gauge = "Client handshakes that wait for a worker to link";
     worker_trials_refused: Counter = "Connections that stayed with their worker because a new worker refused them in a trial";
     worker_handovers_forced: Counter = "Times a worker got a key of workers.route_by that another had not given up in time";
+    worker_keys_split: Gauge = "Keys of workers.route_by that are open in more than one worker";
+    worker_key_splits: Counter = "Times this node found a key of workers.route_by in more than one worker";
     worker_packets_unconfirmed: Counter = "Client packets sent to a worker that sent nothing more before its link ended";
     worker_journal_bytes: Gauge = "Bytes of the workers' recent operations that are kept for connection state recovery";
     worker_order_skipped: By<WorkerWait, Counter> =

@@ -11,7 +11,7 @@
 //! | `connection` | The connections with their sockets, input limits and output |
 //! | `delivery` | Finds the recipients of a message, and writes it to them |
 //! | `online` | Sends the workers an event when a user comes online or goes offline |
-//! | `workers` | Worker mode. It reaches the gateway only through the traits in `workers::host` |
+//! | `workers` | Worker mode. It reaches the gateway only through the trait in `workers::host` |
 //! | `gateway` | The state machine that composes these: it takes client input and `message`s, and runs in turns |
 //!
 //! - Shared by the folders: `env`, `audience`, `socket_ref`, `disconnect`, `emit_error` and `counters`.

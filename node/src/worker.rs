@@ -20,6 +20,8 @@
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `user` | The user that a worker names for a socket |
 //! | `route` | The worker for a key of `workers.route_by` |
+//! | `census` | Which workers have those keys, on all nodes |
+//! | `external` | Where the HTTP API and the Redis bridge have sent events |
 //! | `batch` | What a link passes to a shard |
 //! | `room_index` | Which shards may have members of a room |
 //! | `progress` | How far each shard is in a link's operations |
@@ -27,11 +29,13 @@
 
 pub(crate) mod admissions;
 pub(crate) mod batch;
+pub(crate) mod census;
 pub(crate) mod command;
 pub(crate) mod continuity;
 pub(crate) mod decode;
 pub(crate) mod emitted;
 pub(crate) mod event;
+pub(crate) mod external;
 mod fields;
 pub(crate) mod journal;
 pub(crate) mod link;

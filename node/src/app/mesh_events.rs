@@ -44,7 +44,7 @@ use crate::{
         },
         room_users,
         transport::{deflate::Window, forwarded::Forwarded},
-        workers::journals,
+        workers::{audit, journals},
     },
     state::{
         repair,
@@ -149,6 +149,7 @@ impl Peers {
             }
             Ok(Request::Facts { kind: repair::KIND, said }) => repair::serve(&self.context.store, said, responder),
             Ok(Request::Facts { kind: room_users::KIND, said }) => room_users::serve(&self.context, said, responder),
+            Ok(Request::Facts { kind: audit::KIND, said }) => audit::serve(&self.context, said, responder),
             Ok(Request::Facts { kind: emitted::KIND, said }) => {
                 self.context.workers.emitted().send(emitted::Input::Peer(body.slice_ref(said), responder));
             }
@@ -254,11 +255,13 @@ impl Handler for Peers {
             }
             Event::LinkUp { node, generation } => {
                 tracing::info!(%node, generation, "link up");
+                self.context.workers.external().note_link_up(node);
                 self.context.workers.journal().note_peer_linked(clock::wall_us());
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkUp { node, generation }));
             }
             Event::LinkDown { node, generation, reason } => {
                 tracing::warn!(%node, generation, reason, "link down");
+                self.context.workers.external().note_link_down(node, clock::now());
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkDown(node)));
             }
             Event::Frame { from, lane: _, frame } => {

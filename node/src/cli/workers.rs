@@ -16,6 +16,8 @@ pub(super) struct Summary {
     /// Connections that wait for a worker, and those that have moved to another one.
     held: u64,
     moved: u64,
+    /// Keys of `workers.route_by` that are open in more than one worker.
+    split_keys: u64,
     #[serde(skip)]
     problems: Vec<String>,
     #[serde(skip)]
@@ -51,6 +53,10 @@ impl Summary {
             report.nodes.iter().fold((0, 0), |(held, moved), node| (held + node.held, moved + node.moved));
         let problem = |node: &NodeWorkers| Some(format!("{} admits no clients: {}", node.node, node.waiting.as_ref()?));
         let mut problems: Vec<String> = report.nodes.iter().filter_map(problem).collect();
+        let split_keys = report.nodes.iter().map(|node| node.split_keys).max().unwrap_or(0);
+        if split_keys > 0 {
+            problems.push(format!("keys of workers.route_by are open in more than one worker: {split_keys}"));
+        }
         for node in report.nodes {
             if node.workers.iter().all(|link| link.state == "stopping") {
                 nodes_without_worker.push(node.node);
@@ -71,10 +77,19 @@ impl Summary {
         problems.extend(workers.values().filter_map(|Worker { id, name, refusing, .. }| {
             Some(format!("the worker {id} ({name}) refuses every new client: {} in a row", (*refusing)?))
         }));
-        Summary { workers: workers.into_values().collect(), nodes_without_worker, held, moved, problems, nodes }
+        Summary {
+            workers: workers.into_values().collect(),
+            nodes_without_worker,
+            held,
+            moved,
+            split_keys,
+            problems,
+            nodes,
+        }
     }
 
-    /// One sentence for each node that running workers have not reached, and for each worker that refuses all clients.
+    /// One sentence for each node that running workers have not reached, for split keys, and for each worker that
+    /// refuses all clients.
     pub(super) fn problems(&self) -> Vec<String> {
         self.problems.clone()
     }

@@ -20,7 +20,7 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::WorkerHandshake,
     runtime::clock,
-    shard::{Shard, workers::host::MoveHost as _},
+    shard::{Shard, workers::host::Host as _},
     state::admission::NewSession,
     worker::{ConnId, command::Verdict, route::RouteKey},
 };

@@ -62,6 +62,7 @@ use crate::{
     metrics::RejectReason,
     runtime::clock,
     shard::{
+        audience::EVERYONE,
         connection::{clients::Clients, outbox::behind_max},
         context::Context,
         counters::Tally,
@@ -74,7 +75,7 @@ use crate::{
         recovery::RecordSchedule,
         room::Rooms,
         transport::deflate::Deflater,
-        workers::{driver::Driver, state::Workers, tracker::Tracker},
+        workers::{continuity, driver::Driver, state::Workers},
     },
 };
 
@@ -285,13 +286,15 @@ impl Gateway {
 
     fn handle_slot_event(&mut self, event: SlotEvent) {
         match event {
-            SlotEvent::Deliver { frame } if self.workers.take_frame(&frame, &mut self.rooms) => {}
+            SlotEvent::Deliver { frame } if self.workers.take_frame(&self.env, &frame, &mut self.rooms) => {}
             SlotEvent::Deliver { frame } => self.fanout().append_frame(&frame, None),
+            // Only in worker mode are the messages to a whole namespace stored.
+            SlotEvent::Gap { room, .. } if room.room() == EVERYONE && !self.workers.is_enabled() => {}
             SlotEvent::Gap { room, stamp } => {
                 let Some(id) = self.rooms.find(&room) else { return };
                 self.fanout().append_gap(id, &room, stamp);
                 if self.workers.is_enabled() {
-                    Tracker::new(self, clock::now()).note_gap(id, stamp);
+                    continuity::handle_room_gap(self, id, stamp, clock::now());
                 } else {
                     self.records().restart_at_gap(id, stamp);
                 }

@@ -16,14 +16,15 @@
 //! | Delivery | `selection` | The sockets that a target selects |
 //! | | `delivery` | Writes to clients, keeping unicasts and room broadcasts in order |
 //! | | `backlogs` | Watches the clients that are far behind, or whose worker waits for them |
+//! | | `doubts` | The members of rooms with a gap that may be harmless |
 //! | | `acks` | The acks for a worker's broadcasts |
 //! | | `storage`, `subscription` | The requests to the owners of rooms |
 //! | Moves | `resume` | The connections that move between workers |
 //! | | `claims` | The connections that wait until their worker alone has their key |
 //! | Recovery | `recovery` | The sessions that the cluster holds for the workers' sockets |
 //!
-//! The gateway keeps the parts in a [`state::Workers`]. The following modules act on them, and reach each part through
-//! the traits in `host`. A module uses only those below it.
+//! The gateway keeps the parts in a [`state::Workers`]. The following modules act on them, and reach the shard through
+//! [`host::Host`]. A module uses only those below it.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -36,42 +37,46 @@
 //! | `admit` | Handles a worker's `ADMIT` |
 //! | `restorer` | The steps of a recovery. `shard::recovery_task` runs them |
 //! | `admission` | Creates the sockets that a worker admits |
+//! | `continuity` | Closes the connections that may have missed events |
 //! | `closing` | Ends a connection |
 //! | `cancellation` | Ends a recovery |
 //! | `identity` | Names the user of a socket |
 //! | `membership` | Joins and leaves, with and without history |
 //! | `tracker` | Keeps the session of a connected socket up to date |
 //!
-//! `journals` has the requests between nodes about the workers' journals.
+//! `journals` has the requests between nodes about the workers' journals, and `audit` those about keys and gaps.
 //!
 //! Invariant: the operations of one worker take effect for each client in the order in which the worker sent them.
 
-pub(crate) mod acks;
+mod acks;
 mod admission;
 mod admit;
+pub(crate) mod audit;
 mod backlogs;
 mod balancer;
 mod cancellation;
 mod claims;
 pub(crate) mod closing;
 pub(crate) mod connections;
-pub(crate) mod delivery;
+pub(crate) mod continuity;
+mod delivery;
+mod doubts;
 pub(crate) mod driver;
 mod executor;
 mod handover;
 pub(crate) mod handshakes;
 pub(crate) mod host;
 mod identity;
-pub(crate) mod interest;
+mod interest;
 pub(crate) mod journals;
 pub(crate) mod membership;
 pub(crate) mod mover;
-pub(crate) mod operation;
-pub(crate) mod order;
-pub(crate) mod peers;
+mod operation;
+mod order;
+mod peers;
 pub(crate) mod recovery;
 pub(crate) mod restorer;
-pub(crate) mod resume;
+mod resume;
 mod scheduler;
 mod selection;
 mod sequencer;

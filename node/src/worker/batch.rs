@@ -13,12 +13,14 @@ use std::{
 
 use bytestring::ByteString;
 use serde_json::json;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::{
     ConnId,
+    census::{Census, Holdings},
     command::{Action, Broadcast, Bulk, BulkAction, Change, Handled, HandoverReply, Publish, Range, Target, Verdict},
     event::Event,
+    external::Addressees,
     link::{Link, LinkId},
     room_index::Wildcard,
 };
@@ -42,6 +44,11 @@ pub(crate) enum WorkerMessage {
     },
     /// A node has started. Its journal can serve only the sessions that are recorded from now on.
     RenewSessions,
+    /// Requests the keys that the shard's connections have at these workers.
+    ListKeys(Vec<LinkId>, mpsc::UnboundedSender<Holdings>),
+    Census(Arc<Census>),
+    /// Events that another node has sent to these sockets may be lost.
+    Undelivered(Arc<Addressees>),
 }
 
 /// The commands of one read from a link that concern one shard, in the worker's order.

@@ -7,7 +7,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
@@ -16,6 +16,7 @@ use super::{
     continuity::Continuity,
     emitted::Inbox,
     event::Event,
+    external::External,
     journal::Journal,
     link::{Link, LinkId},
     placement::Placement,
@@ -28,6 +29,9 @@ use crate::{
     metrics::{Metrics, WorkerDrop, WorkerLinkEnd},
     runtime::clock,
 };
+
+/// The last revision in which a link without connections gets no request that it must reply to.
+const UNLISTED_REVISION: u16 = 2;
 
 /// The links of this node, and the tasks that serve them.
 #[derive(Debug, Default)]
@@ -46,6 +50,8 @@ pub(crate) struct Registry {
     emitted: Inbox,
     reconnects: Reconnects,
     admissions: Totals,
+    external: External,
+    census_wanted: Notify,
 }
 
 impl Registry {
@@ -79,8 +85,9 @@ impl Registry {
         link
     }
 
-    /// Creates a link that only the shards know, and that takes no connections.
+    /// Creates a link that only the shards know, and that takes no connections and no requests.
     pub(crate) fn unlisted(&self, hello: Hello) -> Arc<Link> {
+        let hello = Hello { revision: UNLISTED_REVISION, ..hello };
         let link = Link::new(LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)), hello, 0);
         link.set_stopping();
         link.set_serving(false);
@@ -103,6 +110,15 @@ impl Registry {
 
     pub(crate) fn emitted(&self) -> &Inbox {
         &self.emitted
+    }
+
+    pub(crate) fn external(&self) -> &External {
+        &self.external
+    }
+
+    /// Is notified when a key waits for a new census.
+    pub(crate) fn census_wanted(&self) -> &Notify {
+        &self.census_wanted
     }
 
     pub(crate) fn reconnects(&self) -> &Reconnects {

@@ -6,13 +6,14 @@
 use std::{cmp::Reverse, fmt, num::NonZeroU64, sync::Arc};
 
 use http::{Request, header};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{command::Hello, link::Link};
 use crate::config::route_by::RouteBy;
 
 /// The hash of the value that `workers.route_by` names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RouteKey(NonZeroU64);
 
 impl RouteKey {

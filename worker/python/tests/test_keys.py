@@ -5,6 +5,10 @@ import asyncio
 import pytest
 import socketio
 from harness import TIMEOUT, linked, running_cluster, until
+from starling_worker import StarlingError
+from starling_worker._incoming import KeyFrame
+from starling_worker._keys import Keys
+from starling_worker._link import Link
 
 
 @pytest.fixture(scope="module")
@@ -60,3 +64,30 @@ async def test_documents_in_use_stay_with_their_worker_when_another_is_added(rou
         async with linked(routed, application("new")):
             editors += await connect_all(routed.nodes[-1])
             assert {await editor.call("where", timeout=TIMEOUT) for editor in editors} == {"old"}
+
+
+@pytest.mark.parametrize("resume", [False, True])
+async def test_documents_stay_with_a_worker_that_loses_one_link(routed, clients, resume, monkeypatch):
+    connects: list[str] = []
+    links: list[Link] = []
+    receive = Keys.receive
+
+    def note_link(keys: Keys, link: Link, frame: KeyFrame) -> None:
+        links.append(link)
+        receive(keys, link, frame)
+
+    def application(version: str) -> socketio.AsyncServer:
+        sio = socketio.AsyncServer()
+        sio.on("connect", lambda *_: connects.append(version))
+        return sio
+
+    monkeypatch.setattr(Keys, "receive", note_link)
+    async with linked(routed, application("holder"), resume=resume):
+        for node in routed.nodes[:2]:
+            for doc in range(8):
+                await clients.connect(f"{node.url}?doc=reset-{resume}-{doc}", reconnection=True)
+        async with linked(routed, application("other"), resume=resume):
+            connects.clear()
+            links[0].fail(StarlingError("node_unreachable", "reset"))
+            await until(lambda: len(connects) >= 8)
+            assert set(connects) == {"holder"}

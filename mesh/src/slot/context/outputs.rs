@@ -148,9 +148,6 @@ impl Outputs {
 
     pub(crate) fn notify_gap_at(&mut self, room: &RoomKey, shards: Shards, position: Position) {
         self.gaps.remove(room);
-        if room.room().is_empty() {
-            return;
-        }
         for shard in shards.iter() {
             self.push_back(Output::Gap { shard, room: room.clone(), stamp: position });
         }
@@ -173,8 +170,7 @@ impl Outputs {
         }
     }
 
-    /// Notifies the local members of `room` of a gap. A namespace-wide room (with an empty name) carries only volatile
-    /// frames, so it never has a gap.
+    /// Notifies the local members of `room` of a gap.
     pub(crate) fn notify_gap(&mut self, slot_log: &SlotLog, room: &RoomKey) {
         let room_state = slot_log.room_state(room);
         let shards = slot_log.rooms.get(room).map(|room| room.shards).unwrap_or_default();

@@ -555,7 +555,7 @@ fn rooms_stay_recoverable_after_a_clean_restart_while_their_history_is_retained(
 }
 
 #[test]
-fn the_room_of_a_whole_namespace_has_no_gap() {
+fn the_room_of_a_whole_namespace_has_gaps_like_any_other() {
     let mut world = World::new(2);
     let namespace = (0..100).map(|name| RoomKey::new(&format!("/{name}"), ""));
     let table = Table::build(&[NodeId(0), NodeId(1)]);
@@ -568,7 +568,7 @@ fn the_room_of_a_whole_namespace_has_no_gap() {
     world.publish_with(0, &room, "to all", FLAG_VOLATILE, "");
     world.settle();
     assert_eq!(world.live(0, &room), ["to all"]);
-    assert_eq!(world.gaps(0, &room), 0);
+    assert_eq!(world.gaps(0, &room), 1);
 }
 
 #[test]

@@ -49,6 +49,9 @@ pub(crate) struct NodeWorkers {
     /// Connections that have moved to another worker since the node started.
     #[serde(default)]
     pub(crate) moved: u64,
+    /// Keys of `workers.route_by` that the node has found open in more than one worker, and is repairing.
+    #[serde(default)]
+    pub(crate) split_keys: u64,
     /// Why the node admits no clients, if running workers have not linked to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) waiting: Option<String>,
@@ -107,6 +110,7 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         workers: node.workers.links().iter().map(|link| WorkerReport::of(link, node)).collect(),
         held: node.metrics.worker_connections_held.get().unsigned_abs(),
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
+        split_keys: node.metrics.worker_keys_split.get().unsigned_abs(),
         waiting: node.health.missing_workers(),
     };
     with_address(entry, reachable)

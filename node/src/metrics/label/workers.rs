@@ -25,6 +25,16 @@ label! {
 }
 
 label! {
+    /// Why a worker's client may have missed events, so that its connection was closed.
+    #[non_exhaustive]
+    WorkerGap as "cause" {
+        Room = "room", "The node may have missed events of the HTTP API or the Redis bridge for one of the client's rooms.";
+        NodeLink = "node_link", "An event for the client's socket id was sent while the link between two nodes was broken.";
+        Link = "link", "The client may have missed broadcasts while a worker or an emitter had no link to its node.";
+    }
+}
+
+label! {
     /// What was dropped between clients and workers.
     WorkerDrop as "reason" {
         Packet = "packet", "A client's packet, because its worker was gone. The connection was closed.";
@@ -32,14 +42,6 @@ label! {
         Encoding = "encoding", "A worker's packet that could not be converted for its client's parser.";
         Replay = "replay", "A recovered connection whose worker sent no replay in time.";
         Relay = "relay", "A message between workers that did not fit into its receiver's queue.";
-    }
-}
-
-label! {
-    /// Why a worker's connection may have missed events.
-    #[non_exhaustive]
-    WorkerGap as "cause" {
-        Link = "link", "A worker or an emitter could not resend what it had sent while it had no link to this node.";
     }
 }
 

@@ -51,6 +51,9 @@ impl Gateway {
         if let Err(why) = self.pending.admit(socket_ref.key, 1).and_then(|()| check_capacity(&self.env, &publish)) {
             return self.pending.insert_ready(socket_ref, Err(why));
         }
+        if self.workers.is_enabled() {
+            note_external(&self.env, &publish, now);
+        }
         if let Some(place) = self.env.context.locate_socket(publish.room.room()) {
             return self.publish_to_socket(socket_ref, place, publish, now);
         }
@@ -155,6 +158,21 @@ fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
         return Err(Refusal::BUSY.into());
     }
     Ok(())
+}
+
+/// Records the addressees of an event that a fault of the mesh can keep from the workers' clients.
+fn note_external(env: &Env, publish: &Publish, now: Instant) {
+    if publish.flags & FLAG_VOLATILE != 0 || is_workers(env, publish) {
+        return;
+    }
+    let (context, name) = (&env.context, publish.room.room());
+    let node = context.locate_socket(name).map(|place| NodeId(place.node));
+    if node.is_none() || context.workers.journal().is_enabled() {
+        context.workers.external().note_slot(publish.room.slot());
+    }
+    if let Some(node) = node.filter(|node| *node != context.node) {
+        context.workers.external().note_direct(node, name, now);
+    }
 }
 
 fn is_workers(env: &Env, publish: &Publish) -> bool {

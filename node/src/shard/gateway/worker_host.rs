@@ -23,36 +23,24 @@ use crate::{
     runtime::clock,
     shard::{
         connection::clients::Clients,
-        counters::Tally,
         delivery::{epochs, fanout::Fanout},
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
         handler::{Identity, Outcome},
-        online::Online,
         recovery::{Claimant, Record, SessionId, Timer},
         room::{JoinOptions, JoinParams, RoomId, Rooms},
         socket_ref::{Requester, SocketRef},
         workers::{
-            acks::GroupAcks,
-            connections::Connections,
-            delivery::Delivery,
-            handshakes::Handshaker,
-            host::{Host, LinkHost, MoveHost, RoomHost, ShardState},
-            interest::Interest,
+            host::{Host, Parts},
             membership::Membership,
-            operation::Recipients,
-            order::Order,
-            peers::Peers,
-            recovery::Sessions,
-            resume::{Balance, Evacuations, Stickiness},
             state::Workers,
             storage::Request,
-            subscription::{Retries, Subscription},
+            subscription::Subscription,
         },
     },
 };
 
-impl ShardState for Gateway {
+impl Host for Gateway {
     fn env(&self) -> &Env {
         &self.env
     }
@@ -65,67 +53,13 @@ impl ShardState for Gateway {
         &self.rooms
     }
 
-    fn clients_mut(&mut self) -> &mut Clients {
-        &mut self.clients
+    fn workers(&self) -> &Workers {
+        &self.workers
     }
 
-    fn rooms_mut(&mut self) -> &mut Rooms {
-        &mut self.rooms
-    }
-
-    fn tally(&mut self) -> &mut Tally {
-        &mut self.tally
-    }
-
-    fn fanout(&mut self) -> Fanout<'_> {
-        Gateway::fanout(self)
-    }
-
-    fn delivery(&mut self) -> Delivery<'_> {
-        let Gateway { env, clients, rooms, tally, workers, .. } = self;
-        Delivery::new(Fanout { env, clients, rooms, tally }, &workers.connections, &mut workers.output)
-    }
-
-    fn peers(&self) -> &Peers {
-        &self.workers.peers
-    }
-
-    fn connections(&self) -> &Connections {
-        &self.workers.connections
-    }
-
-    fn connections_mut(&mut self) -> &mut Connections {
-        &mut self.workers.connections
-    }
-}
-
-impl RoomHost for Gateway {
-    fn order(&self) -> &Order {
-        &self.workers.order
-    }
-
-    fn order_mut(&mut self) -> &mut Order {
-        &mut self.workers.order
-    }
-
-    fn sessions(&self) -> &Sessions {
-        &self.workers.sessions
-    }
-
-    fn sessions_mut(&mut self) -> &mut Sessions {
-        &mut self.workers.sessions
-    }
-
-    fn retries(&mut self) -> &mut Retries {
-        &mut self.workers.retries
-    }
-
-    fn interest(&mut self) -> &mut Interest {
-        &mut self.workers.interest
-    }
-
-    fn note_member(&mut self, room: &RoomKey, member: ConnKey) {
-        self.workers.note_member(room, member);
+    fn parts(&mut self) -> Parts<'_> {
+        let Gateway { env, clients, rooms, tally, workers, online, .. } = self;
+        Parts { fanout: Fanout { env, clients, rooms, tally }, workers, online }
     }
 
     fn add_member(&mut self, socket: &SocketRef, room: RoomId, options: JoinOptions) {
@@ -184,54 +118,6 @@ impl RoomHost for Gateway {
     fn schedule_checkpoint(&mut self, at: Instant, socket: &SocketRef) {
         self.schedule.set_timer(at, socket, Timer::Checkpoint);
     }
-}
-
-impl MoveHost for Gateway {
-    fn handshakes(&mut self) -> Handshaker<'_> {
-        let Workers { handshakes, connections, peers, .. } = &mut self.workers;
-        Handshaker::new(handshakes, connections, peers, &self.env)
-    }
-
-    fn balance(&mut self) -> &mut Balance {
-        &mut self.workers.balance
-    }
-
-    fn stickiness(&self) -> &Stickiness {
-        &self.workers.stickiness
-    }
-
-    fn stickiness_mut(&mut self) -> &mut Stickiness {
-        &mut self.workers.stickiness
-    }
-
-    fn evacuations(&mut self) -> &mut Evacuations {
-        &mut self.workers.evacuations
-    }
-}
-
-impl LinkHost for Gateway {
-    fn peers_mut(&mut self) -> &mut Peers {
-        &mut self.workers.peers
-    }
-
-    fn scheduling(&mut self) -> (&mut Order, Recipients<'_>) {
-        let Gateway { env, clients, rooms, workers: Workers { order, connections, sessions, .. }, .. } = self;
-        (order, Recipients::new(env, clients, rooms, connections, sessions))
-    }
-
-    fn acks(&mut self) -> (&Env, &mut GroupAcks) {
-        (&self.env, &mut self.workers.acks)
-    }
-
-    fn online(&mut self) -> (&Env, &mut Online) {
-        (&self.env, &mut self.online)
-    }
-}
-
-impl Host for Gateway {
-    fn arm_timer(&mut self, key: ConnKey) {
-        self.clients.arm_timer(&self.env, key);
-    }
 
     fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant) {
         Gateway::handle_packet(self, key, packet, now);
@@ -239,6 +125,7 @@ impl Host for Gateway {
 
     fn resume_input(&mut self, key: ConnKey, now: Instant) {
         Gateway::resume_input(self, key, now);
+        self.clients.arm_timer(&self.env, key);
     }
 
     fn complete_node_ack(&mut self, key: ConnKey, namespace: &str, id: u64, args: &Args, now: Instant) -> bool {
@@ -288,7 +175,7 @@ impl Host for Gateway {
 }
 
 impl Gateway {
-    /// Passes the reply to `RoomHost::subscribe` to worker mode.
+    /// Passes the reply to `Host::subscribe` to worker mode.
     pub(super) fn complete_subscription(&mut self, subscription: Subscription, outcome: Result<Outcome, Refused>) {
         let history = match outcome {
             Ok(Outcome::Joined(joined)) => Ok(joined.history),

@@ -402,8 +402,8 @@ impl<'s, 'g> Broadcast<'s, 'g> {
 
     fn is_volatile(&self, room: &str) -> bool {
         self.volatile
-            // The workers' sessions can recover only stored messages.
-            || (room == EVERYONE && !self.socket.gateway.state().workers.journal().is_enabled())
+            // A worker's client must miss nothing, and only a stored message can be fetched again.
+            || (room == EVERYONE && !self.socket.gateway.settings().config.workers.enabled)
             || self.socket.gateway.settings().policy.class(&self.audience.namespace) == Class::Ephemeral
     }
 

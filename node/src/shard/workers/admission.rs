@@ -7,13 +7,7 @@ use std::{collections::HashSet, time::Instant};
 use bytestring::ByteString;
 use protocol::engine::session::CloseReason;
 
-use super::{
-    closing::close,
-    delivery::Message,
-    host::{Host, ShardState},
-    membership::Membership,
-    tracker::Tracker,
-};
+use super::{closing::close, delivery::Message, host::Host, membership::Membership, tracker::Tracker};
 use crate::{
     config::Recovery,
     logging::log_limit::warn_limited,
@@ -48,7 +42,7 @@ impl<'a, G: Host> Admission<'a, G> {
     /// Creates a socket without rooms, and writes its CONNECT packet. Returns false if the connection is closed instead.
     pub(super) fn create(&mut self, socket: &SocketRef, admit: &Admit) -> bool {
         let (gateway, key) = (&mut *self.gateway, socket.key);
-        let Some(owned) = gateway.connections_mut().get_mut(key) else { return false };
+        let Some(owned) = gateway.workers_mut().connections.get_mut(key) else { return false };
         owned.recoverable |= !admit.session && admit.packet.body().contains(r#""pid""#);
         if let Some(earlier) = gateway.clients().socket_in(key, &socket.namespace) {
             gateway.remove_socket(&earlier, DisconnectReason::Dismissed, self.now);
@@ -61,7 +55,7 @@ impl<'a, G: Host> Admission<'a, G> {
         }
         gateway.clients_mut().insert_socket(socket);
         gateway.tally().sockets += 1;
-        gateway.interest().add(&socket.socket);
+        gateway.workers_mut().interest.add(&socket.socket);
         if let Some(since) = gateway.clients_mut().get_mut(key).and_then(|connection| connection.mark_connected()) {
             gateway.env().context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
         }
@@ -87,8 +81,8 @@ impl<'a, G: Host> Admission<'a, G> {
         if admit.replay {
             let deadline = self.now + self.gateway.env().settings.config.workers.timeout;
             self.gateway.delivery().hold(socket.clone(), deadline);
-            let (namespace, token) = (&socket.namespace, &self.gateway.peers().token(link.id()));
-            self.gateway.connections().notify(socket.key, |conn| Event::Admitted { conn, namespace, token });
+            let (namespace, token) = (&socket.namespace, &self.gateway.workers().peers.token(link.id()));
+            self.gateway.workers().connections.notify(socket.key, |conn| Event::Admitted { conn, namespace, token });
         }
     }
 
@@ -112,7 +106,7 @@ impl<'a, G: Host> Admission<'a, G> {
         let mut membership = Membership::new(self.gateway, self.now);
         membership.apply(socket, &Change::Join(without(listed, offered)));
         membership.apply(socket, &Change::Leave(without(offered, listed)));
-        let (actual, connections) = (rooms_of(self.gateway, socket), self.gateway.connections());
+        let (actual, connections) = (rooms_of(self.gateway, socket), &self.gateway.workers().connections);
         let (joined, mut left) = (without(&actual, listed), without(listed, &actual));
         left.retain(|room| *room != socket.socket);
         if connections.get(socket.key).is_some_and(|owned| owned.outside_own_room.contains(&socket.namespace)) {
@@ -128,7 +122,7 @@ impl<'a, G: Host> Admission<'a, G> {
 }
 
 /// A socket's rooms as its worker lists them.
-pub(super) fn rooms_of(gateway: &impl ShardState, socket: &SocketRef) -> Vec<ByteString> {
+pub(super) fn rooms_of(gateway: &impl Host, socket: &SocketRef) -> Vec<ByteString> {
     for_worker(gateway.members().room_names(socket).into_iter(), &socket.socket)
 }
 

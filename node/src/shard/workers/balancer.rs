@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     admission::rooms_of,
-    host::MoveHost,
+    host::Host,
     resume::{
         Trial,
         placement::{self, Surplus},
@@ -39,25 +39,27 @@ pub(super) struct Balancer<'a, G> {
     now: Instant,
 }
 
-impl<'a, G: MoveHost> Balancer<'a, G> {
+impl<'a, G: Host> Balancer<'a, G> {
     pub(super) fn new(gateway: &'a mut G, now: Instant) -> Balancer<'a, G> {
         Balancer { gateway, now }
     }
 
     /// Schedules a comparison of the workers' loads, because one has come or gone.
     pub(super) fn note_workers_changed(&mut self) {
-        let links: Vec<LinkId> = self.gateway.peers().links().map(|link| link.id()).collect();
-        self.gateway.balance().note_workers_changed(|link| links.contains(&link), self.now);
+        let links: Vec<LinkId> = self.gateway.workers().peers.links().map(|link| link.id()).collect();
+        self.gateway.workers_mut().balance.note_workers_changed(|link| links.contains(&link), self.now);
     }
 
     pub(super) fn handle_timeout(&mut self) {
-        for conn in self.gateway.balance().overdue(self.now) {
+        for conn in self.gateway.workers_mut().balance.overdue(self.now) {
             self.end_trial(conn, false);
         }
-        if self.gateway.connections().moves().len() > 0 || !self.gateway.balance().is_due(self.now) {
+        if self.gateway.workers().connections.moves().len() > 0 || !self.gateway.workers_mut().balance.is_due(self.now)
+        {
             return;
         }
-        let (links, balance, now) = (self.gateway.peers().running(), self.gateway.balance(), self.now);
+        let (links, balance, now) =
+            (self.gateway.workers().peers.running(), &mut self.gateway.workers_mut().balance, self.now);
         let may_receive = |link: &Link| link.hello().knows_handovers() && balance.may_try(link.id(), now);
         let Some(Surplus { from, to, connections }) = placement::surplus(&links, may_receive) else {
             // A worker that is not ready yet, or is silent, may need its share later.
@@ -68,29 +70,29 @@ impl<'a, G: MoveHost> Balancer<'a, G> {
             }
             return;
         };
-        let mut keys: Vec<ConnKey> = self.gateway.connections().of_link(from.id()).collect();
+        let mut keys: Vec<ConnKey> = self.gateway.workers().connections.of_link(from.id()).collect();
         keys.retain(|key| self.may_move(*key, from.id()));
         // A connection may be refused or kept, so each round starts elsewhere.
         let first = getrandom::u32().unwrap_or(0) as usize % keys.len().max(1);
         keys.rotate_left(first);
         keys.truncate((connections / self.gateway.env().context.shards.len()).clamp(1, BATCH));
-        self.gateway.balance().begin_round(to.id(), now);
+        self.gateway.workers_mut().balance.begin_round(to.id(), now);
         keys.into_iter().for_each(|key| self.begin_trial(key, from.id(), to));
     }
 
     fn begin_trial(&mut self, key: ConnKey, from: LinkId, to: &Arc<Link>) {
         let Some(polls) = self.gateway.clients().get(key).map(Connection::polls) else { return };
-        let Some(saved) = self.gateway.connections_mut().saved_mut(key) else { return };
+        let Some(saved) = self.gateway.workers_mut().connections.saved_mut(key) else { return };
         let mut request = saved.handshake(polls, true);
         request["trial"] = true.into();
-        let (conn, deadline) = (self.gateway.connections_mut().next_id(), self.now + TRIAL_TIME);
+        let (conn, deadline) = (self.gateway.workers_mut().connections.next_id(), self.now + TRIAL_TIME);
         to.queue(Event::Open(conn, &request));
-        self.gateway.balance().insert(conn, Trial { key, from, to: to.clone(), undecided: None, deadline });
+        self.gateway.workers_mut().balance.insert(conn, Trial { key, from, to: to.clone(), undecided: None, deadline });
     }
 
     /// Handles the decision about a trial's handshake. Returns false if `conn` is no trial.
     pub(super) fn handle_verdict(&mut self, link: &Link, conn: ConnId, verdict: &Verdict) -> bool {
-        let Some(trial) = self.gateway.balance().trial_mut(link.id(), conn) else { return false };
+        let Some(trial) = self.gateway.workers_mut().balance.trial_mut(link.id(), conn) else { return false };
         let (key, is_first) = (trial.key, trial.undecided.is_none());
         match verdict {
             Verdict::Refuse { .. } => self.end_trial(conn, false),
@@ -103,23 +105,23 @@ impl<'a, G: MoveHost> Balancer<'a, G> {
     fn send_copies(&mut self, link: &Link, conn: ConnId, key: ConnKey) {
         let sockets = self.gateway.clients().sockets_of(key);
         for socket in &sockets {
-            let saved = self.gateway.connections().get(key).and_then(|it| it.saved.as_ref()?.copy(socket));
+            let saved = self.gateway.workers().connections.get(key).and_then(|it| it.saved.as_ref()?.copy(socket));
             let Some((connect, state)) = saved.filter(|(_, state)| !state.is_empty()) else {
-                self.gateway.balance().remove(conn);
+                self.gateway.workers_mut().balance.remove(conn);
                 return link.queue(Event::Closed(conn, "transport close"));
             };
             let (namespace, rooms, connect) = (&socket.namespace, &rooms_of(self.gateway, socket), &connect.encode());
             let restore = Restore { namespace, socket: &socket.socket, claim: 0, rooms, state: &state, connect };
             link.queue(Event::Restore(conn, &restore));
         }
-        match self.gateway.balance().trial_mut(link.id(), conn) {
+        match self.gateway.workers_mut().balance.trial_mut(link.id(), conn) {
             Some(trial) if !sockets.is_empty() => trial.undecided = Some(sockets.len()),
             _ => self.end_trial(conn, true),
         }
     }
 
     pub(super) fn handle_tried(&mut self, link: LinkId, conn: ConnId, accepted: bool) {
-        let trial = self.gateway.balance().trial_mut(link, conn);
+        let trial = self.gateway.workers_mut().balance.trial_mut(link, conn);
         let Some(undecided) = trial.and_then(|trial| trial.undecided.as_mut()) else { return };
         *undecided -= 1;
         if *undecided == 0 || !accepted {
@@ -128,10 +130,10 @@ impl<'a, G: MoveHost> Balancer<'a, G> {
     }
 
     fn end_trial(&mut self, conn: ConnId, accepted: bool) {
-        let Some(Trial { key, from, to, .. }) = self.gateway.balance().remove(conn) else { return };
+        let Some(Trial { key, from, to, .. }) = self.gateway.workers_mut().balance.remove(conn) else { return };
         to.queue(Event::Closed(conn, "transport close"));
         if accepted && to.can_resume() && self.may_move(key, from) {
-            let connections = self.gateway.connections_mut();
+            let connections = &mut self.gateway.workers_mut().connections;
             connections.release(key, RELEASE_TIME, true, self.now);
             if let Some(plan) = connections.moves_mut().plan_mut(key) {
                 plan.balance = Some((from, to.id()));
@@ -143,7 +145,7 @@ impl<'a, G: MoveHost> Balancer<'a, G> {
     }
 
     fn may_move(&self, key: ConnKey, from: LinkId) -> bool {
-        let connections = self.gateway.connections();
+        let connections = &self.gateway.workers().connections;
         let owned = connections.get(key).filter(|owned| owned.link.id() == from && owned.link.can_resume());
         owned.is_some_and(|owned| owned.route.is_none() && owned.ending.is_none()) && !connections.is_moving(key)
     }

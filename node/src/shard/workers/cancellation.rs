@@ -2,27 +2,27 @@
 
 use std::time::Instant;
 
-use super::{host::RoomHost, recovery::Taken};
+use super::{host::Host, recovery::Taken};
 use crate::{
     formats::conn_key::ConnKey,
     shard::{recovery::Kind, socket_ref::SocketRef},
 };
 
 /// Forgets a CONNECT that will not be admitted. Its session is left to the client's next attempt.
-pub(super) fn cancel(gateway: &mut impl RoomHost, socket: &SocketRef, now: Instant) {
-    gateway.sessions_mut().connects.refuse(socket);
+pub(super) fn cancel(gateway: &mut impl Host, socket: &SocketRef, now: Instant) {
+    gateway.workers_mut().sessions.connects.refuse(socket);
     end_attempt(gateway, socket, Some(Kind::Away), now);
 }
 
-pub(super) fn cancel_all(gateway: &mut impl RoomHost, key: ConnKey, now: Instant) {
-    let sockets: Vec<SocketRef> = gateway.sessions().attempts.of_connection(key).cloned().collect();
+pub(super) fn cancel_all(gateway: &mut impl Host, key: ConnKey, now: Instant) {
+    let sockets: Vec<SocketRef> = gateway.workers().sessions.attempts.of_connection(key).cloned().collect();
     sockets.iter().for_each(|socket| cancel(gateway, socket, now));
-    gateway.sessions_mut().connects.remove_connection(key);
+    gateway.workers_mut().sessions.connects.remove_connection(key);
 }
 
 /// Removes an attempt. If it holds its session, writes a last record of this kind.
-pub(super) fn end_attempt(gateway: &mut impl RoomHost, socket: &SocketRef, last_record: Option<Kind>, now: Instant) {
-    let Some(attempt) = gateway.sessions_mut().attempts.remove(socket) else { return };
+pub(super) fn end_attempt(gateway: &mut impl Host, socket: &SocketRef, last_record: Option<Kind>, now: Instant) {
+    let Some(attempt) = gateway.workers_mut().sessions.attempts.remove(socket) else { return };
     if let Some((Taken { id, session, .. }, kind)) = attempt.taken.as_ref().zip(last_record) {
         gateway.write_last_record(socket, id, &session.to_record(kind), now);
     }

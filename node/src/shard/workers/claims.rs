@@ -7,13 +7,14 @@
 //! A running worker may instead reply that it keeps the key. The connection then goes there. It may only join that
 //! worker's grant: were it to wait for a new one, it and a claim at the hash's worker could wait for each other.
 //!
-//! Invariant: every wait ends. A worker that is cut off or never gives up a key can therefore hold it beside another.
+//! Invariant: every wait ends. A worker that no node reaches, or that never gives up a key, can therefore hold it
+//! beside another, until a census finds that.
 
 #[cfg(test)]
 mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -37,6 +38,8 @@ const EXTENDED_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long after a worker's arrival an earlier one may still have its keys: a handover, and then a silence until
 /// the link ends by default.
 const ARRIVAL_TIME: Duration = Duration::from_secs(45);
+/// The most grants whose numbers a shard remembers. Of two grants for a split key, only the newer one is needed.
+const GRANTS_MAX: usize = 16_384;
 /// Numbers in frames lie below this.
 const NUMBER_MAX: u64 = (1 << 53) - 1;
 
@@ -116,6 +119,8 @@ pub(super) enum Outcome {
     KeptBy(LinkId),
     /// The worker that kept the key no longer has it.
     Lapsed,
+    /// A key is still with a worker that only other nodes reach.
+    Unreachable,
 }
 
 /// The steps of a connection whose wait has ended.
@@ -136,6 +141,8 @@ pub(super) struct Claims<T> {
     changed: Vec<ConnId>,
     /// For each worker, when it began to take clients, and the workers that had connections then.
     arrivals: BTreeMap<LinkId, (Instant, Vec<LinkId>)>,
+    /// The latest grants, oldest first.
+    grants: VecDeque<((LinkId, RouteKey), u64)>,
 }
 
 impl<T> Default for Claims<T> {
@@ -146,8 +153,8 @@ impl<T> Default for Claims<T> {
 
 impl<T> Claims<T> {
     pub(super) fn new(shard: u8) -> Claims<T> {
-        let (next_request, waits, requests, changed, arrivals) = Default::default();
-        Claims { shard, next_request, waits, requests, changed, arrivals }
+        let (next_request, waits, requests, changed, arrivals, grants) = Default::default();
+        Claims { shard, next_request, waits, requests, changed, arrivals, grants }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -256,10 +263,12 @@ impl<T> Claims<T> {
         self.changed.extend(self.waits.keys());
     }
 
-    /// Advances the waits that have changed, up to the first that ends.
+    /// Advances the waits that have changed, up to the first that ends. `is_remote` returns whether a worker without
+    /// a link may have a key that was claimed at the given time.
     pub(super) fn next_ended<'a>(
         &mut self,
         workers: &(impl Iterator<Item = Worker<'a>> + Clone),
+        is_remote: impl Fn(RouteKey, Instant) -> bool,
         now: Instant,
     ) -> Option<Ended<T>> {
         while let Some(conn) = self.changed.pop() {
@@ -277,12 +286,13 @@ impl<T> Claims<T> {
                 let Some(is_late) = self.await_others(*key, vacating, &mut wait, workers.clone(), now) else {
                     return true;
                 };
+                if is_remote(*key, wait.since) {
+                    wait.detour = (wait.deadline <= now).then_some(Outcome::Unreachable);
+                    return true;
+                }
                 is_forced |= is_late;
                 self.requests.remove(&vacating.request);
-                if wait.link.hello().knows_handovers() {
-                    let number = (clock::wall_us() / 1_000).max(vacating.highest.saturating_add(1));
-                    wait.link.queue(Event::Grant(*key, number.min(NUMBER_MAX)));
-                }
+                self.grant(&wait.link, *key, vacating.highest);
                 false
             });
             if keys.is_empty() {
@@ -292,6 +302,22 @@ impl<T> Claims<T> {
             self.waits.insert(conn, Wait { keys, ..wait });
         }
         None
+    }
+
+    fn grant(&mut self, link: &Link, key: RouteKey, highest: u64) {
+        let number = clock::wall_ms().max(highest.saturating_add(1)).min(NUMBER_MAX);
+        if link.hello().knows_handovers() {
+            link.queue(Event::Grant(key, number));
+        }
+        if self.grants.len() == GRANTS_MAX {
+            self.grants.pop_front();
+        }
+        self.grants.push_back(((link.id(), key), number));
+    }
+
+    /// The number of each recent grant.
+    pub(super) fn grants(&self) -> BTreeMap<(LinkId, RouteKey), u64> {
+        self.grants.iter().copied().collect()
     }
 
     fn begin_vacating(&mut self, conn: ConnId) -> Vacating {

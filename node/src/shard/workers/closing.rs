@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use protocol::engine::session::CloseReason;
 
 use super::{cancellation::cancel_all, connections::Ending, host::Host};
-use crate::{formats::conn_key::ConnKey, metrics::WorkerGap, shard::disconnect::DisconnectReason};
+use crate::{formats::conn_key::ConnKey, shard::disconnect::DisconnectReason};
 
 /// How long a worker may take to park a session. It first lets the handlers of the client's last events finish.
 const PARK_WAIT: Duration = Duration::from_secs(2);
@@ -13,7 +13,7 @@ const PARK_WAIT: Duration = Duration::from_secs(2);
 /// Ends everything that worker mode has for a connection.
 pub(crate) fn detach(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) {
     cancel_all(gateway, key, now);
-    gateway.connections_mut().detach(key, reason);
+    gateway.workers_mut().connections.detach(key, reason);
 }
 
 /// Closes a connection's transport after all earlier output.
@@ -25,32 +25,20 @@ pub(crate) fn close(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, 
     detach(gateway, key, reason, now);
 }
 
-/// Closes a connection that may have missed events. Its client recovers them elsewhere, or gets a new session.
-///
-/// The close is not graceful: a socket that stayed would record a position beyond the gap.
-pub(crate) fn close_after_gap(gateway: &mut impl Host, key: ConnKey, gap: WorkerGap, now: Instant) {
-    let cause = match gap {
-        WorkerGap::Link => "the client may have missed broadcasts while a worker had no link to its node",
-    };
-    gateway.env().context.metrics.worker_gap_closes.of(gap).inc();
-    gateway.connections().notify_cause(key, cause);
-    close(gateway, key, CloseReason::Rebalanced, now);
-}
-
 /// As [`close`], but the worker keeps the connection until it has received what the client has written.
 ///
 /// Output that follows is dropped. A recoverable session replays it, because the client's token does not show it.
 pub(crate) fn close_gracefully(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) {
-    let connections = gateway.connections();
+    let connections = &gateway.workers().connections;
     let has_receiver = connections.get(key).is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended());
     // A client writes no event before it has a socket.
     if !has_receiver || gateway.clients().get(key).is_none_or(|connection| connection.sockets.is_empty()) {
         return close(gateway, key, reason, now);
     }
     queue_output(gateway, key);
-    gateway.connections_mut().get_mut(key).map(|owned| owned.ending.get_or_insert(Ending::Reading));
-    if !gateway.connections().is_moving(key) {
-        gateway.connections_mut().cancel_claims(key);
+    gateway.workers_mut().connections.get_mut(key).map(|owned| owned.ending.get_or_insert(Ending::Reading));
+    if !gateway.workers().connections.is_moving(key) {
+        gateway.workers_mut().connections.cancel_claims(key);
     }
     gateway.close_gracefully(key, reason, now);
 }
@@ -58,20 +46,20 @@ pub(crate) fn close_gracefully(gateway: &mut impl Host, key: ConnKey, reason: Cl
 /// Returns whether a connection whose input has ended must stay until its worker has parked its sessions. The handler
 /// of a last event may join a room, and a session that lacks a join of its worker cannot be recovered.
 pub(crate) fn await_park(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) -> bool {
-    let connections = gateway.connections();
+    let connections = &gateway.workers().connections;
     let waits = connections.get(key).is_some_and(|it| it.ending == Some(Ending::Reading) && !it.link.has_ended())
         && !connections.is_moving(key)
         && has_sessions(gateway, key);
     if waits {
         cancel_all(gateway, key, now);
-        gateway.connections_mut().await_park(key, reason, now + PARK_WAIT);
+        gateway.workers_mut().connections.await_park(key, reason, now + PARK_WAIT);
     }
     waits
 }
 
 /// Removes a socket that has waited for its `PARK`, and the connection after the last one.
 pub(super) fn handle_parked(gateway: &mut impl Host, key: ConnKey, namespace: &str, now: Instant) {
-    let reason = gateway.connections().parks_after(key);
+    let reason = gateway.workers().connections.parks_after(key);
     if let Some((reason, socket)) = reason.zip(gateway.clients().socket_in(key, namespace)) {
         gateway.remove_socket(&socket, DisconnectReason::Closed(reason), now);
         if !has_sessions(gateway, key) {

@@ -17,7 +17,10 @@ use thin_vec::ThinVec;
 
 use super::{
     claims::Claims,
-    resume::{Moves, Origins, Phase, Saved},
+    resume::{
+        Moves, Origins, Phase, Saved,
+        transitions::{Portable, Stage, Waiting},
+    },
 };
 use crate::{
     formats::conn_key::{ConnKey, OwnMap},
@@ -76,6 +79,19 @@ impl Owned {
     /// Drops what was saved only to route the connection, once it has reached its worker.
     pub(super) fn settle(&mut self) {
         self.saved.take_if(|_| self.route.is_some() && !self.link.hello().resume);
+    }
+
+    /// The keys that it has claimed at its worker.
+    pub(super) fn routes(&self) -> impl Iterator<Item = RouteKey> {
+        self.route.filter(|_| self.claimed.is_empty()).into_iter().chain(self.claimed.iter().copied())
+    }
+
+    pub(super) fn portable(&self) -> Portable {
+        match self.saved {
+            None => Portable::Nothing,
+            Some(_) if self.link.hello().resume => Portable::Sockets,
+            Some(_) => Portable::Handshake,
+        }
     }
 
     pub(super) fn has_reserved(&self, namespace: &str) -> bool {
@@ -153,6 +169,12 @@ impl Connections {
         }
     }
 
+    /// The keys of the connections that have a worker.
+    pub(super) fn routes(&self) -> impl Iterator<Item = (ConnId, LinkId, RouteKey)> {
+        let assigned = self.keys().filter_map(|key| self.assigned(key));
+        assigned.flat_map(|owned| owned.routes().map(|route| (owned.id, owned.link.id(), route)))
+    }
+
     pub(super) fn awaits_keys(&self, key: ConnKey) -> bool {
         self.get(key).is_some_and(|owned| self.claims.is_waiting(owned.id))
     }
@@ -173,6 +195,27 @@ impl Connections {
 
     pub(crate) fn is_moving(&self, key: ConnKey) -> bool {
         self.moves.phase(key).is_some()
+    }
+
+    pub(super) fn stage(&self, key: ConnKey, has_sockets: bool) -> Stage {
+        match (self.get(key).and_then(|owned| owned.ending), self.moves.phase(key)) {
+            (Some(Ending::Parking(_)), _) => Stage::Parking,
+            (_, Some(Phase::Offered)) if self.awaits_keys(key) => Stage::Reclaiming,
+            (_, Some(_)) => Stage::Moving,
+            (Some(Ending::Reading), None) => Stage::Closing,
+            (None, None) if !has_sockets && self.awaits_keys(key) => Stage::Claiming,
+            (None, None) => Stage::Settled,
+        }
+    }
+
+    /// The state of each move, for its timeouts.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (ConnKey, Waiting)> {
+        self.moves.iter().map(|(key, phase, since)| {
+            let is_worker_silent = self.get(key).is_some_and(|owned| owned.link.is_silent());
+            let is_optional =
+                self.moves.plan(key).is_some_and(|it| it.balance.is_some()) && !self.moves.has_admitted(key);
+            (key, Waiting { phase, since, awaits_keys: self.awaits_keys(key), is_worker_silent, is_optional })
+        })
     }
 
     /// Whether a moving connection's acks can be handled ahead of its other input.

@@ -12,10 +12,11 @@ use protocol::engine::session::CloseReason;
 
 use super::{
     balancer::Balancer,
-    closing::{close, close_after_gap},
+    closing::close,
+    continuity,
     executor::{Executor, release_frames},
     handover,
-    host::LinkHost,
+    host::{Host, Parts},
     membership::Membership,
     mover::Mover,
     operation::{Operation, Step},
@@ -49,7 +50,7 @@ pub(crate) struct Driver<'a, G> {
     now: Instant,
 }
 
-impl<'a, G: LinkHost> Driver<'a, G> {
+impl<'a, G: Host> Driver<'a, G> {
     pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Driver<'a, G> {
         Driver { gateway, now }
     }
@@ -59,15 +60,18 @@ impl<'a, G: LinkHost> Driver<'a, G> {
             WorkerMessage::Linked(link) => self.link(link),
             WorkerMessage::Evict { socket, claim } => Restorer::new(self.gateway, self.now).evict(&socket, claim),
             WorkerMessage::Evacuate(link, window) => {
-                if self.gateway.peers().is_linked(link.id()) {
+                if self.gateway.workers().peers.is_linked(link.id()) {
                     self.schedule(&link, Step::Shared(Shared::Stop(self.now + window)), None);
                 }
             }
             WorkerMessage::Reviewed => self.review_workers(),
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
+            WorkerMessage::ListKeys(links, to) => _ = to.send(handover::list_keys(self.gateway.workers(), &links)),
+            WorkerMessage::Census(census) => handover::handle_census(self.gateway, census, self.now),
+            WorkerMessage::Undelivered(sockets) => continuity::handle_undelivered(self.gateway, &sockets, self.now),
             WorkerMessage::Batch(Batch { link, inputs, turn, lease, .. }) => {
-                self.gateway.order_mut().hold_for_turn(turn);
-                let Some(link) = self.gateway.peers().get(link).cloned() else { return };
+                self.gateway.workers_mut().order.hold_for_turn(turn);
+                let Some(link) = self.gateway.workers().peers.get(link).cloned() else { return };
                 inputs.into_iter().for_each(|input| self.receive(&link, input, &lease));
                 link.progress().lock().end_batch(self.gateway.env().shard.into());
             }
@@ -77,48 +81,47 @@ impl<'a, G: LinkHost> Driver<'a, G> {
 
     fn review_workers(&mut self) {
         self.gateway.handshakes().review();
-        let links = self.gateway.peers().running();
-        self.gateway.connections_mut().claims_mut().note_workers(&links, self.now);
-        let returned = self.gateway.stickiness_mut().note_workers(&links);
-        Mover::new(self.gateway, self.now).reroute(&returned);
-        let (env, online) = self.gateway.online();
-        online.note_workers(env, self.now);
+        let links = self.gateway.workers().peers.running();
+        self.gateway.workers_mut().connections.claims_mut().note_workers(&links, self.now);
+        self.gateway.workers_mut().stickiness.note_workers(&links);
+        Mover::new(self.gateway, self.now).reroute();
+        let Parts { fanout, online, .. } = self.gateway.parts();
+        online.note_workers(fanout.env, self.now);
     }
 
     fn link(&mut self, link: Arc<Link>) {
         let (hello, env) = (link.hello(), self.gateway.env());
         let (shard, retention) = (env.shard, env.context.workers.journal().retention());
-        self.gateway.sessions_mut().received.refresh();
+        self.gateway.workers_mut().sessions.received.refresh();
         if hello.start == Start::Gap {
-            for key in self.gateway.connections().keys().collect::<Vec<_>>() {
+            for key in self.gateway.workers().connections.keys().collect::<Vec<_>>() {
                 warn_limited!(
                     worker = hello.name,
                     "closing the connections that missed broadcasts while a worker had no link"
                 );
-                close_after_gap(self.gateway, key, WorkerGap::Link, self.now);
+                continuity::close(self.gateway, key, WorkerGap::Link, self.now);
             }
-        } else if hello.position > self.gateway.sessions().received.of(hello.source()) {
+        } else if hello.position > self.gateway.workers().sessions.received.of(hello.source()) {
             // The missing operations concern no connected client. Later recoveries must not depend on them.
             Tracker::new(self.gateway, self.now).renew_all();
         }
-        let received = &mut self.gateway.sessions_mut().received;
+        let received = &mut self.gateway.workers_mut().sessions.received;
         received.expire(retention, self.now);
         if hello.is_revised() {
             received.link(link.clone(), shard);
         }
-        self.gateway.interest().greet(&link);
-        self.gateway.order_mut().link(link.clone());
-        self.gateway.peers_mut().insert(link);
+        self.gateway.workers_mut().interest.greet(&link);
+        self.gateway.workers_mut().order.link(link.clone());
+        self.gateway.workers_mut().peers.insert(link);
         Balancer::new(self.gateway, self.now).note_workers_changed();
     }
 
     fn unlink(&mut self, id: LinkId) {
-        self.gateway.order_mut().unlink(id);
-        let Some(link) = self.gateway.peers_mut().unlink(id, self.now) else { return };
-        self.gateway.stickiness_mut().note_unlinked(&link);
-        let (peers, source) = (self.gateway.peers(), link.hello().source());
+        self.gateway.workers_mut().order.unlink(id);
+        let Some(link) = self.gateway.workers_mut().peers.unlink(id, self.now) else { return };
+        let (peers, source) = (&self.gateway.workers().peers, link.hello().source());
         if !peers.links().any(|other| other.hello().source() == source && peers.is_linked(other.id())) {
-            self.gateway.sessions_mut().received.unlink(source, self.now);
+            self.gateway.workers_mut().sessions.received.unlink(source, self.now);
         }
         Balancer::new(self.gateway, self.now).note_workers_changed();
         let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
@@ -133,22 +136,22 @@ impl<'a, G: LinkHost> Driver<'a, G> {
                 Balancer::new(self.gateway, self.now).handle_tried(link.id(), conn, accepted);
             }
             Input::Handover(HandoverReply::Claimed { conn, key, granted }) => {
-                self.gateway.connections_mut().claims_mut().handle_claimed(link.id(), conn, key, granted);
+                self.gateway.workers_mut().connections.claims_mut().handle_claimed(link.id(), conn, key, granted);
             }
             Input::Handover(HandoverReply::Kept { request }) => {
-                self.gateway.connections_mut().claims_mut().handle_kept(link.id(), request);
+                self.gateway.workers_mut().connections.claims_mut().handle_kept(link.id(), request);
             }
             Input::Handover(HandoverReply::Vacated { request, highest }) => {
-                self.gateway.connections_mut().claims_mut().handle_vacated(link.id(), request, highest);
+                self.gateway.workers_mut().connections.claims_mut().handle_vacated(link.id(), request, highest);
             }
             Input::Handled(handled) => {
-                let (env, online) = self.gateway.online();
-                online.note_handled(env, link, &handled, self.now);
+                let Parts { fanout, online, .. } = self.gateway.parts();
+                online.note_handled(fanout.env, link, &handled, self.now);
             }
-            Input::Position(position) => self.gateway.sessions_mut().received.advance(source, position),
+            Input::Position(position) => self.gateway.workers_mut().sessions.received.advance(source, position),
             Input::Parked { socket: id, position } => {
-                self.gateway.sessions_mut().received.advance(source, position);
-                if self.gateway.connections().has_parking()
+                self.gateway.workers_mut().sessions.received.advance(source, position);
+                if self.gateway.workers().connections.has_parking()
                     && let Some(SocketRef { key, namespace, .. }) = self.gateway.clients().find_socket(&id)
                 {
                     self.schedule(link, Step::Connection(key, Action::Parked { namespace }, None), Some(lease));
@@ -156,18 +159,22 @@ impl<'a, G: LinkHost> Driver<'a, G> {
             }
             Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, lease),
             Input::Sync(conn, _reply) => {
-                if let Some(key) = self.gateway.connections().find(link.id(), conn) {
+                if let Some(key) = self.gateway.workers().connections.find(link.id(), conn) {
                     self.schedule(link, Step::Sync { key, _reply }, Some(lease));
                 }
             }
             Input::Shared(shared) => {
                 if let Some((position, _)) = shared.numbered() {
-                    self.gateway.sessions_mut().received.advance(source, position);
+                    self.gateway.workers_mut().sessions.received.advance(source, position);
                 }
                 if let Shared::Marker(publish) = &shared {
                     let room = room_key(&publish.broadcast.target.namespace, &publish.room);
-                    if !self.gateway.order_mut().sequencer_mut().open_marker(link.id(), publish.number, room, self.now)
-                    {
+                    if !self.gateway.workers_mut().order.sequencer_mut().open_marker(
+                        link.id(),
+                        publish.number,
+                        room,
+                        self.now,
+                    ) {
                         return;
                     }
                 }
@@ -185,7 +192,7 @@ impl<'a, G: LinkHost> Driver<'a, G> {
     }
 
     fn receive_verdict(&mut self, link: &Link, conn: ConnId, verdict: Verdict) {
-        if let Some(key) = self.gateway.connections().find(link.id(), conn) {
+        if let Some(key) = self.gateway.workers().connections.find(link.id(), conn) {
             Mover::new(self.gateway, self.now).handle_verdict(key, link, &verdict);
         } else if !Balancer::new(self.gateway, self.now).handle_verdict(link, conn, &verdict) {
             self.gateway.handshakes().decide(link.id(), conn, verdict, self.now);
@@ -193,7 +200,7 @@ impl<'a, G: LinkHost> Driver<'a, G> {
     }
 
     fn receive_action(&mut self, link: &Arc<Link>, conn: ConnId, action: Action, share: Option<Share>, lease: &Lease) {
-        let connections = self.gateway.connections_mut();
+        let connections = &mut self.gateway.workers_mut().connections;
         let key = connections.find(link.id(), conn);
         if let Action::Released { kept: false } = action {
             connections.origins_mut().note_released(key, conn);
@@ -220,7 +227,7 @@ impl<'a, G: LinkHost> Driver<'a, G> {
 
     /// Appends a step to its worker's order, and runs it unless it has to wait.
     fn schedule(&mut self, link: &Arc<Link>, step: Step, lease: Option<&Lease>) {
-        self.gateway.order_mut().push(link.id(), Operation { step, _lease: lease.cloned() });
+        self.gateway.workers_mut().order.push(link.id(), Operation { step, _lease: lease.cloned() });
         while self.run_one(link, Pick::Next) {}
     }
 
@@ -234,13 +241,13 @@ impl<'a, G: LinkHost> Driver<'a, G> {
 
     /// Runs the waiting operations that have become ready. Called in every round of a turn.
     pub(crate) fn run_ready(&mut self) {
-        while self.gateway.order().needs_review() {
+        while self.gateway.workers().order.needs_review() {
             self.review_order();
         }
         Restorer::new(self.gateway, self.now).wake_caught_up();
         let has_old_nodes = self.gateway.env().context.old_peers.any();
-        if self.gateway.stickiness_mut().note_old_nodes(has_old_nodes) {
-            Mover::new(self.gateway, self.now).reroute(&[]);
+        if self.gateway.workers_mut().stickiness.note_old_nodes(has_old_nodes) {
+            Mover::new(self.gateway, self.now).reroute();
         }
         Mover::new(self.gateway, self.now).place_held();
         handover::run_granted(self.gateway, self.now);
@@ -251,18 +258,18 @@ impl<'a, G: LinkHost> Driver<'a, G> {
     }
 
     fn review_order(&mut self) {
-        for room in self.gateway.order_mut().take_unsettled() {
+        for room in self.gateway.workers_mut().order.take_unsettled() {
             release_frames(self.gateway, &room, self.now);
         }
-        let links = self.gateway.order().waiting_links();
+        let links = self.gateway.workers().order.waiting_links();
         // Workers that publish to one room alternate. Taking only the oldest operations makes each step cheap.
         while links.iter().filter(|link| self.run_one(link, Pick::Oldest)).count() > 0 {}
-        self.gateway.order_mut().begin_review();
+        self.gateway.workers_mut().order.begin_review();
         for link in &links {
-            self.gateway.order_mut().retry(link.id());
+            self.gateway.workers_mut().order.retry(link.id());
             while self.run_one(link, Pick::Next) {}
         }
-        if !self.gateway.order().needs_review() && self.gateway.order_mut().break_cycle(self.now) {
+        if !self.gateway.workers().order.needs_review() && self.gateway.workers_mut().order.break_cycle(self.now) {
             self.gateway.env().context.metrics.worker_order_cycles.inc();
         }
     }
@@ -270,11 +277,12 @@ impl<'a, G: LinkHost> Driver<'a, G> {
     /// Ends the waits that have timed out, and moves or closes the next connections of workers that stop or are gone.
     pub(crate) fn handle_tick(&mut self) {
         let now = self.now;
-        self.gateway.order_mut().handle_tick(now);
-        self.gateway.connections_mut().claims_mut().tick();
-        let busy = self.gateway.connections().moves().busy(now);
-        let due = self.gateway.evacuations().take_due(busy, now);
+        self.gateway.workers_mut().order.handle_tick(now);
+        self.gateway.workers_mut().connections.claims_mut().tick();
+        let busy = self.gateway.workers().connections.moves().busy(now);
+        let due = self.gateway.workers_mut().evacuations.take_due(busy, now);
         self.forget_links();
+        continuity::handle_tick(self.gateway, now);
         for socket in self.gateway.delivery().take_overdue(now) {
             if self.gateway.clients().socket(&socket).is_some() {
                 self.gateway.env().context.metrics.worker_dropped.of(WorkerDrop::Replay).inc();
@@ -282,7 +290,7 @@ impl<'a, G: LinkHost> Driver<'a, G> {
                 close(self.gateway, socket.key, CloseReason::Rebalanced, now);
             }
         }
-        while let Some(key) = self.gateway.connections_mut().take_overdue_park(now) {
+        while let Some(key) = self.gateway.workers_mut().connections.take_overdue_park(now) {
             close(self.gateway, key, CloseReason::Rebalanced, now);
         }
         let mut mover = Mover::new(self.gateway, now);
@@ -294,11 +302,12 @@ impl<'a, G: LinkHost> Driver<'a, G> {
 
     /// Forgets the links that have ended, once none of their frames, operations or connections can remain.
     fn forget_links(&mut self) {
-        let ended = self.gateway.peers().unlinked().filter(|(_, at)| *at + LATE_MAX <= self.now);
+        let ended = self.gateway.workers().peers.unlinked().filter(|(_, at)| *at + LATE_MAX <= self.now);
         for (link, _) in ended.collect::<Vec<_>>() {
-            if !self.gateway.order().has_waiting(link) && !self.gateway.evacuations().contains(link) {
-                self.gateway.peers_mut().remove(link);
-                self.gateway.order_mut().forget(link);
+            if !self.gateway.workers().order.has_waiting(link) && !self.gateway.workers_mut().evacuations.contains(link)
+            {
+                self.gateway.workers_mut().peers.remove(link);
+                self.gateway.workers_mut().order.forget(link);
             }
         }
     }

@@ -15,7 +15,7 @@ use super::{
     cancellation::cancel,
     closing::{self, close},
     delivery::{Message, unordered_source},
-    host::{LinkHost, RoomHost},
+    host::{Host, Parts},
     identity,
     membership::Membership,
     mover::Mover,
@@ -51,7 +51,7 @@ pub(super) struct Executor<'a, G> {
     pub(super) now: Instant,
 }
 
-impl<G: LinkHost> Executor<'_, G> {
+impl<G: Host> Executor<'_, G> {
     pub(super) fn run(&mut self, step: Step) {
         match step {
             Step::Connection(key, action, share) => self.act(key, action, share),
@@ -69,7 +69,7 @@ impl<G: LinkHost> Executor<'_, G> {
 
     fn act(&mut self, key: ConnKey, action: Action, share: Option<Share>) {
         // A worker may send frames for a connection after it has released it.
-        if !self.gateway.connections().belongs_to(key, self.link.id()) {
+        if !self.gateway.workers().connections.belongs_to(key, self.link.id()) {
             if let Action::JoinHistory { request, .. } = action {
                 self.link.send_error(request, "not_found", "the socket has disconnected");
             }
@@ -89,7 +89,7 @@ impl<G: LinkHost> Executor<'_, G> {
             }
             Action::Save { namespace, state } => {
                 let Some(socket) = socket_in(&namespace) else { return };
-                if let Some(saved) = self.gateway.connections_mut().saved_mut(key) {
+                if let Some(saved) = self.gateway.workers_mut().connections.saved_mut(key) {
                     saved.save(&socket.socket, state.clone());
                 }
                 Tracker::new(self.gateway, self.now).note_state(&socket, state);
@@ -131,7 +131,7 @@ impl<G: LinkHost> Executor<'_, G> {
                 }
             }
             // The client has to reconnect, which some do not after Engine.IO's close packet.
-            Action::Close if self.gateway.connections().moves().phase(key) == Some(Phase::Restoring) => {
+            Action::Close if self.gateway.workers().connections.moves().phase(key) == Some(Phase::Restoring) => {
                 Mover::new(self.gateway, self.now).fail(key, WorkerMove::Refused);
             }
             Action::Close => close(self.gateway, key, CloseReason::ServerClose, self.now),
@@ -146,7 +146,7 @@ impl<G: LinkHost> Executor<'_, G> {
             return;
         }
         // The client is connected, and would not reconnect with fresh credentials after an error packet.
-        if packet.kind() == Kind::ConnectError && !gateway.connections().is_at_worker(key, namespace) {
+        if packet.kind() == Kind::ConnectError && !gateway.workers().connections.is_at_worker(key, namespace) {
             return Mover::new(gateway, self.now).handle_refused_socket(key, namespace);
         }
         if packet.kind() == Kind::ConnectError && Restorer::new(gateway, self.now).abandon_verified(key, namespace) {
@@ -154,16 +154,17 @@ impl<G: LinkHost> Executor<'_, G> {
         }
         let translated = packet.requested_ack().and_then(|id| {
             let socket = gateway.clients().get(key)?.socket(namespace)?.id.clone();
-            let acks = gateway.connections_mut().saved_mut(key)?.acks(&socket)?;
+            let acks = gateway.workers_mut().connections.saved_mut(key)?.acks(&socket)?;
             Some(acks.for_client(id)).filter(|for_client| *for_client != id).map(|id| packet.frames_with_ack_id(id))
         });
         gateway.delivery().send_packet(key, packet, Message::of(translated.as_ref().unwrap_or(packet.frames())));
         if packet.kind() == Kind::ConnectError
-            && let Some(socket) = gateway.connections_mut().get_mut(key).and_then(|it| it.take_reserved(namespace, ""))
+            && let Some(socket) =
+                gateway.workers_mut().connections.get_mut(key).and_then(|it| it.take_reserved(namespace, ""))
         {
-            let route = gateway.connections().get(key).and_then(|owned| owned.route);
+            let route = gateway.workers().connections.get(key).and_then(|owned| owned.route);
             self.link.admissions().note_refused(gateway.env().context.workers.admissions(), route, self.now);
-            gateway.connections_mut().forget_socket(&socket);
+            gateway.workers_mut().connections.forget_socket(&socket);
             cancel(gateway, &socket, self.now);
         } else if packet.kind() == Kind::Disconnect
             && let Some(socket) = gateway.clients().socket_in(key, namespace)
@@ -175,7 +176,7 @@ impl<G: LinkHost> Executor<'_, G> {
 
     fn broadcast(&mut self, broadcast: &Broadcast, stored: Option<&Frame>, skip: &[ConnKey]) {
         let Broadcast { target, volatile, position, seq, packet } = broadcast;
-        let (peers, link) = (self.gateway.peers_mut(), self.link.id());
+        let (peers, link) = (&mut self.gateway.workers_mut().peers, self.link.id());
         let mut with_token = None;
         if *seq > 0 {
             peers.set_seq(link, *seq);
@@ -206,8 +207,8 @@ impl<G: LinkHost> Executor<'_, G> {
         reply.add(recipients.len());
         let waiting = recipients.iter().copied().collect();
         let group = Group { link: self.link.clone(), request: reply.request(), waiting, deadline: self.now + timeout };
-        let (env, acks) = self.gateway.acks();
-        let frames = packet.frames_with_ack_id(acks.expect(group, env));
+        let Parts { fanout, workers, .. } = self.gateway.parts();
+        let frames = packet.frames_with_ack_id(workers.acks.expect(group, fanout.env));
         self.gateway.delivery().multicast(
             recipients.into_iter(),
             &target.namespace,
@@ -225,19 +226,20 @@ impl<G: LinkHost> Executor<'_, G> {
             gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Commit).inc();
             warn_limited!("delivering a worker's message to a history room without the order of the room's owner");
         }
-        let (frame, skip) = gateway.order_mut().sequencer_mut().close_marker(link, publish.number, &room).unzip();
+        let (frame, skip) =
+            gateway.workers_mut().order.sequencer_mut().close_marker(link, publish.number, &room).unzip();
         if let Some(frame) = &frame {
             gateway.fanout().notify_listeners(frame);
         }
         self.broadcast(&publish.broadcast, frame.as_deref(), &skip.unwrap_or_default());
         release_frames(self.gateway, &room, self.now);
-        self.gateway.order_mut().note_marker_delivered(&room);
+        self.gateway.workers_mut().order.note_marker_delivered(&room);
     }
 
     fn bulk(&mut self, Bulk { target, action, .. }: &Bulk) {
         for key in self.gateway.selector().select(target, self.link.id()) {
             let Some(socket) = self.gateway.clients().socket_in(key, &target.namespace) else { continue };
-            let connections = self.gateway.connections();
+            let connections = &self.gateway.workers().connections;
             let is_own =
                 connections.belongs_to(key, self.link.id()) && connections.is_at_worker(key, &target.namespace);
             match action {
@@ -271,28 +273,31 @@ impl<G: LinkHost> Executor<'_, G> {
     /// Schedules all connections of the link to be moved or closed over `window`.
     fn begin_closing(&mut self, window: Duration) {
         let link = self.link.id();
-        self.gateway.peers_mut().set_stop_by(link, self.now + window);
-        let (connections, is_linked) = (self.gateway.connections(), self.gateway.peers().is_linked(link));
+        self.gateway.workers_mut().peers.set_stop_by(link, self.now + window);
+        let (connections, is_linked) =
+            (&self.gateway.workers().connections, self.gateway.workers().peers.is_linked(link));
         // The connections of one routing key must not be divided between two workers.
         let is_urgent = |key: &ConnKey| {
             (self.link.hello().resume && !is_linked) || connections.get(*key).is_some_and(|owned| owned.route.is_some())
         };
         let (urgent, keys): (Vec<_>, Vec<_>) = connections.of_link(link).partition(is_urgent);
         let start = if self.link.hello().resume { Departures::moving } else { Departures::closing };
-        self.gateway.evacuations().insert(link, start(keys, window, self.now));
+        self.gateway.workers_mut().evacuations.insert(link, start(keys, window, self.now));
         urgent.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
     }
 }
 
 /// Delivers the oldest frames of a room, up to the first that waits for a marker.
-pub(super) fn release_frames(gateway: &mut impl RoomHost, room: &RoomKey, now: Instant) {
-    while let Some(Release { mut frame, only, timed_out }) = gateway.order_mut().sequencer_mut().release(room, now) {
+pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Instant) {
+    while let Some(Release { mut frame, only, timed_out }) =
+        gateway.workers_mut().order.sequencer_mut().release(room, now)
+    {
         if timed_out {
             gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Marker).inc();
             warn_limited!("delivering a message of a history room before its worker's link has brought the marker");
         }
         let Some(mut keys) = only else {
-            if let Some(at) = publisher_of(&frame).filter(|at| at.1 > gateway.sessions().received.of(at.0)) {
+            if let Some(at) = publisher_of(&frame).filter(|at| at.1 > gateway.workers().sessions.received.of(at.0)) {
                 Arc::make_mut(&mut frame).except.extend(gateway.selector().recovered_past(room, at));
             }
             gateway.fanout().append_frame(&frame, unordered_source(&frame));

@@ -41,6 +41,13 @@ pub(crate) struct Handshakes {
     workers_changed: Rc<Notify>,
 }
 
+impl Handshakes {
+    /// The handshakes that have a key, each with its worker.
+    pub(super) fn routes(&self) -> impl Iterator<Item = (ConnId, LinkId, RouteKey)> {
+        self.offered.iter().filter_map(|(id, it)| Some((*id, it.link.id(), it.route?)))
+    }
+}
+
 /// A view for finding a worker for each new client.
 pub(crate) struct Handshaker<'a> {
     state: &'a mut Handshakes,

@@ -1,7 +1,6 @@
-//! Everything that worker mode may use of its shard. The gateway implements these traits.
+//! Everything that worker mode may use of its shard. It excludes the slots, the pending requests and the handler.
 //!
-//! Each trait extends the one before it, and a view names the first that has what it needs. None of them exposes the slots, the pending requests or the handler.
-//! They are traits because the calls go both ways: closing a connection also ends its state in worker mode.
+//! This is a trait because the calls go both ways: closing a connection also ends its state in worker mode.
 
 use std::time::Instant;
 
@@ -16,19 +15,8 @@ use protocol::{
 };
 
 use super::{
-    acks::GroupAcks,
-    connections::Connections,
-    delivery::Delivery,
-    handshakes::Handshaker,
-    interest::Interest,
-    operation::Recipients,
-    order::Order,
-    peers::Peers,
-    recovery::Sessions,
-    resume::{Balance, Evacuations, Stickiness},
-    selection::Selector,
-    storage::Request,
-    subscription::{Retries, Subscription},
+    delivery::Delivery, handshakes::Handshaker, operation::Recipients, order::Order, selection::Selector,
+    state::Workers, storage::Request, subscription::Subscription,
 };
 use crate::{
     auth::identity::Identity,
@@ -47,40 +35,21 @@ use crate::{
     },
 };
 
-/// The clients, their rooms and their workers.
-pub(crate) trait ShardState {
-    fn env(&self) -> &Env;
-    fn clients(&self) -> &Clients;
-    fn clients_mut(&mut self) -> &mut Clients;
-    fn rooms(&self) -> &Rooms;
-    fn rooms_mut(&mut self) -> &mut Rooms;
-    fn tally(&mut self) -> &mut Tally;
-    fn fanout(&mut self) -> Fanout<'_>;
-    fn delivery(&mut self) -> Delivery<'_>;
-    fn peers(&self) -> &Peers;
-    fn connections(&self) -> &Connections;
-    fn connections_mut(&mut self) -> &mut Connections;
-
-    fn members(&self) -> Members<'_> {
-        Members::new(self.clients(), self.rooms())
-    }
-
-    fn selector(&self) -> Selector<'_> {
-        Selector { clients: self.clients(), rooms: self.rooms(), connections: self.connections() }
-    }
+/// The components of a shard that worker mode changes directly.
+pub(crate) struct Parts<'a> {
+    pub(crate) fanout: Fanout<'a>,
+    pub(crate) workers: &'a mut Workers,
+    pub(crate) online: &'a mut Online,
 }
 
-/// Memberships with their order and sessions, and requests to the owners of rooms and session records. No method ends a
-/// socket or a connection.
-pub(crate) trait RoomHost: ShardState {
-    fn order(&self) -> &Order;
-    fn order_mut(&mut self) -> &mut Order;
-    fn sessions(&self) -> &Sessions;
-    fn sessions_mut(&mut self) -> &mut Sessions;
-    fn retries(&mut self) -> &mut Retries;
-    fn interest(&mut self) -> &mut Interest;
-    /// Registers a client that counts as a member of a room for the order of the workers' operations.
-    fn note_member(&mut self, room: &RoomKey, member: ConnKey);
+/// The gateway. The methods from `handle_packet` to `close_gracefully` may call back into worker mode.
+pub(crate) trait Host {
+    fn env(&self) -> &Env;
+    fn clients(&self) -> &Clients;
+    fn rooms(&self) -> &Rooms;
+    fn workers(&self) -> &Workers;
+    fn parts(&mut self) -> Parts<'_>;
+
     /// Makes a socket a member of a room at once.
     fn add_member(&mut self, socket: &SocketRef, room: RoomId, options: JoinOptions);
     /// Removes a member from a room, after delivering the room's earlier frames to it.
@@ -101,15 +70,10 @@ pub(crate) trait RoomHost: ShardState {
     fn write_last_record(&mut self, socket: &SocketRef, id: &SessionId, record: &Record, now: Instant);
     /// Calls `Tracker::renew` at this time.
     fn schedule_checkpoint(&mut self, at: Instant, socket: &SocketRef);
-}
 
-/// The life of connections and sockets. These methods may call back into worker mode before they return.
-pub(crate) trait Host: RoomHost {
-    /// Schedules the connection's next timeout.
-    fn arm_timer(&mut self, key: ConnKey);
     /// Handles a packet as if the client had just sent it.
     fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant);
-    /// Processes the connection's queued input.
+    /// Processes the connection's queued input, and schedules its next timeout.
     fn resume_input(&mut self, key: ConnKey, now: Instant);
     /// Takes a client's ack if the node itself has requested it, and returns whether it did.
     fn complete_node_ack(&mut self, key: ConnKey, namespace: &str, id: u64, args: &Args, now: Instant) -> bool;
@@ -131,22 +95,48 @@ pub(crate) trait Host: RoomHost {
     fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant);
     /// Closes a connection's transport. Its session ends after the input that the client has already written.
     fn close_gracefully(&mut self, key: ConnKey, reason: CloseReason, now: Instant);
-}
 
-/// The state that decides which worker has a connection.
-pub(crate) trait MoveHost: Host {
-    fn handshakes(&mut self) -> Handshaker<'_>;
-    fn balance(&mut self) -> &mut Balance;
-    fn stickiness(&self) -> &Stickiness;
-    fn stickiness_mut(&mut self) -> &mut Stickiness;
-    fn evacuations(&mut self) -> &mut Evacuations;
-}
+    fn workers_mut(&mut self) -> &mut Workers {
+        self.parts().workers
+    }
 
-/// The state that only a link's commands and a client's packets change.
-pub(crate) trait LinkHost: MoveHost {
-    fn peers_mut(&mut self) -> &mut Peers;
+    fn fanout(&mut self) -> Fanout<'_> {
+        self.parts().fanout
+    }
+
+    fn clients_mut(&mut self) -> &mut Clients {
+        self.fanout().clients
+    }
+
+    fn rooms_mut(&mut self) -> &mut Rooms {
+        self.fanout().rooms
+    }
+
+    fn tally(&mut self) -> &mut Tally {
+        self.fanout().tally
+    }
+
+    fn members(&self) -> Members<'_> {
+        Members::new(self.clients(), self.rooms())
+    }
+
+    fn selector(&self) -> Selector<'_> {
+        Selector { clients: self.clients(), rooms: self.rooms(), connections: &self.workers().connections }
+    }
+
+    fn delivery(&mut self) -> Delivery<'_> {
+        let Parts { fanout, workers, .. } = self.parts();
+        Delivery::new(fanout, &workers.connections, &mut workers.output)
+    }
+
+    fn handshakes(&mut self) -> Handshaker<'_> {
+        let Parts { fanout, workers, .. } = self.parts();
+        Handshaker::new(&mut workers.handshakes, &mut workers.connections, &workers.peers, fanout.env)
+    }
+
     /// The order, with what it examines operations against.
-    fn scheduling(&mut self) -> (&mut Order, Recipients<'_>);
-    fn acks(&mut self) -> (&Env, &mut GroupAcks);
-    fn online(&mut self) -> (&Env, &mut Online);
+    fn scheduling(&mut self) -> (&mut Order, Recipients<'_>) {
+        let Parts { fanout: Fanout { env, clients, rooms, .. }, workers, .. } = self.parts();
+        (&mut workers.order, Recipients::new(env, clients, rooms, &workers.connections, &workers.sessions))
+    }
 }

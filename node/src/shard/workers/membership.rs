@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use super::{
     delivery::Message,
-    host::RoomHost,
+    host::Host,
     selection::room_key,
     subscription::{HistoryJoin, Purpose, Subscription},
     tracker::Tracker,
@@ -54,7 +54,7 @@ pub(crate) struct Membership<'a, G> {
     now: Instant,
 }
 
-impl<'a, G: RoomHost> Membership<'a, G> {
+impl<'a, G: Host> Membership<'a, G> {
     pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Membership<'a, G> {
         Membership { gateway, now }
     }
@@ -99,7 +99,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
             tracker.note_join(socket, id);
             tracker.note_history(socket, id, 0, encoding.positions);
         }
-        let owned = self.gateway.connections().get(socket.key);
+        let owned = self.gateway.workers().connections.get(socket.key);
         if owned.is_some_and(|owned| !owned.outside_own_room.contains(&socket.namespace)) {
             self.join(socket, &RoomKey::new(&socket.namespace, &socket.socket));
         }
@@ -124,7 +124,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
 
     /// Records whether a socket is in the room of its id.
     pub(super) fn mark_own_room(&mut self, socket: &SocketRef, is_in: bool) {
-        if let Some(owned) = self.gateway.connections_mut().get_mut(socket.key) {
+        if let Some(owned) = self.gateway.workers_mut().connections.get_mut(socket.key) {
             owned.outside_own_room.retain(|namespace| *namespace != socket.namespace);
             owned.outside_own_room.extend((!is_in).then(|| socket.namespace.clone()));
         }
@@ -160,7 +160,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
         if let Some(socket) = self.gateway.clients_mut().socket_mut(socket) {
             socket.rooms.swap_remove(at);
         }
-        self.gateway.order_mut().sequencer_mut().remove_joiner(room, socket.key);
+        self.gateway.workers_mut().order.sequencer_mut().remove_joiner(room, socket.key);
         self.gateway.remove_member(socket, id, self.now);
     }
 
@@ -169,7 +169,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
         if let Err(why) = self.check_name(&room) {
             return self.fail(&room, &join, &why);
         }
-        if self.gateway.order().sequencer().is_unconfirmed(join.link.id(), &room, self.now) {
+        if self.gateway.workers().order.sequencer().is_unconfirmed(join.link.id(), &room, self.now) {
             return self.subscribe(room, Want::Last(LOOK_BACK), Purpose::Probe(join));
         }
         let want = match &join.range {
@@ -183,10 +183,10 @@ impl<'a, G: RoomHost> Membership<'a, G> {
 
     /// Repeats the subscriptions that have failed, and the joins that wait for a commit.
     pub(super) fn retry(&mut self) {
-        for (room, join) in self.gateway.retries().take_postponed() {
+        for (room, join) in self.gateway.workers_mut().retries.take_postponed() {
             self.join_with_history(room, join);
         }
-        for room in self.gateway.retries().take_failed() {
+        for room in self.gateway.workers_mut().retries.take_failed() {
             let rooms = self.gateway.rooms();
             if rooms.find(&room).and_then(|id| rooms.get(id)).is_some_and(|room| !room.is_empty()) {
                 self.subscribe(room, Want::Nothing, Purpose::Members);
@@ -211,7 +211,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
     pub(crate) fn complete(&mut self, subscription: Subscription, outcome: Result<History, Refused>) {
         let Subscription { room, purpose } = subscription;
         if matches!(purpose, Purpose::Probe(_) | Purpose::Join(_)) {
-            self.gateway.order_mut().unsettle(&room);
+            self.gateway.workers_mut().order.unsettle(&room);
         }
         let history = match outcome {
             Ok(history) => history,
@@ -222,16 +222,16 @@ impl<'a, G: RoomHost> Membership<'a, G> {
                 {
                     return self.subscribe(room, Want::Last(MISSED_MAX), purpose);
                 }
-                self.gateway.retries().note_failed(room.clone());
+                self.gateway.workers_mut().retries.note_failed(room.clone());
                 if let Purpose::Probe(join) | Purpose::Join(join) = purpose {
                     self.fail(&room, &join, &why);
                 }
                 return;
             }
         };
-        let past = self.gateway.order_mut().sequencer_mut().subscribed(&room, &history.frames, self.now);
+        let past = self.gateway.workers_mut().order.sequencer_mut().subscribed(&room, &history.frames, self.now);
         if past < history.frames.len() {
-            self.gateway.order_mut().unsettle(&room);
+            self.gateway.workers_mut().order.unsettle(&room);
         }
         match purpose {
             Purpose::Members => {}
@@ -246,7 +246,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
             }
             Purpose::OwnRoom(_) => {}
             Purpose::Recovery(socket, to) => {
-                self.gateway.sessions_mut().attempts.add_history(&socket, &history.frames);
+                self.gateway.workers_mut().sessions.attempts.add_history(&socket, &history.frames);
                 // The recovery may have stopped waiting.
                 let _ = to.send(history);
             }
@@ -258,10 +258,10 @@ impl<'a, G: RoomHost> Membership<'a, G> {
     fn complete_probe(&mut self, room: RoomKey, join: HistoryJoin, history: &History) {
         let most =
             self.gateway.env().settings.policy.history(room.namespace(), room.room()).size.min(LOOK_BACK as usize);
-        let sequencer = self.gateway.order_mut().sequencer_mut();
+        let sequencer = self.gateway.workers_mut().order.sequencer_mut();
         sequencer.confirm(join.link.id(), &room, &history.frames, history.frames.len() >= most);
         if sequencer.is_unconfirmed(join.link.id(), &room, self.now) {
-            self.gateway.retries().postpone(room, join, self.now + PROBE_INTERVAL);
+            self.gateway.workers_mut().retries.postpone(room, join, self.now + PROBE_INTERVAL);
         } else {
             self.join_with_history(room, join);
         }
@@ -279,8 +279,8 @@ impl<'a, G: RoomHost> Membership<'a, G> {
     /// Makes a socket a member, and sends it old messages of the room.
     fn send_history(&mut self, socket: &SocketRef, room: &RoomKey, frames: &[Arc<Frame>], positions: bool) {
         let id = self.add_member(socket, room, positions);
-        let owned = self.gateway.connections().get(socket.key).filter(|owned| owned.recoverable);
-        let token = owned.map(|owned| self.gateway.peers().token(owned.link.id()));
+        let owned = self.gateway.workers().connections.get(socket.key).filter(|owned| owned.recoverable);
+        let token = owned.map(|owned| self.gateway.workers().peers.token(owned.link.id()));
         for frame in frames {
             let with_token = token.as_ref().and_then(|token| Some(OpenEvent::of(&frame.payload)?.with(token)));
             let message = Message { with_worker_token: with_token.as_ref(), ..Message::of_frame(frame) };
@@ -302,7 +302,7 @@ impl<'a, G: RoomHost> Membership<'a, G> {
         // A member that requests no history already receives every message.
         if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
             let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
-            self.gateway.order_mut().sequencer_mut().add_joiner(room, socket.key, seen, self.now);
+            self.gateway.workers_mut().order.sequencer_mut().add_joiner(room, socket.key, seen, self.now);
         }
         self.send_history(socket, room, frames, range.positions);
         Tracker::new(self.gateway, self.now).count_change(socket);

@@ -3,10 +3,7 @@
 //! Invariant: every move ends. If the connection cannot be resumed, its transport is closed without an error packet,
 //! so that its client reconnects.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use protocol::engine::session::CloseReason;
 
@@ -15,8 +12,11 @@ use super::{
     cancellation::cancel_all,
     closing::{close, close_gracefully},
     connections::{Deferred, Owned},
-    host::MoveHost,
-    resume::{Phase, placement},
+    host::Host,
+    resume::{
+        Phase, placement,
+        transitions::{Action, Leaving, RELEASE_TIME_MIN, Reason, Stage},
+    },
     tracker::Tracker,
 };
 use crate::{
@@ -36,10 +36,6 @@ use crate::{
 const RESTORING_MAX: usize = 256;
 /// A connection that has outlived this many workers within one move may be what ends them.
 const OFFERS_MAX: u32 = 5;
-/// The least time that the handlers of a stopping worker get to finish.
-const RELEASE_TIME_MIN: Duration = Duration::from_secs(1);
-/// How long a connection is held while a worker without `resume` could serve its client after a reconnect.
-const HOLD_BESIDE_OTHERS: Duration = Duration::from_secs(5);
 /// The most workers that may refuse a connection within one move.
 const REFUSALS_MAX: usize = 3;
 
@@ -50,15 +46,14 @@ pub(crate) struct Mover<'a, G> {
 }
 
 /// Leaving the old worker.
-impl<'a, G: MoveHost> Mover<'a, G> {
+impl<'a, G: Host> Mover<'a, G> {
     pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Mover<'a, G> {
         Mover { gateway, now }
     }
 
     /// Moves or closes the connections whose worker goes on running but must not have them.
-    /// The keys that hash to a worker in `returned` are placed again, even if they could stay.
-    pub(crate) fn reroute(&mut self, returned: &[LinkId]) {
-        let (connections, peers) = (self.gateway.connections(), self.gateway.peers());
+    pub(crate) fn reroute(&mut self) {
+        let (connections, peers) = (&self.gateway.workers().connections, &self.gateway.workers().peers);
         if self.gateway.env().settings.config.workers.route_by.is_none()
             && peers.links().all(|link| link.is_serving() || link.connections() == 0)
         {
@@ -66,30 +61,26 @@ impl<'a, G: MoveHost> Mover<'a, G> {
         }
         let is_running = |key: &ConnKey| connections.get(*key).is_some_and(|owned| owned.link.is_open());
         let keys: Vec<ConnKey> = connections.keys().filter(is_running).collect();
-        for key in keys {
-            let route = self.gateway.connections().get(key).and_then(|owned| owned.route);
-            let worker = route.and_then(|route| self.gateway.peers().worker_for(route));
-            self.evacuate_unless(key, !worker.is_some_and(|link| returned.contains(&link.id())));
-        }
+        keys.into_iter().for_each(|key| self.evacuate(key));
     }
 
     /// Takes a connection that is waiting for its key to the worker that keeps it, if there is one.
     pub(super) fn divert(&mut self, key: ConnKey, keeper: Option<LinkId>) {
         self.redirect(key);
-        if let Some(plan) = self.gateway.connections_mut().moves_mut().plan_mut(key) {
+        if let Some(plan) = self.gateway.workers_mut().connections.moves_mut().plan_mut(key) {
             plan.keeper = keeper;
         }
     }
 
     /// Takes a connection from a worker that has none of its sockets.
     pub(crate) fn redirect(&mut self, key: ConnKey) {
-        self.gateway.connections().notify(key, |conn| Event::Closed(conn, "transport close"));
+        self.gateway.workers().connections.notify(key, |conn| Event::Closed(conn, "transport close"));
         self.hold(key);
     }
 
     /// Whether a connection has, or has had, namespaces that belong to different workers.
-    fn is_split(&self, key: ConnKey, route: RouteKey) -> bool {
-        let (connections, peers) = (self.gateway.connections(), self.gateway.peers());
+    fn is_divided(&self, key: ConnKey, route: RouteKey) -> bool {
+        let (connections, peers) = (&self.gateway.workers().connections, &self.gateway.workers().peers);
         peers.routes_by_namespace()
             && peers.worker_for(route).is_some_and(|link| {
                 let sockets = self.gateway.clients().sockets_of(key);
@@ -101,51 +92,50 @@ impl<'a, G: MoveHost> Mover<'a, G> {
 
     /// Moves or closes a connection if its worker stops, is gone, or is not the right one for it.
     pub(crate) fn evacuate(&mut self, key: ConnKey) {
-        self.evacuate_unless(key, true);
+        let (connections, peers) = (&self.gateway.workers().connections, &self.gateway.workers().peers);
+        let Some(owned) = connections.get(key) else { return };
+        let has_sockets = self.gateway.clients().get(key).is_some_and(|connection| !connection.sockets.is_empty());
+        let (stage, link) = (connections.stage(key, has_sockets), owned.link.id());
+        let Some(reason) = self.reason_to_leave(key, owned, stage) else { return };
+        let is_gone = !peers.is_linked(link) && !self.gateway.workers().order.has_waiting(link);
+        let leaving = Leaving { reason, stage, portable: owned.portable(), is_gone, stop_by: peers.stop_by(link) };
+        self.perform(key, leaving.action(self.now));
     }
 
-    /// As `evacuate`. If `may_stay`, a running worker that has the connection's key keeps it.
-    fn evacuate_unless(&mut self, key: ConnKey, may_stay: bool) {
-        let (connections, peers) = (self.gateway.connections(), self.gateway.peers());
-        let Some(Owned { link, route, saved, ending, .. }) = connections.get(key) else { return };
-        let has_sockets = self.gateway.clients().get(key).is_some_and(|connection| !connection.sockets.is_empty());
-        let has_key = !connections.awaits_keys(key) || (has_sockets && !connections.is_moving(key));
-        if may_stay && has_key && self.gateway.stickiness().applies_to(link) {
-            return;
+    fn reason_to_leave(&self, key: ConnKey, owned: &Owned, stage: Stage) -> Option<Reason> {
+        let (peers, Owned { link, route, .. }) = (&self.gateway.workers().peers, owned);
+        let has_key = !matches!(stage, Stage::Claiming | Stage::Reclaiming)
+            && owned.routes().filter_map(|route| peers.keeper_of(route)).all(|keeper| keeper.id() == link.id());
+        if has_key && self.gateway.workers().stickiness.applies_to(link) {
+            None
+        } else if !link.is_serving() {
+            Some(Reason::Job)
+        } else if route.is_some_and(|route| self.is_divided(key, route)) {
+            Some(Reason::Divided)
+        } else {
+            (!link.is_open() || route.is_some_and(|route| peers.is_elsewhere(route, link))).then_some(Reason::Displaced)
         }
-        let must_close = !link.is_serving() || route.is_some_and(|route| self.is_split(key, route));
-        if !must_close && link.is_open() && !route.is_some_and(|route| peers.is_elsewhere(route, link)) {
-            return;
-        }
-        let is_gone = !peers.is_linked(link.id()) && !self.gateway.order().has_waiting(link.id());
-        if connections.parks_after(key).is_some() {
-            if is_gone {
-                close(self.gateway, key, CloseReason::Rebalanced, self.now);
-            }
-        } else if !link.is_serving() || (must_close && (is_gone || connections.is_moving(key))) {
-            close(self.gateway, key, CloseReason::Rebalanced, self.now);
-        } else if must_close || saved.is_none() || !(link.hello().resume || connections.is_moving(key)) {
-            // Its worker has not received its first CONNECT yet, so it can change workers without `resume`.
-            if !must_close && saved.is_some() && !has_key && ending.is_none() {
-                return self.redirect(key);
-            }
-            close_gracefully(self.gateway, key, CloseReason::Rebalanced, self.now);
-        } else if is_gone {
-            self.hold(key);
-        } else if connections.moves().phase(key) == Some(Phase::Offered) && connections.awaits_keys(key) {
-            self.redirect(key);
-        } else if !connections.is_moving(key) && ending.is_none() {
-            let left = peers.stop_by(link.id()).map(|by| by.saturating_duration_since(self.now));
-            let timeout = left.unwrap_or_default().max(RELEASE_TIME_MIN);
-            self.gateway.connections_mut().release(key, timeout, false, self.now);
+    }
+
+    fn perform(&mut self, key: ConnKey, action: Action) {
+        match action {
+            Action::Wait => {}
+            Action::Release(timeout) => self.gateway.workers_mut().connections.release(key, timeout, false, self.now),
+            Action::Redirect => self.redirect(key),
+            Action::Hold => self.hold(key),
+            Action::ReportHeld => self.gateway.workers_mut().connections.origins_mut().note_held(key),
+            Action::TryAnother if self.note_refusal(key) => self.redirect(key),
+            Action::TryAnother | Action::TimeOut => self.fail(key, WorkerMove::Timeout),
+            Action::CloseGracefully => close_gracefully(self.gateway, key, CloseReason::Rebalanced, self.now),
+            Action::Close => close(self.gateway, key, CloseReason::Rebalanced, self.now),
         }
     }
 
     pub(crate) fn handle_released(&mut self, key: ConnKey, kept: bool) {
-        match self.gateway.connections().moves().phase(key) {
+        match self.gateway.workers().connections.moves().phase(key) {
             Some(Phase::Releasing) if kept => {
-                self.gateway.balance().pause(self.now);
-                self.gateway.connections_mut().origins_mut().complete(key);
+                self.gateway.workers_mut().balance.pause(self.now);
+                self.gateway.workers_mut().connections.origins_mut().complete(key);
                 self.release_input(key);
             }
             Some(Phase::Releasing) => self.hold(key),
@@ -155,8 +145,8 @@ impl<'a, G: MoveHost> Mover<'a, G> {
 
     fn hold(&mut self, key: ConnKey) {
         cancel_all(self.gateway, key, self.now);
-        self.gateway.connections_mut().hold(key, self.now);
-        if self.gateway.connections().moves().offers(key) >= OFFERS_MAX {
+        self.gateway.workers_mut().connections.hold(key, self.now);
+        if self.gateway.workers().connections.moves().offers(key) >= OFFERS_MAX {
             self.fail(key, WorkerMove::Timeout);
         }
     }
@@ -164,7 +154,7 @@ impl<'a, G: MoveHost> Mover<'a, G> {
     pub(crate) fn fail(&mut self, key: ConnKey, result: WorkerMove) {
         self.gateway.env().context.metrics.worker_moves.of(result).inc();
         warn_limited!(reason = result.description(), "closing a connection that could not be resumed");
-        let worker = self.gateway.connections().get(key).map(|owned| owned.link.hello());
+        let worker = self.gateway.workers().connections.get(key).map(|owned| owned.link.hello());
         if result == WorkerMove::Refused && !worker.is_some_and(|hello| hello.recover) {
             // Without `recover`, a recovered socket skips the middleware by default, so the client would be let in again.
             for socket in self.gateway.clients().sockets_of(key) {
@@ -176,28 +166,28 @@ impl<'a, G: MoveHost> Mover<'a, G> {
 }
 
 /// Arriving at the new worker.
-impl<G: MoveHost> Mover<'_, G> {
+impl<G: Host> Mover<'_, G> {
     /// Offers held connections to the workers that can take them.
     pub(crate) fn place_held(&mut self) {
-        if self.gateway.connections().moves().count(Phase::Held) == 0 {
+        if self.gateway.workers().connections.moves().count(Phase::Held) == 0 {
             return;
         }
-        let links = self.gateway.peers().running();
+        let links = self.gateway.workers().peers.running();
         let (can_resume, mut waiting) = (placement::successor(&links, None).is_some(), Vec::new());
         let routes = self.gateway.env().settings.config.workers.route_by.is_some()
             && links.iter().any(|link| link.is_open() && link.is_serving());
         while (can_resume || routes)
-            && self.gateway.connections().moves().arriving() < RESTORING_MAX
-            && let Some(key) = self.gateway.connections_mut().moves_mut().next_held()
+            && self.gateway.workers().connections.moves().arriving() < RESTORING_MAX
+            && let Some(key) = self.gateway.workers_mut().connections.moves_mut().next_held()
         {
             waiting.extend(self.place(key, &links).is_none().then_some(key));
         }
-        self.gateway.connections_mut().moves_mut().requeue(waiting);
+        self.gateway.workers_mut().connections.moves_mut().requeue(waiting);
     }
 
     /// Returns `None` if the connection has to stay held.
     fn place(&mut self, key: ConnKey, links: &[Arc<Link>]) -> Option<()> {
-        let (connections, peers) = (self.gateway.connections(), self.gateway.peers());
+        let (connections, peers) = (&self.gateway.workers().connections, &self.gateway.workers().peers);
         let (Owned { link: from, route, reserved, .. }, plan) =
             connections.get(key).zip(connections.moves().plan(key))?;
         let (route, sockets) = (*route, self.gateway.clients().sockets_of(key));
@@ -205,7 +195,7 @@ impl<G: MoveHost> Mover<'_, G> {
         // A connection without sockets is routed by the CONNECT that it has sent.
         let first = reserved.first().filter(|_| sockets.is_empty()).cloned();
         let link = match route {
-            Some(route) => keeper.or_else(|| route.worker(links.iter())),
+            Some(route) => keeper.or_else(|| peers.worker_for(route)),
             None if plan.balance.is_none() && plan.refused_by.is_empty() => placement::successor(links, Some(from)),
             None => placement::planned(links, plan),
         };
@@ -218,16 +208,16 @@ impl<G: MoveHost> Mover<'_, G> {
         } else {
             route.map(|route| (route, "")).into_iter().collect()
         };
-        match link {
+        match &link.cloned() {
             None if !plan.refused_by.is_empty() => self.fail(key, WorkerMove::Refused),
             None => return None,
             Some(link) if link.is_silent() || link.is_congested() => return None,
             Some(link) if !sockets.is_empty() && !link.hello().resume => self.fail(key, WorkerMove::Timeout),
-            Some(_) if route.is_some_and(|route| self.is_split(key, route)) => {
+            Some(_) if route.is_some_and(|route| self.is_divided(key, route)) => {
                 close(self.gateway, key, CloseReason::Rebalanced, self.now);
             }
             Some(link) => {
-                let connections = self.gateway.connections_mut();
+                let connections = &mut self.gateway.workers_mut().connections;
                 connections.assign(key, link, self.now);
                 if keys.is_empty() {
                     self.open(key);
@@ -246,7 +236,7 @@ impl<G: MoveHost> Mover<'_, G> {
     pub(super) fn open(&mut self, key: ConnKey) {
         let Some(client) = self.gateway.clients().get(key) else { return };
         let (polls, has_sockets, connections) =
-            (client.polls(), !client.sockets.is_empty(), self.gateway.connections_mut());
+            (client.polls(), !client.sockets.is_empty(), &mut self.gateway.workers_mut().connections);
         let Some(saved) = connections.saved_mut(key) else { return };
         let request = saved.handshake(polls, has_sockets);
         connections.notify(key, |conn| Event::Open(conn, &request));
@@ -255,7 +245,8 @@ impl<G: MoveHost> Mover<'_, G> {
 
     /// Records that the new worker has refused the connection, and returns whether another worker can be tried.
     fn note_refusal(&mut self, key: ConnKey) -> bool {
-        let (links, connections) = (self.gateway.peers().running(), self.gateway.connections_mut());
+        let (links, connections) =
+            (self.gateway.workers().peers.running(), &mut self.gateway.workers_mut().connections);
         connections.get(key).inspect(|owned| owned.link.admissions().note_refused_move());
         let link = connections.get(key).filter(|owned| owned.route.is_none()).map(|owned| owned.link.id());
         let Some((link, plan)) = link.zip(connections.moves_mut().plan_mut(key)) else { return false };
@@ -267,9 +258,9 @@ impl<G: MoveHost> Mover<'_, G> {
 
     /// Handles a CONNECT_ERROR for a socket that was to be resumed.
     pub(crate) fn handle_refused_socket(&mut self, key: ConnKey, namespace: &str) {
-        if self.gateway.connections().moves().phase(key) != Some(Phase::Restoring) || !self.note_refusal(key) {
+        if self.gateway.workers().connections.moves().phase(key) != Some(Phase::Restoring) || !self.note_refusal(key) {
             self.fail(key, WorkerMove::Refused);
-        } else if self.gateway.connections_mut().moves_mut().note_refused(key, namespace) {
+        } else if self.gateway.workers_mut().connections.moves_mut().note_refused(key, namespace) {
             self.complete(key);
         }
     }
@@ -277,22 +268,22 @@ impl<G: MoveHost> Mover<'_, G> {
     /// Handles the new worker's decision about the handshake.
     pub(crate) fn handle_verdict(&mut self, key: ConnKey, link: &Link, verdict: &Verdict) {
         match verdict {
-            _ if self.gateway.connections().moves().phase(key) != Some(Phase::Offered) => {}
+            _ if self.gateway.workers().connections.moves().phase(key) != Some(Phase::Offered) => {}
             Verdict::Accept(_) => self.restore(key),
             Verdict::Refuse { .. } if !link.is_open() || self.note_refusal(key) => self.hold(key),
             Verdict::Refuse { .. } => {
-                self.gateway.connections_mut().hold(key, self.now);
+                self.gateway.workers_mut().connections.hold(key, self.now);
                 self.fail(key, WorkerMove::Refused);
             }
         }
     }
 
     fn restore(&mut self, key: ConnKey) {
-        self.gateway.connections_mut().moves_mut().set(key, Phase::Restoring, self.now);
+        self.gateway.workers_mut().connections.moves_mut().set(key, Phase::Restoring, self.now);
         let sockets = self.gateway.clients().sockets_of(key);
         for socket in &sockets {
             let rooms = rooms_of(self.gateway, socket);
-            let connections = self.gateway.connections_mut();
+            let connections = &mut self.gateway.workers_mut().connections;
             let saved = connections.saved_mut(key).and_then(|saved| saved.restore(socket));
             let Some((connect, state)) = saved.filter(|(_, state)| !state.is_empty()) else {
                 return self.fail(key, WorkerMove::Unsaved);
@@ -309,13 +300,13 @@ impl<G: MoveHost> Mover<'_, G> {
     }
 
     pub(crate) fn handle_resumed(&mut self, key: ConnKey, namespace: &str) {
-        if self.gateway.connections_mut().moves_mut().note_resumed(key, namespace) {
+        if self.gateway.workers_mut().connections.moves_mut().note_resumed(key, namespace) {
             self.complete(key);
         }
     }
 
     fn complete(&mut self, key: ConnKey) {
-        let connections = self.gateway.connections_mut();
+        let connections = &mut self.gateway.workers_mut().connections;
         let Some((owned, plan)) = connections.get(key).zip(connections.moves().plan(key)) else { return };
         if plan.refused_by.contains(&owned.link.id()) {
             return if connections.moves().has_admitted(key) {
@@ -327,18 +318,18 @@ impl<G: MoveHost> Mover<'_, G> {
         let balanced_to = plan.balance.map(|(_, to)| to).filter(|to| *to == owned.link.id());
         connections.origins_mut().complete(key);
         if let Some(link) = balanced_to {
-            self.gateway.balance().note_moved_to(link);
+            self.gateway.workers_mut().balance.note_moved_to(link);
         }
         self.gateway.env().context.metrics.worker_moves.of(WorkerMove::Resumed).inc();
-        let Some(owned) = self.gateway.connections_mut().get_mut(key) else { return };
+        let Some(owned) = self.gateway.workers_mut().connections.get_mut(key) else { return };
         for socket in std::mem::take(&mut owned.reserved) {
-            let connections = self.gateway.connections_mut();
+            let connections = &mut self.gateway.workers_mut().connections;
             if let Some((connect, _)) = connections.saved_mut(key).and_then(|saved| saved.restore(&socket)) {
                 connections.forget_socket(&socket);
                 self.gateway.handle_packet(key, connect, self.now);
             }
         }
-        let connections = self.gateway.connections_mut();
+        let connections = &mut self.gateway.workers_mut().connections;
         if !connections.awaits_keys(key) {
             connections.get_mut(key).into_iter().for_each(Owned::settle);
         }
@@ -346,54 +337,28 @@ impl<G: MoveHost> Mover<'_, G> {
     }
 
     fn release_input(&mut self, key: ConnKey) {
-        self.gateway.connections_mut().moves_mut().end(key);
+        self.gateway.workers_mut().connections.moves_mut().end(key);
         // The worker may have begun to stop during the move.
         self.evacuate(key);
         self.gateway.resume_input(key, self.now);
-        self.gateway.arm_timer(key);
     }
 }
 
 /// Timeouts.
-impl<G: MoveHost> Mover<'_, G> {
+impl<G: Host> Mover<'_, G> {
     pub(crate) fn handle_timeout(&mut self) {
         let (links, timeout) =
-            (self.gateway.peers().running(), self.gateway.env().settings.config.workers.resume_timeout);
-        let has_successor = placement::successor(&links, None).is_some();
-        let mut open = links.iter().filter(|link| link.is_open() && link.is_serving()).peekable();
-        let hold = if open.peek().is_some() && open.all(|link| !link.hello().resume) {
-            timeout.min(HOLD_BESIDE_OTHERS)
-        } else {
-            timeout
-        };
-        for (key, phase, since) in self.gateway.connections().moves().iter().collect::<Vec<_>>() {
-            let connections = self.gateway.connections();
-            let is_silent = || connections.get(key).is_some_and(|owned| owned.link.is_silent());
-            match phase {
-                Phase::Held if !has_successor && since + hold <= self.now => self.fail(key, WorkerMove::Timeout),
-                Phase::Held if !has_successor => self.gateway.connections_mut().origins_mut().note_held(key),
-                Phase::Offered if has_successor && is_silent() => self.redirect(key),
-                // That wait has a limit of its own.
-                Phase::Offered if connections.awaits_keys(key) => {}
-                Phase::Offered | Phase::Restoring if since + timeout <= self.now && !is_silent() => {
-                    let moves = connections.moves();
-                    let is_optional = moves.plan(key).is_some_and(|plan| plan.balance.is_some());
-                    if is_optional && !moves.has_admitted(key) && self.note_refusal(key) {
-                        self.redirect(key);
-                    } else {
-                        self.fail(key, WorkerMove::Timeout);
-                    }
-                }
-                // The link of a worker that stays silent ends, and the move then starts again.
-                Phase::Releasing | Phase::Held | Phase::Offered | Phase::Restoring => {}
-            }
+            (self.gateway.workers().peers.running(), self.gateway.env().settings.config.workers.resume_timeout);
+        let successors = placement::successors(&links);
+        for (key, waiting) in self.gateway.workers().connections.waiting().collect::<Vec<_>>() {
+            self.perform(key, waiting.action(successors, timeout, self.now));
         }
-        self.gateway.connections_mut().origins_mut().expire(self.now);
+        self.gateway.workers_mut().connections.origins_mut().expire(self.now);
     }
 }
 
 /// Assigns a new session to the worker that accepted its handshake. Returns false if it has to be closed at once.
-pub(crate) fn attach(gateway: &mut impl MoveHost, conn: ConnId, key: ConnKey, now: Instant) -> bool {
+pub(crate) fn attach(gateway: &mut impl Host, conn: ConnId, key: ConnKey, now: Instant) -> bool {
     let stays = gateway.handshakes().attach(conn, key);
     if stays {
         Mover::new(gateway, now).evacuate(key);

@@ -1,14 +1,35 @@
-//! The workers' links, as one shard has seen them begin and end.
+//! The workers' links, as one shard has seen them begin and end, and the workers that only other nodes reach.
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use crate::{
     metrics::{Direction, Metrics},
     worker::{
+        census::Census,
         link::{Link, LinkId},
         route::RouteKey,
     },
 };
+
+/// How long all free keys wait for a worker that has lost its link to this node only. It may still be saving those of
+/// the connections that it has lost, and it dials at least once a second.
+const RELINK_TIME: Duration = Duration::from_secs(3);
+
+/// Whether a worker without a link to this node has a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Remote {
+    Free,
+    Held,
+    /// That takes a newer census.
+    Unknown,
+}
 
 struct Peer {
     link: Arc<Link>,
@@ -24,11 +45,13 @@ struct Peer {
 pub(crate) struct Peers {
     peers: BTreeMap<LinkId, Peer>,
     routes_by_namespace: bool,
+    is_clustered: bool,
+    census: Option<Arc<Census>>,
 }
 
 impl Peers {
-    pub(super) fn new(routes_by_namespace: bool) -> Peers {
-        Peers { routes_by_namespace, ..Peers::default() }
+    pub(super) fn new(routes_by_namespace: bool, is_clustered: bool) -> Peers {
+        Peers { routes_by_namespace, is_clustered, ..Peers::default() }
     }
 
     pub(super) fn insert(&mut self, link: Arc<Link>) {
@@ -102,7 +125,44 @@ impl Peers {
     }
 
     pub(super) fn worker_for(&self, route: RouteKey) -> Option<&Arc<Link>> {
-        route.worker(self.links())
+        self.keeper_of(route).or_else(|| route.worker(self.links()))
+    }
+
+    /// Returns whether a key is split or has just been, so that its connections may belong to another worker.
+    pub(super) fn set_census(&mut self, census: Arc<Census>) -> bool {
+        let before = self.census.replace(census);
+        before.iter().chain(&self.census).any(|census| !census.keepers.is_empty())
+    }
+
+    /// The worker that is to get all connections of a key that is open in several.
+    pub(super) fn keeper_of(&self, route: RouteKey) -> Option<&Arc<Link>> {
+        let keeper = self.census.as_ref()?.keepers.get(&route)?;
+        self.links().find(|link| link.hello().id == *keeper && link.takes_clients())
+    }
+
+    /// Whether a worker that only other nodes reach has a key that was claimed here at the time `claimed`.
+    pub(super) fn remote(&self, route: RouteKey, claimed: Instant, now: Instant) -> Remote {
+        let is_missing = |worker: &str| !self.links().any(|link| link.hello().id == worker && !link.has_ended());
+        let is_lost = |peer: &&Peer| {
+            let hello = peer.link.hello();
+            self.is_clustered && peer.link.has_ended() && hello.knows_handovers() && is_missing(&hello.id)
+        };
+        let may_return = |peer: &Peer| {
+            self.census.as_ref().zip(peer.unlinked_at).is_none_or(|(census, at)| {
+                let runs = census.remote.workers().any(|worker| worker == peer.link.hello().id);
+                census.began < at || (runs && now < at + RELINK_TIME)
+            })
+        };
+        if self.peers.values().filter(is_lost).any(may_return) {
+            return Remote::Unknown;
+        }
+        let Some(census) = &self.census else { return Remote::Free };
+        let at_worker = |worker| match census.remote.has(worker, route) {
+            _ if census.began < claimed => Remote::Unknown,
+            true => Remote::Held,
+            false => Remote::Free,
+        };
+        census.remote.workers().filter(|worker| is_missing(worker)).map(at_worker).max().unwrap_or(Remote::Free)
     }
 
     /// Whether a key belongs to another worker than `link`.

@@ -60,12 +60,14 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Passes a CONNECT to the connection's worker. If the client requests a session and `may_recover` is set, an
     /// attempt to recover that session comes first.
     pub(crate) fn connect(&mut self, socket: SocketRef, auth: Option<&str>, connect: Encoded, may_recover: bool) {
-        let Some(hello) = self.gateway.connections().get(socket.key).map(|owned| owned.link.hello()) else { return };
+        let Some(hello) = self.gateway.workers().connections.get(socket.key).map(|owned| owned.link.hello()) else {
+            return;
+        };
         if hello.recovery_ms > 0 {
             let window = self.gateway.env().settings.config.workers.recovery_window_for(hello.recovery_ms);
             let (credentials, mode) =
                 (self.gateway.clients().credentials(socket.key, auth), Mode::Worker { recover: hello.recover });
-            let sessions = self.gateway.sessions_mut();
+            let sessions = &mut self.gateway.workers_mut().sessions;
             sessions.connects.insert(&socket, credentials);
             match RecoveryIntent::of_worker_client(auth).filter(|_| may_recover) {
                 Some(RecoveryIntent::Recover { pid, token }) if sessions.connects.may_look_up(socket.key) => {
@@ -82,16 +84,21 @@ impl<'a, G: Host> Restorer<'a, G> {
             }
         }
         let SocketRef { key, namespace, socket } = &socket;
-        self.gateway.connections().notify(*key, |conn| Event::Enter { conn, namespace, socket, packet: &connect });
+        self.gateway.workers().connections.notify(*key, |conn| Event::Enter {
+            conn,
+            namespace,
+            socket,
+            packet: &connect,
+        });
     }
 
     /// Continues the attempts that have waited for this shard to apply the workers' operations.
     pub(crate) fn wake_caught_up(&mut self) {
-        for waiter in self.gateway.sessions_mut().take_waiters() {
-            self.gateway.sessions_mut().received.refresh();
+        for waiter in self.gateway.workers_mut().sessions.take_waiters() {
+            self.gateway.workers_mut().sessions.received.refresh();
             match self.has_applied(&waiter.socket, &waiter.positions) {
                 Ok(true) => _ = waiter.done.send(()),
-                Ok(false) => self.gateway.sessions_mut().add_waiter(waiter),
+                Ok(false) => self.gateway.workers_mut().sessions.add_waiter(waiter),
                 Err(_) => {}
             }
         }
@@ -105,17 +112,20 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Has the worker's middleware find the client's user. The reply fails if the worker cannot do that.
     pub(crate) fn verify(&mut self, socket: &SocketRef) -> oneshot::Receiver<Option<ByteString>> {
         let (to, reply) = oneshot::channel();
-        let can_verify = self.gateway.connections().get(socket.key).is_some_and(|it| it.link.hello().knows_users());
-        if let Some(attempt) = self.gateway.sessions_mut().attempts.get_mut(socket).filter(|_| can_verify) {
+        let can_verify =
+            self.gateway.workers().connections.get(socket.key).is_some_and(|it| it.link.hello().knows_users());
+        if let Some(attempt) = self.gateway.workers_mut().sessions.attempts.get_mut(socket).filter(|_| can_verify) {
             (attempt.verifying, attempt.was_verified) = (Some(to), true);
             let (SocketRef { key, namespace, socket }, packet) = (socket, &attempt.connect.clone());
-            self.gateway.connections().notify(*key, |conn| Event::Verify { conn, namespace, socket, packet });
+            self.gateway.workers().connections.notify(*key, |conn| Event::Verify { conn, namespace, socket, packet });
         }
         reply
     }
 
     pub(super) fn handle_verified(&mut self, socket: &SocketRef, user: Option<ByteString>) {
-        if let Some(to) = self.gateway.sessions_mut().attempts.get_mut(socket).and_then(|it| it.verifying.take()) {
+        if let Some(to) =
+            self.gateway.workers_mut().sessions.attempts.get_mut(socket).and_then(|it| it.verifying.take())
+        {
             reply(to, user);
         }
     }
@@ -131,10 +141,10 @@ impl<'a, G: Host> Restorer<'a, G> {
         for room in rooms {
             let id = gateway.rooms_mut().find_or_create(room);
             gateway.rooms_mut().get_mut(id).into_iter().for_each(|room| room.joining += 1);
-            gateway.sessions_mut().attempts.watch(socket, room);
-            gateway.note_member(room, socket.key);
+            gateway.workers_mut().sessions.attempts.watch(socket, room);
+            gateway.workers_mut().note_member(room, socket.key);
         }
-        Ok(gateway.sessions().received.all())
+        Ok(gateway.workers().sessions.received.all())
     }
 
     /// Reads a watched room's history. Returns `None` for a room that can have none.
@@ -151,16 +161,16 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Completes when [`Restorer::has_applied`] holds, and fails when the attempt is cancelled.
     pub(crate) fn catch_up(&mut self, socket: &SocketRef, mut positions: Positions) -> oneshot::Receiver<()> {
         // Operations on the watched rooms up to here may have been routed past this shard, so the replay must have them.
-        positions.merge(&self.gateway.sessions().received.routed());
+        positions.merge(&self.gateway.workers().sessions.received.routed());
         let (env, (done, reply)) = (self.gateway.env(), oneshot::channel());
         let _wildcard = env.context.workers.room_index().wildcard(env.shard.into());
-        self.gateway.sessions_mut().add_waiter(Waiter { socket: socket.clone(), positions, done, _wildcard });
+        self.gateway.workers_mut().sessions.add_waiter(Waiter { socket: socket.clone(), positions, done, _wildcard });
         reply
     }
 
     /// Whether this shard has applied the operations on the watched rooms up to `positions`, as far as it ever will.
     fn has_applied(&self, socket: &SocketRef, positions: &Positions) -> Result<bool> {
-        let (attempt, received) = (self.attempt(socket)?, &self.gateway.sessions().received);
+        let (attempt, received) = (self.attempt(socket)?, &self.gateway.workers().sessions.received);
         let (applied, linked) = (self.applied(attempt), received.linked());
         let is_final = |source, position| position == received.of(source) && !linked.contains(&source);
         Ok(applied.iter().all(|(source, position)| position >= positions.of(source) || is_final(source, position)))
@@ -174,11 +184,11 @@ impl<'a, G: Host> Restorer<'a, G> {
         entries: &Entries,
         claim: u64,
     ) -> Result<Record> {
-        let source = self.gateway.connections().get(socket.key).ok_or(CANCELLED)?.link.hello().source();
-        let owner = (source, self.gateway.sessions().received.of(source));
+        let source = self.gateway.workers().connections.get(socket.key).ok_or(CANCELLED)?.link.hello().source();
+        let owner = (source, self.gateway.workers().sessions.received.of(source));
         taken.session.take_over(entries, claim, self.gateway.env().context.node.0, owner);
         let record = taken.session.to_record(Kind::Live);
-        self.gateway.sessions_mut().attempts.get_mut(socket).ok_or(CANCELLED)?.taken = Some(taken);
+        self.gateway.workers_mut().sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.taken = Some(taken);
         Ok(record)
     }
 
@@ -186,14 +196,14 @@ impl<'a, G: Host> Restorer<'a, G> {
     pub(crate) fn conclude(&mut self, socket: &SocketRef, prepared: Result<()>) {
         let result = prepared.and_then(|()| self.replay(self.attempt(socket)?));
         let Ok(Attempt { connect, taken, .. }) = self.attempt(socket) else { return };
-        let (connections, namespace) = (self.gateway.connections(), &socket.namespace);
+        let (connections, namespace) = (&self.gateway.workers().connections, &socket.namespace);
         match result.and_then(|replay| Ok((replay, taken.as_ref().ok_or(CANCELLED)?))) {
             Ok((replay, Taken { session: claimed, .. })) => {
                 let (id, claim, state) = (&claimed.query().socket, claimed.claim(), replay.trail.state());
                 let offered = admission::for_worker(replay.rooms.keys().map(String::as_str), id);
                 let restore = Restore { namespace, socket: id, claim, rooms: &offered, state, connect };
                 connections.notify(socket.key, |conn| Event::Restore(conn, &restore));
-                if let Some(attempt) = self.gateway.sessions_mut().attempts.get_mut(socket) {
+                if let Some(attempt) = self.gateway.workers_mut().sessions.attempts.get_mut(socket) {
                     attempt.offered = offered;
                 }
             }
@@ -211,16 +221,19 @@ impl<'a, G: Host> Restorer<'a, G> {
 
     /// The positions up to which this shard has applied the operations on an attempt's rooms.
     fn applied(&self, attempt: &Attempt) -> Positions {
-        self.gateway.order().applied(&self.gateway.sessions().received.all(), |room| attempt.watches(room))
+        self.gateway
+            .workers()
+            .order
+            .applied(&self.gateway.workers().sessions.received.all(), |room| attempt.watches(room))
     }
 
     fn attempt(&self, socket: &SocketRef) -> Result<&Attempt> {
-        self.gateway.sessions().attempts.get(socket).ok_or(CANCELLED)
+        self.gateway.workers().sessions.attempts.get(socket).ok_or(CANCELLED)
     }
 
     /// What the session has missed up to this moment on this shard.
     fn replay(&self, attempt: &Attempt) -> Result<Replay> {
-        let (sequencer, env) = (self.gateway.order().sequencer(), self.gateway.env());
+        let (sequencer, env) = (self.gateway.workers().order.sequencer(), self.gateway.env());
         let Taken { session: claimed, remote, .. } = attempt.taken.as_ref().ok_or(CANCELLED)?;
         let local = env.context.workers.journal().excerpt(claimed.query()).ok_or(RecoveryResult::TooMuch)?;
         let entries = claimed.prove([&local].into_iter().chain(remote))?;
@@ -254,7 +267,7 @@ impl<G: Host> Restorer<'_, G> {
         let is_free = self.gateway.clients().connection_of_socket(&socket.socket).is_none();
         match result.and_then(|replay| if is_free { Ok(replay) } else { Err(RecoveryResult::Taken) }) {
             Ok(replay) => {
-                if let Some(saved) = self.gateway.connections_mut().saved_mut(socket.key) {
+                if let Some(saved) = self.gateway.workers_mut().connections.saved_mut(socket.key) {
                     saved.rename(&reserved.socket, socket.socket.clone());
                 }
                 // The worker may not know the private id, which is in no saved state.
@@ -305,7 +318,7 @@ impl<G: Host> Restorer<'_, G> {
     /// report ends by itself, and closing it would drop the joins of a handler that still runs.
     pub(crate) fn evict(&mut self, id: &ByteString, claim: u64) {
         if let Some(key) = self.holder_of(id, claim)
-            && self.gateway.connections().parks_after(key).is_none()
+            && self.gateway.workers().connections.parks_after(key).is_none()
         {
             close(self.gateway, key, CloseReason::TransportClose, self.now);
         }
@@ -316,7 +329,7 @@ impl<G: Host> Restorer<'_, G> {
         let clients = self.gateway.clients_mut();
         let socket =
             clients.find_socket(id).filter(|socket| clients.recovery_mut(socket).is_some_and(|it| it.claim < claim));
-        socket.map(|socket| socket.key).or_else(|| self.gateway.sessions().attempts.holder_of(id, claim))
+        socket.map(|socket| socket.key).or_else(|| self.gateway.workers().sessions.attempts.holder_of(id, claim))
     }
 
     /// Gives a new session to a client whose middleware has named another user than the session's.
@@ -333,7 +346,7 @@ impl<G: Host> Restorer<'_, G> {
         if let Some((socket, true)) = self.offered(key, namespace) {
             self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Ended).inc();
             end_attempt(self.gateway, &socket, Some(Kind::Ended), self.now);
-        } else if !self.gateway.sessions().connects.has_verified(key) {
+        } else if !self.gateway.workers().sessions.connects.has_verified(key) {
             return false;
         }
         warn_limited!("ending a session: the middleware accepted its client's new credentials only once");
@@ -343,13 +356,13 @@ impl<G: Host> Restorer<'_, G> {
 
     /// The attempt that holds its session, and whether its CONNECT was verified.
     fn offered(&self, key: ConnKey, namespace: &str) -> Option<(SocketRef, bool)> {
-        let attempt = self.gateway.sessions().attempts.in_namespace(key, namespace)?;
+        let attempt = self.gateway.workers().sessions.attempts.in_namespace(key, namespace)?;
         attempt.taken.is_some().then(|| (attempt.claimant.socket.clone(), attempt.was_verified))
     }
 
     fn fail(&mut self, socket: &SocketRef, why: RecoveryResult) {
         if why == RecoveryResult::Unknown {
-            self.gateway.sessions_mut().connects.note_unknown(socket);
+            self.gateway.workers_mut().sessions.connects.note_unknown(socket);
         }
         // The workers may still hold this session.
         if why != RecoveryResult::Unknown || !self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
@@ -359,7 +372,7 @@ impl<G: Host> Restorer<'_, G> {
         let is_verified = why != RecoveryResult::OtherUser
             && self.attempt(socket).is_ok_and(|it| it.was_verified && it.verifying.is_none());
         if is_verified {
-            self.gateway.sessions_mut().connects.note_verified(socket);
+            self.gateway.workers_mut().sessions.connects.note_verified(socket);
         }
         end_attempt(self.gateway, socket, Some(if is_verified { Kind::Ended } else { Kind::Away }), self.now);
     }

@@ -5,6 +5,7 @@
 //! | `saved` | What the next worker needs to know about a connection |
 //! | `departures` | How fast connections leave a worker that stops |
 //! | `moves` | The phase of each move |
+//! | `transitions` | The next action for a connection that leaves its worker, or waits in a move |
 //! | `placement` | Which worker takes a connection, and which one has too many |
 //! | `balance` | When the load is evened out, and the trials before that |
 //! | `stickiness` | Whether a key stays with its worker when another is added |
@@ -23,6 +24,7 @@ mod packed;
 pub(super) mod placement;
 mod saved;
 mod stickiness;
+pub(super) mod transitions;
 
 pub(crate) use self::{balance::Balance, departures::Evacuations, stickiness::Stickiness};
 pub(super) use self::{

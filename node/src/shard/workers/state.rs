@@ -11,6 +11,7 @@ use super::{
     acks::GroupAcks,
     connections::Connections,
     delivery::Output,
+    doubts::Doubts,
     handshakes::Handshakes,
     interest::Interest,
     order::Order,
@@ -24,27 +25,28 @@ use crate::{
     formats::conn_key::ConnKey,
     runtime::clock,
     shard::{connection::clients::Clients, env::Env, room::Rooms},
-    worker::rooms::unescape,
+    worker::{PUBLISH_ID_PREFIX, rooms::unescape},
 };
 
 /// How often timeouts are checked while anything waits.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The parts stay empty while `workers.enabled` is off. The gateway lends them singly, through the traits in `host`.
+/// The parts stay empty while `workers.enabled` is off. Each keeps its own state private.
 #[derive(Default)]
 pub(crate) struct Workers {
-    pub(crate) peers: Peers,
-    pub(crate) interest: Interest,
-    pub(crate) handshakes: Handshakes,
+    pub(super) peers: Peers,
+    pub(super) interest: Interest,
+    pub(super) handshakes: Handshakes,
     pub(crate) connections: Connections,
-    pub(crate) order: Order,
-    pub(crate) output: Output,
-    pub(crate) acks: GroupAcks,
-    pub(crate) retries: Retries,
-    pub(crate) evacuations: Evacuations,
-    pub(crate) balance: Balance,
-    pub(crate) stickiness: Stickiness,
-    pub(crate) sessions: Sessions,
+    pub(super) order: Order,
+    pub(super) output: Output,
+    pub(super) acks: GroupAcks,
+    pub(super) retries: Retries,
+    pub(super) evacuations: Evacuations,
+    pub(super) balance: Balance,
+    pub(super) stickiness: Stickiness,
+    pub(super) sessions: Sessions,
+    pub(super) doubts: Doubts,
     enabled: bool,
     /// This shard's part of the gauge of held connections.
     reported_held: i64,
@@ -55,7 +57,10 @@ impl Workers {
     pub(crate) fn new(env: &Env) -> Workers {
         Workers {
             enabled: env.settings.config.workers.enabled,
-            peers: Peers::new(env.settings.config.workers.route_by == Some(RouteBy::Namespace)),
+            peers: Peers::new(
+                env.settings.config.workers.route_by == Some(RouteBy::Namespace),
+                env.context.mesh.is_some(),
+            ),
             interest: Interest::new(env.context.workers.room_index().clone(), env.shard),
             connections: Connections::new(env.shard),
             sessions: Sessions::after(&env.context.workers.journal().restored(), clock::now()),
@@ -68,8 +73,11 @@ impl Workers {
     }
 
     /// Takes a committed frame if it has to be ordered with the workers' operations. Returns whether it did.
-    pub(crate) fn take_frame(&mut self, frame: &Arc<Frame>, rooms: &mut Rooms) -> bool {
+    pub(crate) fn take_frame(&mut self, env: &Env, frame: &Arc<Frame>, rooms: &mut Rooms) -> bool {
         if self.enabled && frame.n > 0 {
+            if !frame.id.starts_with(PUBLISH_ID_PREFIX) {
+                env.context.workers.external().note_slot(frame.slot);
+            }
             self.sessions.attempts.copy_frame(frame);
             if let Some(position) = rooms.find(&frame.room).and_then(|id| rooms.get_mut(id)?.position.as_mut()) {
                 *position = Position { lineage: frame.lineage, n: frame.n };
@@ -130,6 +138,7 @@ impl Workers {
             && self.acks.is_empty()
             && self.retries.is_idle()
             && self.evacuations.is_empty()
+            && self.doubts.is_empty()
             && self.balance.is_idle()
             && !self.sessions.has_unwritten()
     }

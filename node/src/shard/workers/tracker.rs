@@ -16,7 +16,7 @@ use mesh::{
 };
 
 use super::{
-    host::RoomHost,
+    host::Host,
     subscription::{Purpose, Subscription},
 };
 use crate::{
@@ -44,7 +44,7 @@ pub(crate) struct Tracker<'a, G> {
     now: Instant,
 }
 
-impl<'a, G: RoomHost> Tracker<'a, G> {
+impl<'a, G: Host> Tracker<'a, G> {
     pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Tracker<'a, G> {
         Tracker { gateway, now }
     }
@@ -59,7 +59,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
 
     /// Records that a worker has admitted the socket.
     pub(crate) fn note_owner(&mut self, socket: &SocketRef, source: u64) {
-        let position = self.gateway.sessions().received.of(source);
+        let position = self.gateway.workers().sessions.received.of(source);
         if let Some(trail) = self.trail(socket) {
             trail.set_owner(source, position);
             self.checkpoint(socket, Checkpoint::default());
@@ -157,7 +157,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
         let Some(room) = self.gateway.rooms_mut().get_mut(id) else { return };
         room.position = Some(position);
         let room = room.key.clone();
-        self.gateway.sessions_mut().attempts.note_gap(&room);
+        self.gateway.workers_mut().sessions.attempts.note_gap(&room);
         self.update_members(id, |session| session.trail.iter_mut().for_each(|trail| trail.void()));
     }
 
@@ -172,8 +172,8 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     pub(crate) fn renew(&mut self, socket: &SocketRef) {
         self.checkpoint_with_rooms(socket);
         let retention = self.gateway.env().context.workers.journal().retention();
-        self.gateway.sessions_mut().received.expire(retention, self.now);
-        let known = self.gateway.sessions().received.all();
+        self.gateway.workers_mut().sessions.received.expire(retention, self.now);
+        let known = self.gateway.workers().sessions.received.all();
         self.trail(socket).into_iter().for_each(|trail| trail.retain_workers(|source| known.at(source).is_some()));
         self.prune_token(socket);
     }
@@ -181,7 +181,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     /// Drops the positions that belong to no room or worker of the session.
     pub(crate) fn prune_token(&mut self, socket: &SocketRef) {
         let Some(joined) = self.rooms(socket) else { return };
-        let known = self.gateway.sessions().received.all();
+        let known = self.gateway.workers().sessions.received.all();
         let mut keys: HashSet<u64> = known.iter().map(|(source, _)| source).collect();
         for room in joined.into_iter().filter_map(|id| self.gateway.rooms().get(id)) {
             keys.extend(room.position.map(|at| room_hash(&room.key, at.lineage)));
@@ -195,7 +195,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     /// Schedules [`Tracker::renew`] for every session of this shard.
     pub(crate) fn renew_all(&mut self) {
         let gateway = &*self.gateway;
-        let sockets = gateway.connections().keys().flat_map(|key| gateway.clients().sockets_of(key));
+        let sockets = gateway.workers().connections.keys().flat_map(|key| gateway.clients().sockets_of(key));
         let has_session = |socket: &SocketRef| gateway.clients().socket(socket).is_some_and(|it| it.recovery.is_some());
         for (index, socket) in (0..).zip(sockets.filter(has_session).collect::<Vec<_>>()) {
             self.gateway.schedule_checkpoint(self.now + RENEW_STEP * index, &socket);
@@ -204,7 +204,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
 
     /// Writes the records that have changed in this turn.
     pub(crate) fn write_records(&mut self) {
-        for socket in self.gateway.sessions_mut().take_unwritten() {
+        for socket in self.gateway.workers_mut().sessions.take_unwritten() {
             self.gateway.write_record(&socket, self.now);
         }
     }
@@ -246,14 +246,14 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
             return;
         }
         self.gateway.fanout().deliver_socket(socket, DisconnectScope::Namespace);
-        self.gateway.sessions_mut().received.refresh();
-        let (rooms, received) = (self.gateway.rooms(), &self.gateway.sessions().received);
+        self.gateway.workers_mut().sessions.received.refresh();
+        let (rooms, received) = (self.gateway.rooms(), &self.gateway.workers().sessions.received);
         let (received, linked) = (received.all(), received.linked());
         let is_in = |room: &RoomKey| {
             room.namespace() == &*socket.namespace
                 && rooms.find(room).and_then(|id| rooms.get(id)).is_some_and(|room| room.is_recoverable(&socket.key))
         };
-        (next.time_us, next.applied) = (clock::wall_us(), self.gateway.order().applied(&received, is_in));
+        (next.time_us, next.applied) = (clock::wall_us(), self.gateway.workers().order.applied(&received, is_in));
         let received_us = next.time_us.saturating_sub(clock::micros(self.gateway.env().settings.heartbeat()));
         let Some(Session { trail: Some(trail), positions, .. }) = self.session(socket) else { return };
         next.owner = trail.owner();
@@ -271,7 +271,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     fn fence(&self, id: RoomId) -> Option<Fence> {
         let room = self.gateway.rooms().get(id)?;
         let Position { lineage, n } = room.position?;
-        let oldest = self.gateway.order().sequencer().oldest_offset(&room.key);
+        let oldest = self.gateway.workers().order.sequencer().oldest_offset(&room.key);
         Some(Fence { lineage, n: oldest.map_or(n, |oldest| n.min(oldest.saturating_sub(1))) })
     }
 
@@ -296,7 +296,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     pub(super) fn mark_changed(&mut self, socket: &SocketRef) {
         if let Some(session) = self.session(socket) {
             session.mark_changed();
-            self.gateway.sessions_mut().mark_unwritten(socket.clone());
+            self.gateway.workers_mut().sessions.mark_unwritten(socket.clone());
         }
     }
 

@@ -12,7 +12,7 @@ use super::{
     closing::{close, close_gracefully},
     connections::Deferred,
     handover,
-    host::LinkHost,
+    host::{Host, Parts},
     mover::Mover,
 };
 use crate::{
@@ -34,7 +34,7 @@ pub(crate) struct Uplink<'a, G> {
     now: Instant,
 }
 
-impl<'a, G: LinkHost> Uplink<'a, G> {
+impl<'a, G: Host> Uplink<'a, G> {
     pub(crate) fn new(gateway: &'a mut G, key: ConnKey, now: Instant) -> Uplink<'a, G> {
         Uplink { gateway, key, now }
     }
@@ -50,7 +50,7 @@ impl<'a, G: LinkHost> Uplink<'a, G> {
             self.release_unused();
             return Some(packet);
         }
-        let owned = self.gateway.connections().get(self.key);
+        let owned = self.gateway.workers().connections.get(self.key);
         if owned.is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended()) {
             self.forward(packet);
         } else {
@@ -64,10 +64,10 @@ impl<'a, G: LinkHost> Uplink<'a, G> {
 
     /// Takes a connection from its worker if it uses none of the worker's namespaces, for which that would close it.
     fn release_unused(&mut self) {
-        if self.gateway.connections().get(self.key).is_some_and(|owned| owned.reserved.is_empty())
+        if self.gateway.workers().connections.get(self.key).is_some_and(|owned| owned.reserved.is_empty())
             && self.gateway.clients().get(self.key).is_some_and(|connection| connection.sockets.is_empty())
         {
-            self.gateway.connections_mut().detach(self.key, CloseReason::ServerClose);
+            self.gateway.workers_mut().connections.detach(self.key, CloseReason::ServerClose);
         }
     }
 
@@ -83,7 +83,7 @@ impl<'a, G: LinkHost> Uplink<'a, G> {
                 received.of(PacketType::Disconnect).inc();
                 if let Some(socket) = gateway.clients().socket_in(key, nsp) {
                     gateway.remove_socket(&socket, DisconnectReason::Left, self.now);
-                } else if gateway.connections().get(key).is_some_and(|owned| owned.has_reserved(nsp)) {
+                } else if gateway.workers().connections.get(key).is_some_and(|owned| owned.has_reserved(nsp)) {
                     // An ADMIT that is in flight would create a socket that the worker is about to remove, or take the
                     // reservation of the client's next CONNECT.
                     return close(gateway, key, CloseReason::ParseError, self.now);
@@ -95,8 +95,8 @@ impl<'a, G: LinkHost> Uplink<'a, G> {
                 if gateway.complete_node_ack(key, nsp, *id, args, self.now) {
                     return;
                 }
-                let (env, acks) = gateway.acks();
-                if acks.complete(key, *id, &packet, env) {
+                let Parts { fanout, workers, .. } = gateway.parts();
+                if workers.acks.complete(key, *id, &packet, fanout.env) {
                     return;
                 }
             }
@@ -107,13 +107,13 @@ impl<'a, G: LinkHost> Uplink<'a, G> {
             *id = own;
         }
         let packet = packet.encode();
-        self.gateway.connections().notify(key, |conn| Event::Data(conn, &packet));
+        self.gateway.workers().connections.notify(key, |conn| Event::Data(conn, &packet));
     }
 
     /// Returns `None` for a late ack, which an earlier worker of the socket requested.
     fn ack_id_for_worker(&mut self, namespace: &str, id: u64) -> Option<u64> {
         let (socket, connections) =
-            (self.gateway.clients().socket_in(self.key, namespace), self.gateway.connections_mut());
+            (self.gateway.clients().socket_in(self.key, namespace), &mut self.gateway.workers_mut().connections);
         let is_expected =
             connections.is_at_worker(self.key, namespace) && (socket.is_some() || !connections.is_moving(self.key));
         let acks = socket.and_then(|socket| connections.saved_mut(self.key)?.acks(&socket.socket));
@@ -128,13 +128,13 @@ impl<'a, G: LinkHost> Uplink<'a, G> {
     /// Reserves a socket id for a CONNECT. Passes both to the worker, after an attempt to recover the client's session.
     fn enter(&mut self, namespace: &str, auth: Option<&str>, packet: &Packet) {
         let (gateway, key, namespace) = (&mut *self.gateway, self.key, socket_id::detach(namespace));
-        if gateway.sessions().attempts.of_connection(key).any(|socket| socket.namespace == namespace) {
+        if gateway.workers().sessions.attempts.of_connection(key).any(|socket| socket.namespace == namespace) {
             return close(gateway, key, CloseReason::ParseError, self.now);
         }
-        let (env, clients, peers) = (gateway.env(), gateway.clients(), gateway.peers());
+        let (env, clients, peers) = (gateway.env(), gateway.clients(), &gateway.workers().peers);
         // A closing connection could not deliver the reply. Its client sends the CONNECT again on the next one.
         let Some(connection) = clients.get(key).filter(|it| !it.session.is_closing_gracefully()) else { return };
-        let Some(owned) = gateway.connections().get(key) else { return };
+        let Some(owned) = gateway.workers().connections.get(key) else { return };
         let route = peers.routes_by_namespace().then(|| RouteKey::of(namespace.as_bytes()));
         let is_elsewhere = route.is_some_and(|route| peers.is_elsewhere(route, &owned.link));
         // The connection follows its own key if that has just moved.
@@ -159,7 +159,7 @@ impl<'a, G: LinkHost> Uplink<'a, G> {
         };
         let socket = SocketRef { key, namespace, socket };
         let may_recover = !owned.has_reserved(&socket.namespace) && connection.socket(&socket.namespace).is_none();
-        let Some(owned) = gateway.connections_mut().get_mut(key) else { return };
+        let Some(owned) = gateway.workers_mut().connections.get_mut(key) else { return };
         owned.reserved.push(socket.clone());
         if let Some(saved) = &mut owned.saved {
             saved.insert(socket.socket.clone(), auth);
@@ -173,10 +173,10 @@ impl<'a, G: LinkHost> Uplink<'a, G> {
         let Some(route) = route else { return handover::connect(gateway, socket, packet, may_recover, self.now) };
         let namespace = socket.namespace.clone();
         let new = (!owned.claimed.contains(&route)).then_some((route, &*namespace));
-        if new.is_none() && !gateway.connections().awaits_keys(key) {
+        if new.is_none() && !gateway.workers().connections.awaits_keys(key) {
             return handover::connect(gateway, socket, packet, may_recover, self.now);
         }
         let step = Deferred::Connect { socket, packet: packet.clone(), may_recover };
-        gateway.connections_mut().claim(key, new.as_slice(), step, self.now);
+        gateway.workers_mut().connections.claim(key, new.as_slice(), step, self.now);
     }
 }

@@ -25,7 +25,6 @@ use crate::{
     runtime::clock,
     shard::context::Context,
     worker::{
-        REVISION,
         batch::WorkerMessage,
         command::{Command, Hello, Start},
         emitted::Operations,
@@ -122,7 +121,6 @@ impl Applier<'_> {
         let link = context.workers.unlisted(Hello {
             id: String::from_utf8_lossy(&place.feed.to_be_bytes()).into_owned(),
             name: "emitters".to_owned(),
-            revision: REVISION,
             number: self.position,
             position: self.position,
             start,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::Plan;
+use super::{Plan, transitions::Successors};
 use crate::worker::link::{self, Link};
 
 /// The worker for a connection that `from` has given up. `links` are sorted from old to new.
@@ -18,6 +18,17 @@ pub(crate) fn successor<'a>(links: &'a [Arc<Link>], from: Option<&Link>) -> Opti
     let is_deploy = from.is_some_and(Link::is_stopping);
     let newest = newest_first.clone().find(|link| is_deploy && link.connections() < share + share / 4);
     newest.or_else(|| newest_first.min_by_key(|link| link.connections()))
+}
+
+pub(crate) fn successors(links: &[Arc<Link>]) -> Successors {
+    let mut open = links.iter().filter(|link| link.is_open() && link.is_serving()).peekable();
+    if successor(links, None).is_some() {
+        Successors::Ready
+    } else if open.peek().is_some() && open.all(|link| !link.hello().resume) {
+        Successors::AfterReconnect
+    } else {
+        Successors::None
+    }
 }
 
 /// The worker for a connection that moves for balance, or that a worker has refused.

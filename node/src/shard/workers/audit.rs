@@ -1,0 +1,155 @@
+//! The requests by which nodes compare what none of them knows alone: the workers of each key, and the addressees of
+//! external events.
+//!
+//! A node of an earlier release refuses them. Its keys are then unknown, and so are its external events until one arrives.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use mesh::{NodeId, RequestError, Responder, wire::request};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    logging::log_limit::warn_limited,
+    runtime::clock,
+    shard::context::Context,
+    worker::{
+        batch::WorkerMessage,
+        census::{Census, Holdings, Splits},
+        external::Addressees,
+    },
+};
+
+/// The kind of the mesh request.
+pub(crate) const KIND: &str = "worker-audit";
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The time between two counts of all keys, and the same while a key appears in two workers.
+const COUNT_INTERVAL: Duration = Duration::from_secs(2);
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(500);
+/// Each key adds this to those intervals, which bounds the share of CPU time that counting takes.
+const TIME_PER_KEY: Duration = Duration::from_micros(200);
+/// The least times between two rounds of requests that the shards have requested.
+const CENSUS_PAUSE: Duration = Duration::from_millis(20);
+const EXCHANGE_PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Serialize, Deserialize)]
+enum Request {
+    /// The reply has the [`Holdings`] of all other workers.
+    Keys { except: Vec<String> },
+    /// The reply has the slots with external events.
+    External { undelivered: Addressees },
+}
+
+/// Handles a peer's request. Dropping the responder refuses it.
+pub(crate) fn serve(context: &Context, body: &[u8], responder: Responder) {
+    match serde_json::from_slice(body) {
+        Ok(Request::Keys { except }) => {
+            let holdings = local_keys(context, &except);
+            context.workers.spawn(async move {
+                if let Ok(holdings) = timeout(TIMEOUT, holdings).await {
+                    responder.answer(json(&holdings).into());
+                }
+            });
+        }
+        Ok(Request::External { undelivered }) => {
+            if undelivered != Addressees::default() {
+                let sockets = Arc::new(undelivered);
+                context.send_to_shards(|| WorkerMessage::Undelivered(sockets.clone()));
+            }
+            responder.answer(json(&context.workers.external().slots()).into());
+        }
+        Err(error) => tracing::debug!(%error, "refused an undecodable request from a peer"),
+    }
+}
+
+/// Sends this node's requests. Never returns.
+pub(crate) async fn run(context: &Context) {
+    if context.settings().config.workers.enabled {
+        tokio::join!(count_keys(context), exchange_external(context));
+    }
+    std::future::pending().await
+}
+
+async fn count_keys(context: &Context) {
+    let (mut splits, mut due) = (Splits::default(), clock::now() + COUNT_INTERVAL);
+    while context.settings().config.workers.route_by.is_some() {
+        let _ = timeout(due.saturating_duration_since(clock::now()), context.workers.census_wanted().notified()).await;
+        let began = clock::now();
+        let links = context.workers.links().into_iter().filter(|link| !link.has_ended());
+        let linked: Vec<String> = links.map(|link| link.hello().id.clone()).collect();
+        let counts_all = due <= began;
+        let mut holdings = cluster_keys(context, if counts_all { Vec::new() } else { linked.clone() }).await;
+        let allowance = TIME_PER_KEY.saturating_mul(u32::try_from(holdings.key_count()).unwrap_or(u32::MAX));
+        if counts_all {
+            report_splits(context, splits.update(&holdings), splits.keepers().len());
+            due = clock::now() + allowance + if splits.has_suspects() { RECOUNT_INTERVAL } else { COUNT_INTERVAL };
+        }
+        linked.iter().for_each(|worker| holdings.remove(worker));
+        let census = Arc::new(Census { began, remote: holdings, keepers: splits.keepers().clone() });
+        context.send_to_shards(|| WorkerMessage::Census(census.clone()));
+        sleep(allowance.clamp(CENSUS_PAUSE, RECOUNT_INTERVAL)).await;
+    }
+}
+
+fn report_splits(context: &Context, new: usize, total: usize) {
+    context.metrics.worker_keys_split.set(i64::try_from(total).unwrap_or(i64::MAX));
+    context.metrics.worker_key_splits.inc_by(new as u64);
+    if new > 0 {
+        warn_limited!(keys = new, "keys of workers.route_by are open in two workers; moving their clients to one");
+    }
+}
+
+/// The keys on this node, and on the peers that reply.
+async fn cluster_keys(context: &Context, except: Vec<String>) -> Holdings {
+    let (own, request) = (local_keys(context, &except), Request::Keys { except });
+    let replies = join_all(context.live_peers().into_iter().map(|node| send(context, node, &request))).await;
+    let mut holdings = own.await;
+    replies.into_iter().flatten().for_each(|reply| holdings.merge(reply));
+    holdings
+}
+
+fn local_keys(context: &Context, except: &[String]) -> impl Future<Output = Holdings> + use<> {
+    let (mut links, (to, mut replies)) = (context.workers.links(), mpsc::unbounded_channel());
+    links.retain(|link| !link.has_ended() && !except.contains(&link.hello().id));
+    if !links.is_empty() {
+        context.send_to_shards(|| WorkerMessage::ListKeys(links.iter().map(|link| link.id()).collect(), to.clone()));
+    }
+    async move {
+        let mut holdings = Holdings::default();
+        while let Some(of_shard) = replies.recv().await {
+            holdings.merge(of_shard);
+        }
+        holdings
+    }
+}
+
+async fn exchange_external(context: &Context) {
+    let external = context.workers.external();
+    let exchange = |(node, sockets): (NodeId, Addressees)| async move {
+        match send::<Vec<u16>>(context, node, &Request::External { undelivered: sockets.clone() }).await {
+            Ok(slots) => slots.into_iter().for_each(|slot| external.note_slot(slot)),
+            Err(RequestError::Refused) => {}
+            Err(_) => external.keep_undelivered(node, &sockets),
+        }
+    };
+    loop {
+        external.exchange_wanted().notified().await;
+        join_all(external.take_undelivered().into_iter().map(exchange)).await;
+        sleep(EXCHANGE_PAUSE).await;
+    }
+}
+
+async fn send<T: DeserializeOwned>(context: &Context, node: NodeId, request: &Request) -> Result<T, RequestError> {
+    let body = request::Request::Facts { kind: KIND, said: &json(request) }.encode();
+    let reply = context.mesh.as_ref().ok_or(RequestError::NoLink)?.request(node, body, TIMEOUT).await?;
+    serde_json::from_slice(&reply).map_err(|_| RequestError::Refused)
+}
+
+fn json(value: &impl Serialize) -> Vec<u8> {
+    // Serializing strings and numbers cannot fail.
+    serde_json::to_vec(value).unwrap_or_default()
+}

@@ -1,0 +1,64 @@
+//! Closes the connections whose clients may have missed events. A stock client has no other sign of that.
+//!
+//! Invariant: each such close is counted, logged, and reported to the worker with its cause.
+
+use std::time::Instant;
+
+use mesh::slot::Position;
+use protocol::engine::session::CloseReason;
+
+use super::{closing, host::Host, tracker::Tracker};
+use crate::{
+    formats::conn_key::ConnKey, logging::log_limit::warn_limited, metrics::WorkerGap, shard::room::RoomId,
+    worker::external::Addressees,
+};
+
+/// Handles a gap in the stored messages of a room. Those of workers have arrived on their links all the same.
+pub(crate) fn handle_room_gap(gateway: &mut impl Host, id: RoomId, position: Position, now: Instant) {
+    Tracker::new(gateway, now).note_gap(id, position);
+    let Some(room) = gateway.rooms().get(id) else { return };
+    let (slot, members): (u16, Vec<ConnKey>) = (room.key.slot(), room.members().copied().collect());
+    let external = gateway.env().context.workers.external();
+    if external.has_slot(slot) {
+        members.into_iter().for_each(|key| close(gateway, key, WorkerGap::Room, now));
+    } else {
+        external.exchange_wanted().notify_one();
+        gateway.workers_mut().doubts.insert(slot, members, now);
+    }
+}
+
+/// Closes the members of earlier gaps whose rooms have turned out to have external events.
+pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
+    let context = gateway.env().context.clone();
+    for key in gateway.workers_mut().doubts.poll(|slot| context.workers.external().has_slot(slot), now) {
+        close(gateway, key, WorkerGap::Room, now);
+    }
+}
+
+/// Handles events for socket ids that may be lost. A socket with a session receives a stored copy of them.
+pub(super) fn handle_undelivered(gateway: &mut impl Host, sockets: &Addressees, now: Instant) {
+    let concerned = gateway.clients().iter().filter(|(_, connection)| {
+        connection.sockets.iter().any(|socket| socket.recovery.is_none() && sockets.contains(&socket.id))
+    });
+    for key in concerned.map(|(key, _)| key).collect::<Vec<_>>() {
+        close(gateway, key, WorkerGap::NodeLink, now);
+    }
+}
+
+/// Closes a worker's connection, so that its client recovers or begins a new session.
+pub(super) fn close(gateway: &mut impl Host, key: ConnKey, cause: WorkerGap, now: Instant) {
+    let Some(is_open) = gateway.workers().connections.get(key).map(|owned| owned.ending.is_none()) else { return };
+    if is_open {
+        gateway.env().context.metrics.worker_gap_closes.of(cause).inc();
+        warn_limited!(cause = cause.description(), "closing a connection whose client may have missed events");
+        gateway.workers().connections.notify_cause(key, cause.description());
+    }
+    match cause {
+        // Another node's journal may have the events. A socket that stayed would record a position beyond them.
+        WorkerGap::Link => closing::close(gateway, key, CloseReason::Rebalanced, now),
+        WorkerGap::Room | WorkerGap::NodeLink if is_open => {
+            closing::close_gracefully(gateway, key, CloseReason::Rebalanced, now);
+        }
+        WorkerGap::Room | WorkerGap::NodeLink => {}
+    }
+}

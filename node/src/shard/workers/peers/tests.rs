@@ -1,0 +1,42 @@
+//! Tests of the keys of a worker that has lost its link.
+
+use super::*;
+use crate::{
+    metrics::WorkerLinkEnd,
+    runtime::clock,
+    worker::{census::Holdings, command::Hello},
+};
+
+fn link(number: u64) -> Arc<Link> {
+    Arc::new(Link::new(LinkId(number), Hello { id: "lost".into(), revision: 3, ..Hello::default() }, 0))
+}
+
+fn after_loss(is_clustered: bool, now: Instant) -> Peers {
+    let mut peers = Peers::new(false, is_clustered);
+    peers.insert(link(0));
+    peers.unlink(LinkId(0), now).unwrap().end(WorkerLinkEnd::Closed, "");
+    peers
+}
+
+#[test]
+fn the_keys_of_a_worker_that_no_node_reaches_are_free() {
+    let (now, key) = (clock::now(), RouteKey::of(b"open"));
+    assert_eq!(after_loss(false, now).remote(key, now, now), Remote::Free);
+    let mut peers = after_loss(true, now);
+    assert_eq!(peers.remote(key, now, now), Remote::Unknown);
+    peers.set_census(Arc::new(Census { began: now, remote: Holdings::default(), keepers: BTreeMap::new() }));
+    assert_eq!(peers.remote(key, now, now), Remote::Free);
+}
+
+#[test]
+fn a_worker_that_another_node_reaches_keeps_the_keys_that_it_has_there() {
+    let (now, keys) = (clock::now(), [RouteKey::of(b"open"), RouteKey::of(b"other")]);
+    let (mut peers, mut remote, later) = (after_loss(true, now), Holdings::default(), now + RELINK_TIME);
+    remote.add("lost".into(), false, [(keys[0], 1)]);
+    peers.set_census(Arc::new(Census { began: now, remote, keepers: BTreeMap::new() }));
+    assert_eq!(keys.map(|key| peers.remote(key, now, now)), [Remote::Unknown; 2]);
+    assert_eq!(keys.map(|key| peers.remote(key, now, later)), [Remote::Held, Remote::Free]);
+    assert_eq!(peers.remote(keys[1], later, later), Remote::Unknown);
+    peers.insert(link(1));
+    assert_eq!(keys.map(|key| peers.remote(key, now, now)), [Remote::Free; 2]);
+}
