@@ -18,6 +18,8 @@ mod mesh_events;
 mod reload;
 mod saved_journal;
 mod shard_thread;
+#[cfg(test)]
+mod simulation;
 mod start;
 mod supervisor;
 

@@ -1,14 +1,19 @@
 //! What every thread runs on. Each has its own Tokio runtime, so tasks never move between threads.
 //!
-//! - Time and pacing: `clock`, `rate`, `pace`, `echo`.
+//! - Time and pacing: `clock`, `time`, `rate`, `pace`, `echo`.
 //! - Queues and memory: `mailbox`, `pressure`.
+//! - Random ids: `random`.
 
 pub(crate) mod clock;
 pub(crate) mod echo;
 pub(crate) mod mailbox;
 pub(crate) mod pace;
 pub(crate) mod pressure;
+pub(crate) mod random;
 pub(crate) mod rate;
+#[cfg(test)]
+pub(crate) mod simulated;
+pub(crate) mod time;
 
 use std::io;
 

@@ -27,7 +27,13 @@ pub(crate) mod repair_queue;
 pub(crate) mod replicated_set;
 pub(crate) mod settings;
 pub(crate) mod shutdown;
+#[cfg(test)]
+pub(crate) mod simulated_mesh;
 pub(crate) mod threads;
 pub(crate) mod tombstones;
 
+#[cfg(not(test))]
+pub(crate) use mesh::Mesh;
 pub(crate) use node::NodeState;
+#[cfg(test)]
+pub(crate) use simulated_mesh::Mesh;

@@ -1,12 +1,13 @@
 //! `cargo xtask sim`: simulates parts of the cluster in virtual time, with more nodes and faults than real processes
 //! allow.
 //!
-//! The simulators are ignored tests in `mesh` that read their arguments from the environment. This file builds and runs
+//! The simulators are ignored tests in `mesh` and `node` that read their arguments from the environment. This file builds and runs
 //! them, and prints the commit and the machine.
 //!
-//! Invariants: results are deterministic for given arguments; each failure is printed with the command that reproduces
+//! Invariants: the results of `mesh` are deterministic for given arguments; each failure is printed with the command that reproduces
 //! it.
 
+mod seeds;
 mod slot;
 
 use crate::inject::{self, TreeCopy};
@@ -35,6 +36,8 @@ enum Kind {
     Members(Members),
     /// Room interest with a million rooms on a hundred nodes: its cost and its repair.
     Interest(Interest),
+    /// Nodes, workers and emitters under faults: lost and repeated events, keys, presence and needless waits.
+    Workers(seeds::Seeds),
 }
 
 /// Options of `cargo xtask sim members`.
@@ -77,6 +80,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let Some(kind) = &options.kind else { return slot::command(&options.slot) };
     match kind {
         Kind::Slot(slot) => slot::command(slot),
+        Kind::Workers(seeds) => seeds::explore("node", "app::simulation::explore", seeds),
         Kind::Members(members) if members.bugs => {
             inject::check_bugs("mesh/bugs", "", |copy, test| run_scenarios(copy, test, members.seeds))
         }

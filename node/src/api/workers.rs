@@ -32,6 +32,8 @@ pub(crate) mod presence_use;
 mod queries;
 pub(crate) mod readiness;
 mod session;
+#[cfg(test)]
+pub(crate) mod simulated;
 mod socket;
 mod transport;
 mod unapplied;

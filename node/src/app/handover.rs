@@ -101,7 +101,7 @@ impl HandoverWait {
 
     /// Whether a node in `successors` went down without draining.
     fn successors_have_failed(&self, context: &Context) -> bool {
-        let Some(view) = context.mesh.as_ref().map(mesh::Mesh::view) else { return false };
+        let Some(view) = context.mesh.as_ref().map(|mesh| mesh.view()) else { return false };
         let has_failed = |node: &NodeId| {
             view.outside.iter().any(|member| member.node == *node && member.state == MemberState::Down && !member.left)
         };

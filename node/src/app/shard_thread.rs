@@ -197,7 +197,7 @@ async fn evict(shard: Rc<Shard>, node: mesh::NodeId, command: Command) {
 }
 
 /// Sends a peer a request about a slot, and passes the reply to the gateway.
-async fn fetch(shard: Rc<Shard>, read: u64, from: mesh::NodeId, request: Bytes) {
+pub(super) async fn fetch(shard: Rc<Shard>, read: u64, from: mesh::NodeId, request: Bytes) {
     let Some(mesh) = shard.context().mesh.clone() else { return };
     let reply = mesh.request(from, request, FETCH_TIMEOUT).await.ok();
     shard.with(|gateway| gateway.handle_fetched(read, reply));

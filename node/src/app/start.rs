@@ -31,8 +31,6 @@ use assemble::{Inboxes, assemble};
 pub(super) use log::log;
 use retention::StoreRetention;
 
-#[cfg(test)]
-use crate::shard::{gateway::Gateway, message::Message};
 use crate::{
     app::{
         mesh_events::Peers,
@@ -53,6 +51,11 @@ use crate::{
         handler::Handler,
     },
     state::{memory, settings::Settings},
+};
+#[cfg(test)]
+use crate::{
+    shard::{gateway::Gateway, handler::NoHandler, message::Message},
+    state::Mesh,
 };
 
 /// Signal number of SIGXFSZ.
@@ -189,9 +192,32 @@ pub(crate) fn parts_alone(
     let config = NodeConfig::load(&Sources::of_text(Some(&text)), "");
     let settings = Settings::new(config.map_err(|problems| anyhow::anyhow!("{problems:?}"))?);
     let opened = open_store(&settings)?;
-    let (context, _, mut inboxes) = assemble(settings, Arc::new(handler), &opened, (None, None), None)?;
+    let (context, _, mut inboxes) = assemble(settings, Arc::new(handler), &opened, (None::<Mesh>, None), None)?;
     let slots = slots::restore(&context, &opened, 0)?;
     Ok((context, slots, inboxes.remove(0)))
+}
+
+/// The slots and the inbox of each shard.
+#[cfg(test)]
+type ShardParts = Vec<(Slots, mailbox::Receiver<Message>)>;
+
+/// Builds a node of a simulated cluster, without threads or listeners.
+#[cfg(test)]
+pub(super) fn parts_in_cluster(
+    config: NodeConfig,
+    generation: u64,
+    mesh: Mesh,
+    keys: &ClusterKeys,
+) -> anyhow::Result<(Arc<Context>, Peers, ShardParts)> {
+    let settings = Settings::new(config);
+    let mut opened = open_store(&settings)?;
+    opened.generation = generation;
+    let (context, services, inboxes) =
+        assemble(settings, Arc::new(NoHandler), &opened, (Some(mesh), None), Some(keys))?;
+    context.store.set_retention(Arc::new(StoreRetention::Running(context.live.clone(), context.tombstones.clone())));
+    let shards = (0..).zip(inboxes).map(|(number, inbox)| Ok((slots::restore(&context, &opened, number)?, inbox)));
+    let shards = shards.collect::<anyhow::Result<_>>()?;
+    Ok((context.clone(), Peers::new(context, services.rebalancer, None), shards))
 }
 
 fn open_store(settings: &Settings) -> anyhow::Result<Opened> {

@@ -4,6 +4,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 #[expect(clippy::disallowed_methods, reason = "the node's one place that reads the monotonic clock")]
 pub(crate) fn now() -> Instant {
+    #[cfg(test)]
+    if let Some(now) = super::simulated::now() {
+        return now;
+    }
     Instant::now()
 }
 
@@ -15,6 +19,10 @@ pub(crate) fn wall_ms() -> u64 {
 /// Wall time in Unix microseconds.
 #[expect(clippy::disallowed_methods, reason = "the node's one place that reads wall time")]
 pub(crate) fn wall_us() -> u64 {
+    #[cfg(test)]
+    if let Some(time) = super::simulated::wall_us() {
+        return time;
+    }
     micros(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 

@@ -68,7 +68,7 @@ impl Env {
 
     /// The name of a node. Falls back to this node's name if the mesh does not list it.
     pub(crate) fn node_name(&self, node: NodeId) -> String {
-        let view = self.context.mesh.as_ref().map(mesh::Mesh::view);
+        let view = self.context.mesh.as_ref().map(|mesh| mesh.view());
         let mut all = view.iter().flat_map(|view| view.members.iter().chain(&view.outside));
         let known = all.find(|member| member.node == node).map(|member| member.name.clone());
         known.unwrap_or_else(|| self.settings.config.cluster.node.clone())

@@ -24,7 +24,6 @@ mod worker;
 use std::{rc::Rc, time::Duration};
 
 use futures_util::TryFutureExt as _;
-use tokio::time::timeout;
 
 use self::{
     built_in::BuiltIn,
@@ -38,7 +37,7 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{Credential, Label as _, RecoveryResult},
-    runtime::clock,
+    runtime::{clock, time::timeout},
 };
 
 /// The time for each step, which outlasts a failover. The whole task has longer, because thousands of clients that

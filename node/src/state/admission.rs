@@ -21,7 +21,7 @@ use crate::{
     metrics::RejectReason,
     net::query::Query,
     policy::credentials::HandshakeCredentials,
-    runtime::clock,
+    runtime::{clock, random},
     state::{
         ip_limits::{Addresses, Client, Excess, Kind},
         settings::SharedSettings,
@@ -152,7 +152,7 @@ impl Permits {
             permit.client = self.addresses.enter(address, Kind::Session, now).map_err(AdmissionError::Address)?;
         }
         let mut random = [0; 12];
-        getrandom::fill(&mut random).map_err(|_| AdmissionError::Full)?;
+        random::fill(&mut random).map_err(|_| AdmissionError::Full)?;
         let query = request.uri().query().unwrap_or_default();
         let old = (Query::parse(query).revision() == Some(Revision::V3)).then(|| query.into());
         if permit.client.is_some() {

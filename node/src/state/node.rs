@@ -8,11 +8,12 @@ use std::{net::IpAddr, sync::Arc, time::Instant};
 use arc_swap::Guard;
 use bytestring::ByteString;
 use http::Request;
-use mesh::{Member, MemberState, Mesh, NodeId, View};
+use mesh::{Member, MemberState, NodeId, View};
 use persistence::{Status, Store};
 use protocol::socket_id;
 
 use super::{
+    Mesh,
     absences::Absences,
     admission::{AdmissionError, NewSession, Permits},
     application::Application,

@@ -14,9 +14,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::{Mesh, NodeId, RequestError, wire::request::Request};
+use mesh::{NodeId, RequestError, wire::request::Request};
 
-use super::node::running_peers;
+use super::{Mesh, node::running_peers};
 
 /// The kind of the mesh request. It has no body, and a node that knows it replies without one.
 pub(crate) const KIND: &str = "hashed-session-ids";

@@ -28,7 +28,7 @@ impl Census {
         }
         present.sort_unstable();
         let configured = node.settings().config.expected_nodes.into();
-        Census { present, configured, seeds: node.mesh.as_ref().and_then(mesh::Mesh::seeds) }
+        Census { present, configured, seeds: node.mesh.as_ref().and_then(|mesh| mesh.seeds()) }
     }
 
     /// The number of nodes according to the configuration and the seeds. A seed that does not resolve counts as one.

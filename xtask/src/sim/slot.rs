@@ -3,9 +3,9 @@
 //!
 //! Invariant: the simulations are tests of `mesh`, so CI and this command apply the same checks.
 
+use super::seeds::{self, Seeds};
 use crate::inject::{self, TreeCopy};
-use crate::run;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::Args;
 
 /// The test that runs the seeds named in its environment.
@@ -14,21 +14,8 @@ const EXPLORE: &str = "slot::tests::simulation::runs::explore";
 /// Options of `cargo xtask sim slot`.
 #[derive(Args)]
 pub(crate) struct Runs {
-    /// Only the run with this name, as printed for a failing seed [default: all].
-    #[arg(long, default_value = "")]
-    run: String,
-    /// The first seed.
-    #[arg(long, default_value_t = 1)]
-    first: u64,
-    /// Number of seeds per run.
-    #[arg(long, default_value_t = 20)]
-    seeds: u64,
-    /// Build with optimisation, which pays off for many seeds.
-    #[arg(long)]
-    release: bool,
-    /// Lines of the trace that a failing seed prints.
-    #[arg(long, default_value_t = 400)]
-    lines: u64,
+    #[command(flatten)]
+    seeds: Seeds,
     /// Inject the bugs of mesh/slot-bugs one at a time into a copy of the tree; each must violate an invariant.
     #[arg(long)]
     bugs: bool,
@@ -40,17 +27,11 @@ pub(crate) struct Runs {
 /// Runs the simulation. Returns true if every invariant held or, with `--bugs`, every bug was found.
 pub(crate) fn command(options: &Runs) -> Result<bool> {
     if options.bugs {
-        return inject::check_bugs("mesh/slot-bugs", &options.only, |copy, run| explore(copy, run, options.seeds));
+        return inject::check_bugs("mesh/slot-bugs", &options.only, |copy, run| {
+            explore(copy, run, options.seeds.count())
+        });
     }
-    let mut cargo = run::cargo(&["test", "--locked", "-p", "mesh", "--lib", EXPLORE]);
-    cargo.args(options.release.then_some("--release")).args(["--", "--ignored", "--nocapture", "--exact"]);
-    cargo.env("SIM_RUN", &options.run);
-    for (name, value) in [("SIM_FIRST", options.first), ("SIM_SEEDS", options.seeds), ("SIM_LINES", options.lines)] {
-        cargo.env(name, value.to_string());
-    }
-    let finished = run::tee(&mut cargo)?;
-    ensure!(!finished.output.contains("running 0 tests"), "`mesh` has no test called {EXPLORE}");
-    Ok(finished.success)
+    seeds::explore("mesh", EXPLORE, &options.seeds)
 }
 
 /// Runs the simulation `which` in the repository copy, or a unit test if `which` is a module path. Returns the first

@@ -10,7 +10,7 @@ use crate::{install, run};
 use anyhow::Result;
 
 /// The simulators. They use no sockets and no real clock, so they can run at the lowest priority.
-const SIMULATORS: &str = "package(mesh) & (binary(sim_interest) \
+const SIMULATORS: &str = "(package(node) & test(/^app::simulation::/)) | package(mesh) & (binary(sim_interest) \
                           | test(/^(slot::tests::(simulation|schedule|pace|paging)|membership::tests)::/))";
 
 /// The tests that are slow by design, or that run alone. `.config/nextest.toml` gives the reasons.

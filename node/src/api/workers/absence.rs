@@ -5,10 +5,9 @@ use std::time::Duration;
 use super::directory;
 use crate::{
     metrics::WorkerLinkEnd,
-    runtime::clock,
+    runtime::{clock, time::sleep},
     shard::context::Context,
     worker::{
-        REVISION,
         batch::WorkerMessage,
         command::{Hello, Start},
     },
@@ -25,7 +24,7 @@ pub(crate) async fn watch(context: &Context) {
             let _ = changes.changed().await;
             continue;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         let now = clock::now();
         let workers = directory::of_peers(context).await.flat_map(|node| node.workers);
         let reports: Vec<_> = workers.filter_map(|worker| Some((worker.id, worker.position?))).collect();
@@ -37,7 +36,7 @@ pub(crate) async fn watch(context: &Context) {
 /// Passes the shards an empty link that starts after a gap, as the worker's own would.
 fn report_gap(context: &Context, id: String, position: u64) {
     let (name, number) = (id.clone(), position);
-    let hello = Hello { id, name, revision: REVISION, number, position, start: Start::Gap, ..Hello::default() };
+    let hello = Hello { id, name, number, position, start: Start::Gap, ..Hello::default() };
     let (source, link) = (hello.source(), context.workers.unlisted(hello));
     link.end(WorkerLinkEnd::Closed, "");
     context.workers.journal().link(source, position);

@@ -133,7 +133,7 @@ pub(super) type Peer = (NodeId, u64, IpAddr);
 
 /// The other nodes that are not down.
 pub(super) fn peers(node: &NodeState) -> Vec<Peer> {
-    let Some(view) = node.mesh.as_ref().map(mesh::Mesh::view) else { return Vec::new() };
+    let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return Vec::new() };
     let others = view.members.iter().chain(&view.outside).filter(|member| member.node != node.node);
     let alive = others.filter(|member| member.state != MemberState::Down);
     alive.map(|member| (member.node, member.generation, member.addr.ip())).collect()

@@ -12,12 +12,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::time::timeout;
-
 use super::{directory, vetting::Vetting};
 use crate::{
     logging::log_limit::warn_limited,
-    runtime::clock,
+    runtime::{
+        clock,
+        time::{sleep, timeout},
+    },
     shard::{context::Context, workers::journals},
     state::{anti_entropy, health::Condition},
     worker::link::Link,
@@ -36,7 +37,7 @@ pub(crate) async fn watch(context: &Context) {
     let (mut changes, mut first_link) = (context.workers.subscribe(), None::<Instant>);
     context.health.set_missing_workers(Some("the node has not listed the cluster's workers yet".to_owned()));
     while !context.health.is(Condition::Listening) {
-        tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
+        sleep(STARTUP_POLL_INTERVAL).await;
     }
     let mut last_ready = clock::now();
     loop {

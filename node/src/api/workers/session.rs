@@ -10,10 +10,7 @@
 use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use serde_json::{Value, json};
-use tokio::{
-    runtime::Handle,
-    time::{MissedTickBehavior, interval},
-};
+use tokio::runtime::Handle;
 
 use super::{
     directory::Directory,
@@ -24,7 +21,10 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     metrics::WorkerLinkEnd,
-    runtime::clock,
+    runtime::{
+        clock,
+        time::{MissedTickBehavior, interval},
+    },
     shard::{context::Context, handler::Node},
     state::shutdown::Urgency,
     worker::{batch::WorkerMessage, command::Hello, event::Event, link::Link},

@@ -10,13 +10,13 @@ use tokio::{
     runtime::Handle,
     sync::mpsc,
     task::yield_now,
-    time::{sleep, timeout},
 };
 
 use super::{dispatch::Dispatcher, edits, queries, socket::Stream};
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{Direction, Metrics, WorkerLinkEnd},
+    runtime::time::{sleep, timeout},
     shard::context::Context,
     worker::{
         ProtocolError,

@@ -5,9 +5,12 @@
 
 use std::{collections::VecDeque, future::pending};
 
-use mesh::{Mesh, Receiver};
+use mesh::Receiver;
 
-use crate::shard::message::{Message, PeerMessage};
+use crate::{
+    shard::message::{Message, PeerMessage},
+    state::Mesh,
+};
 
 /// Does nothing on a node without a mesh.
 pub(super) struct Packets {
@@ -18,7 +21,7 @@ pub(super) struct Packets {
 
 impl Packets {
     pub(super) fn new(mesh: Option<&Mesh>) -> Packets {
-        Packets { receiver: mesh.map(Mesh::receiver), has_frames: false }
+        Packets { receiver: mesh.map(|mesh| mesh.receiver()), has_frames: false }
     }
 
     /// Notes the messages that the shard is about to handle.

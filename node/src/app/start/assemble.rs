@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
-use mesh::{ClusterKeys, Mesh, NodeId};
+use mesh::{ClusterKeys, NodeId};
 use persistence::Opened;
 
 use super::layers::Layers;
@@ -37,7 +37,7 @@ use crate::{
         message::Message,
     },
     state::{
-        NodeState,
+        Mesh, NodeState,
         admission::Permits,
         application::Application,
         health::Health,
@@ -74,7 +74,7 @@ pub(super) fn assemble(
     mut settings: Settings,
     handler: Arc<dyn Handler>,
     opened: &Opened,
-    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Export>>),
+    (mesh, outward): (Option<impl Into<Mesh>>, Option<mailbox::Sender<Export>>),
     keys: Option<&ClusterKeys>,
 ) -> anyhow::Result<(Arc<Context>, Services, Inboxes)> {
     let config = &settings.config;
@@ -125,7 +125,7 @@ pub(super) fn assemble(
         store: opened.store.clone(),
         repairs: Repairs::default(),
         tombstones: Arc::new(forgotten),
-        mesh,
+        mesh: mesh.map(Into::into),
         absences: Default::default(),
         old_peers: Default::default(),
         workers,

@@ -9,7 +9,12 @@ use mesh::{
 };
 use persistence::Opened;
 
-use crate::{config::Minority, runtime::clock, shard::context::Context, state::tombstones::RoomRetention};
+use crate::{
+    config::Minority,
+    runtime::{clock, random},
+    shard::context::Context,
+    state::tombstones::RoomRetention,
+};
 
 /// Builds the slots of `shard` and restores their state from the store.
 pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::Result<Slots> {
@@ -36,7 +41,7 @@ pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::
 fn config(context: &Context, shard: u8) -> anyhow::Result<slot::Config> {
     let shards = u8::try_from(context.shards.len()).unwrap_or(u8::MAX);
     let mut seed = [0; 8];
-    getrandom::fill(&mut seed).context("cannot read random bytes from the system")?;
+    random::fill(&mut seed).context("cannot read random bytes from the system")?;
     let settings = context.settings();
     let (history, cluster) = (&settings.config.store.history, &settings.config.cluster);
     let limits = slot::Limits {

@@ -180,6 +180,6 @@ impl Rebalancer {
 
 /// The members that own slots, each with its generation, so that a restart counts as a membership change.
 pub(super) fn members(context: &Context) -> Vec<(NodeId, u64)> {
-    let view = context.mesh.as_ref().map(mesh::Mesh::view);
+    let view = context.mesh.as_ref().map(|mesh| mesh.view());
     view.iter().flat_map(|view| &view.members).map(|member| (member.node, member.generation)).collect()
 }

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use protocol::{engine::Revision, sid::Sid, socket_id, socketio::ROOT_NAMESPACE};
 
-use crate::shard::env::Env;
+use crate::{runtime::random, shard::env::Env};
 
 /// Creates the id of a new socket. Returns `None` if the system provides no randomness.
 pub(crate) fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<ByteString> {
     let mut random = [0; 8];
-    getrandom::fill(&mut random).ok()?;
+    random::fill(&mut random).ok()?;
     let context = &env.context;
     let old = sid.revision() == Revision::V3;
     let id = old.then(|| context.resolve_legacy_name(&socket_id::own_name(sid, namespace))).flatten();

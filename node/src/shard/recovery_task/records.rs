@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use mesh::slot::{Answer, History, Position};
-use tokio::time::sleep;
 
 use crate::{
     metrics::RecoveryResult,
-    runtime::clock,
+    runtime::{clock, time::sleep},
     shard::{
         Shard,
         recovery::{self, Claimant, Kind, Record, SessionId, StoredRecord},

@@ -11,12 +11,14 @@ use std::time::Duration;
 use bytestring::ByteString;
 use futures_util::{StreamExt as _, future::try_join_all};
 use mesh::{NodeId, room::RoomKey, slot::Want};
-use tokio::time::{sleep, timeout};
 
 use super::records::{Claim, RETRY, Result, Target};
 use crate::{
     metrics::RecoveryResult,
-    runtime::clock,
+    runtime::{
+        clock,
+        time::{sleep, timeout},
+    },
     shard::{
         Shard,
         gateway::Gateway,

@@ -8,14 +8,14 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use mesh::{NodeId, RequestError, Responder, wire::request};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::{
-    sync::mpsc,
-    time::{sleep, timeout},
-};
+use tokio::sync::mpsc;
 
 use crate::{
     logging::log_limit::warn_limited,
-    runtime::clock,
+    runtime::{
+        clock,
+        time::{sleep, timeout},
+    },
     shard::context::Context,
     worker::{
         batch::WorkerMessage,

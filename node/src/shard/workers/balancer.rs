@@ -18,6 +18,7 @@ use super::{
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
+    runtime::random,
     shard::connection::Connection,
     worker::{
         ConnId,
@@ -73,7 +74,8 @@ impl<'a, G: Host> Balancer<'a, G> {
         let mut keys: Vec<ConnKey> = self.gateway.workers().connections.of_link(from.id()).collect();
         keys.retain(|key| self.may_move(*key, from.id()));
         // A connection may be refused or kept, so each round starts elsewhere.
-        let first = getrandom::u32().unwrap_or(0) as usize % keys.len().max(1);
+        let mut bytes = [0; size_of::<usize>()];
+        let first = random::fill(&mut bytes).map_or(0, |()| usize::from_le_bytes(bytes)) % keys.len().max(1);
         keys.rotate_left(first);
         keys.truncate((connections / self.gateway.env().context.shards.len()).clamp(1, BATCH));
         self.gateway.workers_mut().balance.begin_round(to.id(), now);

@@ -12,7 +12,6 @@ use std::{
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, oneshot},
     task::JoinSet,
-    time::{sleep, timeout},
 };
 
 use super::{
@@ -22,7 +21,10 @@ use super::{
 use crate::{
     api::workers::dispatch::Dispatcher,
     metrics::WorkerLinkEnd,
-    runtime::clock,
+    runtime::{
+        clock,
+        time::{sleep, timeout},
+    },
     shard::context::Context,
     worker::{
         batch::WorkerMessage,

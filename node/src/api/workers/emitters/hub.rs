@@ -18,7 +18,6 @@ use mesh::Responder;
 use tokio::{
     sync::{Semaphore, mpsc, oneshot, watch},
     task::JoinSet,
-    time::{MissedTickBehavior, interval},
 };
 
 use super::{
@@ -31,7 +30,10 @@ use super::{
 use crate::{
     api::workers::directory::{self, Peer},
     logging::log_limit::warn_limited,
-    runtime::clock,
+    runtime::{
+        clock,
+        time::{MissedTickBehavior, interval},
+    },
     shard::context::Context,
     worker::emitted::{self, Input, Operations, Place, Submission},
 };

@@ -11,11 +11,15 @@ use mesh::{NodeId, RequestError};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     task::{AbortHandle, JoinSet},
-    time::{sleep, timeout},
 };
 
 use super::wire::{ChunkReply, Request};
-use crate::{logging::log_limit::warn_limited, shard::context::Context, worker::emitted::BatchId};
+use crate::{
+    logging::log_limit::warn_limited,
+    runtime::time::{sleep, timeout},
+    shard::context::Context,
+    worker::emitted::BatchId,
+};
 
 const QUEUE_BYTES: u32 = 64 << 20;
 /// A node does not decode a much larger request.

@@ -21,19 +21,16 @@ use self::reads::Reads;
 use crate::{
     logging::log_limit::warn_limited,
     metrics::DropReason,
-    runtime::mailbox,
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
         counters::Tally,
         env::Env,
-        message::{Message, StoreMessage},
     },
 };
 
 /// A shard's access to the store. Results arrive in the shard's mailbox.
 pub(super) struct StoreClient {
     context: Arc<Context>,
-    shard: u8,
     reads: Arc<Reads>,
     /// This turn's appends, which go to the store as one batch.
     appends: Vec<Record>,
@@ -44,7 +41,7 @@ pub(super) struct StoreClient {
 impl StoreClient {
     pub(super) fn new(env: &Env) -> StoreClient {
         let reads = Reads::new(env.context.clone(), env.shard);
-        StoreClient { context: env.context.clone(), shard: env.shard, reads, appends: Vec::new(), losses: 0 }
+        StoreClient { context: env.context.clone(), reads, appends: Vec::new(), losses: 0 }
     }
 
     /// Queues a frame for the store, and removes the frames that it replaces or deletes.
@@ -139,14 +136,13 @@ impl StoreClient {
     /// Requests a confirmation from the store once all writes so far are durable.
     pub(super) fn confirm(&mut self, slot: u16, id: u64, tally: &mut Tally) {
         self.flush(tally);
-        let mailbox = self.mailbox();
-        self.context
-            .store
-            .confirm(move |durable| mailbox.send(Message::Store(StoreMessage::Confirmed { slot, id, durable })));
+        self.reads.request(id, slot).confirm();
     }
 
-    fn mailbox(&self) -> mailbox::Sender<Message> {
-        self.context.shards[usize::from(self.shard)].clone()
+    /// Whether a request has no result yet.
+    #[cfg(test)]
+    pub(super) fn is_waiting(&self) -> bool {
+        Arc::strong_count(&self.reads) > 1
     }
 }
 

@@ -59,7 +59,7 @@ impl Reads {
     }
 }
 
-/// One read or scan.
+/// One read, scan or confirmation.
 #[derive(Clone)]
 pub(super) struct Request {
     reads: Arc<Reads>,
@@ -72,6 +72,11 @@ pub(super) struct Request {
 }
 
 impl Request {
+    pub(super) fn confirm(self) {
+        let store = self.reads.context.store.clone();
+        store.confirm(move |durable| self.send(StoreMessage::Confirmed { slot: self.slot, id: self.id, durable }));
+    }
+
     /// Starts a read. If the store refuses it, no result is sent.
     pub(super) fn read(self, query: Query) -> Result<(), ReadError> {
         let store = self.reads.context.store.clone();

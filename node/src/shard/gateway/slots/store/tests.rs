@@ -3,7 +3,15 @@
 use mesh::{room::RoomKey, slot::Scanned};
 
 use super::{reads::SCAN_BYTES_MAX, *};
-use crate::{app::gateway_with_inbox, formats::envelope::tests::frame_of, runtime::clock, shard::handler::NoHandler};
+use crate::{
+    app::gateway_with_inbox,
+    formats::envelope::tests::frame_of,
+    runtime::{clock, mailbox},
+    shard::{
+        handler::NoHandler,
+        message::{Message, StoreMessage},
+    },
+};
 
 #[tokio::test]
 async fn forgetting_a_slot_deletes_earlier_appends_and_keeps_later_ones() {

@@ -1,0 +1,100 @@
+//! Simulates worker mode: three nodes with their production code, and models of workers, clients and backends.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `plan` | The features and the faults of a seed |
+//! | `world` | Runs a plan, and applies its faults |
+//! | `checks` | What must hold during and after a run |
+//! | `ledger` | The events that were sent, and those that each session has received |
+//! | `node`, `network` | A node on the simulated clock, and the mesh between the nodes |
+//! | `worker`, `worker_keys`, `worker_link`, `frames` | A worker, as the protocol's reference specifies it |
+//! | `client`, `backend` | A polling client, and the callers of the emitters' route and of the HTTP API |
+//!
+//! `docs/testing/simulation.md` describes the faults and the limits of the model.
+
+mod backend;
+mod checks;
+mod client;
+mod frames;
+mod ledger;
+mod network;
+mod node;
+mod plan;
+mod worker;
+mod worker_keys;
+mod worker_link;
+mod world;
+
+use std::{ops::Range, thread};
+
+use self::{
+    plan::{Plan, Scenario},
+    world::World,
+};
+
+/// Seeds of each scenario in the tests. Every 16 in a row have all combinations of the features.
+const SEEDS: Range<u64> = 0..32;
+
+/// Runs the seeds, prints each failure with the last `lines` of its trace, and returns the number of failures.
+fn run(scenario: Scenario, seeds: impl Iterator<Item = u64>, lines: usize) -> usize {
+    let fails = |&seed: &u64| {
+        // A thread of its own confines the simulated clock, and a panic, to one seed.
+        let result = thread::spawn(move || World::new(Plan::new(scenario, seed)).run(lines)).join();
+        let Err(failure) = result.unwrap_or_else(|_| Err("a panic".to_owned())) else { return false };
+        println!("{failure}\n  cargo xtask sim workers --run {} --first {seed} --seeds 1", scenario.name());
+        true
+    };
+    seeds.filter(fails).count()
+}
+
+fn check(scenario: Scenario) {
+    assert_eq!(run(scenario, SEEDS, 40), 0, "seeds have failed");
+}
+
+#[test]
+fn deploys() {
+    check(Scenario::Deploys);
+}
+
+#[test]
+fn resets() {
+    check(Scenario::Resets);
+}
+
+#[test]
+fn pauses() {
+    check(Scenario::Pauses);
+}
+
+#[test]
+fn crashes() {
+    check(Scenario::Crashes);
+}
+
+#[test]
+fn partitions() {
+    check(Scenario::Partitions);
+}
+
+#[test]
+fn mixed() {
+    check(Scenario::Mixed);
+}
+
+#[test]
+#[ignore = "run by `cargo xtask sim workers`"]
+fn explore() {
+    let text = |name| std::env::var(name).unwrap_or_default();
+    let (first, seeds): (u64, u64) = (text("SIM_FIRST").parse().unwrap(), text("SIM_SEEDS").parse().unwrap());
+    let (lines, threads) = (text("SIM_LINES").parse().unwrap(), thread::available_parallelism().unwrap().get());
+    let scenarios = Vec::from_iter(Scenario::ALL.into_iter().filter(|it| it.name().contains(&text("SIM_RUN"))));
+    assert!(!scenarios.is_empty(), "no scenario has that name");
+    let explore = |scenario: Scenario| {
+        let start = |n| thread::spawn(move || run(scenario, (first..first + seeds).skip(n).step_by(threads), lines));
+        let running: Vec<_> = (0..threads).map(start).collect();
+        let failed: usize = running.into_iter().map(|thread| thread.join().unwrap()).sum();
+        println!("{}: {failed} of {seeds} seeds failed", scenario.name());
+        failed
+    };
+    assert_eq!(scenarios.into_iter().map(explore).sum::<usize>(), 0, "seeds have failed");
+}

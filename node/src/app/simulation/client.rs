@@ -1,0 +1,158 @@
+//! A polling client that reconnects to any node, and requests its session as the stock client does.
+
+use std::sync::Arc;
+
+use protocol::sid::Sid;
+use serde_json::{Value, json};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::{
+    ledger::Ledger,
+    network::Network,
+    plan::{Features, Ms, NODES, Rng, START},
+};
+use crate::{
+    shard::{
+        context::Context,
+        message::{HttpMessage, Message},
+        transport::poll_reply::PollReply,
+    },
+    worker::route::RouteKey,
+};
+
+const CONNECT_TIMEOUT: Ms = 20_000;
+const DOCUMENTS: usize = 3;
+
+struct Transport {
+    node: usize,
+    context: Arc<Context>,
+    sid: Option<Sid>,
+    response: oneshot::Receiver<PollReply>,
+    is_connected: bool,
+}
+
+impl Transport {
+    fn request(&self, message: impl FnOnce(Sid) -> HttpMessage) {
+        if let Some(sid) = self.sid {
+            self.context.shards[usize::from(sid.shard())].send(Message::Http(message(sid)));
+        }
+    }
+
+    fn post(&self, body: String) {
+        self.request(|sid| HttpMessage::PostStarted { sid, reply: oneshot::channel().0 });
+        self.request(|sid| HttpMessage::Post { sid, body: body.into(), reply: oneshot::channel().0 });
+    }
+
+    fn poll(&mut self) {
+        let (reply, response) = oneshot::channel();
+        self.request(|sid| HttpMessage::Get { sid, reply });
+        self.response = response;
+    }
+}
+
+pub(super) struct Client {
+    number: usize,
+    route: Option<RouteKey>,
+    rng: Rng,
+    /// The payload of its next CONNECT.
+    auth: Value,
+    session: Option<usize>,
+    transport: Option<Transport>,
+    /// When the present or the next attempt begins. `None` once the client has left.
+    connect_at: Option<Ms>,
+}
+
+impl Client {
+    pub(super) fn new(number: usize, features: Features, mut rng: Rng) -> Client {
+        let route = features.route_by.then(|| RouteKey::of(&(number % DOCUMENTS).to_le_bytes()));
+        let (auth, connect_at) = (json!({"user": format!("client {number}")}), Some(START + rng.within(0..200)));
+        Client { number, route, rng, auth, session: None, transport: None, connect_at }
+    }
+
+    pub(super) fn user(&self) -> &str {
+        self.auth["user"].as_str().unwrap()
+    }
+
+    pub(super) fn has_left(&self) -> bool {
+        self.connect_at.is_none()
+    }
+
+    /// Its session, while it is connected.
+    pub(super) fn session(&self) -> Option<usize> {
+        self.session.filter(|_| self.transport.as_ref().is_some_and(|transport| transport.is_connected))
+    }
+
+    pub(super) fn leave(&mut self, ledger: &mut Ledger) {
+        self.transport.iter().for_each(|transport| transport.post("41".to_owned()));
+        self.connect_at = None;
+        self.disconnect(ledger);
+    }
+
+    pub(super) fn disconnect(&mut self, ledger: &mut Ledger) {
+        let Some(transport) = self.transport.take() else { return };
+        ledger.note(format!("{} is disconnected from node {}", self.user(), transport.node));
+        transport.request(|sid| HttpMessage::GetAborted { sid, lost: true });
+        self.connect_at = self.connect_at.map(|_| ledger.now + self.rng.within(0..300));
+    }
+
+    pub(super) fn step(&mut self, network: &Network, ledger: &mut Ledger) -> Result<(), String> {
+        let Some(began) = self.connect_at.filter(|at| *at <= ledger.now) else { return Ok(()) };
+        let Some(transport) = &mut self.transport else {
+            let node = self.rng.index(NODES);
+            self.transport = network.node(node).map(|at| {
+                let (context, response) = (at.context.clone(), at.accept_client(self.number, self.route));
+                Transport { node, context, sid: None, response, is_connected: false }
+            });
+            return Ok(());
+        };
+        let may_wait =
+            network.node(transport.node).is_some() && (transport.is_connected || ledger.now < began + CONNECT_TIMEOUT);
+        match transport.response.try_recv() {
+            Ok(response) if response.code.is_none() => {
+                for packet in str::from_utf8(response.body()).unwrap().split('\u{1e}') {
+                    self.receive(packet, began, ledger)?;
+                }
+                self.transport.iter_mut().for_each(Transport::poll);
+            }
+            Err(TryRecvError::Empty) if may_wait => {}
+            Ok(_) | Err(_) => self.disconnect(ledger),
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, packet: &str, began: Ms, ledger: &mut Ledger) -> Result<(), String> {
+        let Some(transport) = &mut self.transport else { return Ok(()) };
+        let (kind, body) = packet.split_at(packet.find(['{', '[']).unwrap_or(packet.len()));
+        let body: Value = serde_json::from_str(body).unwrap_or_default();
+        match kind {
+            "0" => {
+                transport.sid = transport.context.sid_keys.find(|key| Sid::parse(body["sid"].as_str()?, key).ok());
+                transport.post(format!("40{}", self.auth));
+            }
+            "1" => {
+                transport.post("1".to_owned());
+                self.disconnect(ledger);
+            }
+            "2" => transport.post("3".to_owned()),
+            "6" => {}
+            "40" => {
+                if body["pid"].is_null() || body["pid"] != self.auth["pid"] {
+                    self.session = Some(ledger.begin_session(body["sid"].as_str().unwrap().to_owned()));
+                }
+                (transport.is_connected, self.auth["pid"]) = (true, body["pid"].clone());
+                ledger.longest_wait = ledger.longest_wait.max(ledger.now - began);
+                ledger
+                    .note(format!("client {} has session {:?} at node {}", self.number, self.session, transport.node));
+            }
+            "42" => {
+                if body[2].is_string() {
+                    self.auth["offset"] = body[2].clone();
+                }
+                ledger.receive(self.session.unwrap(), body[1].as_u64().unwrap().try_into().unwrap())?;
+            }
+            _ => return Err(format!("client {} got the packet {packet}", self.number)),
+        }
+        self.session().into_iter().for_each(|session| ledger.note_connected(session));
+        Ok(())
+    }
+}

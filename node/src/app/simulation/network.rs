@@ -1,0 +1,199 @@
+//! The nodes, with the links and the membership of their mesh.
+//!
+//! Invariant: a link delivers in order. What it cannot deliver waits until the link times out, and is then lost.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
+
+use bytes::Bytes;
+use mesh::{Event, Member, MemberState, NodeId, RequestError, Responder, Table, View};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::{
+    node::Node,
+    plan::{Ms, NODES},
+};
+use crate::{
+    config::NodeConfig,
+    state::simulated_mesh::{ReplySender, Sent},
+};
+
+/// How long a link may be silent before it ends, and each side declares the other down.
+const DETECTION_TIME: Ms = 2_000;
+/// How long two nodes that can reach each other need to link again.
+const DIAL_TIME: Ms = 200;
+
+/// The place of one node, which outlasts its processes.
+#[derive(Default)]
+struct Host {
+    node: Option<Node>,
+    generation: u64,
+    /// The end of a pause or, without a node, the time of its restart.
+    stopped_until: Ms,
+    cut_until: Ms,
+}
+
+/// One direction of a link.
+#[derive(Default)]
+struct Path {
+    is_down: bool,
+    /// When `is_down` was last right.
+    confirmed: Ms,
+    in_flight: Vec<Sent>,
+    replies: Vec<(oneshot::Receiver<Bytes>, ReplySender)>,
+}
+
+pub(super) struct Network {
+    config: NodeConfig,
+    hosts: [Host; NODES],
+    paths: BTreeMap<(usize, usize), Path>,
+}
+
+impl Network {
+    pub(super) fn new(config: NodeConfig) -> Network {
+        let pairs = (0..NODES).flat_map(|from| (0..NODES).map(move |to| (from, to))).filter(|(from, to)| from != to);
+        let hosts = std::array::from_fn(|_| Host { generation: 1, ..Host::default() });
+        Network { config, hosts, paths: pairs.map(|pair| (pair, Path::default())).collect() }
+    }
+
+    /// A node that has not crashed. It may be paused.
+    pub(super) fn node(&self, index: usize) -> Option<&Node> {
+        self.hosts[index].node.as_ref()
+    }
+
+    pub(super) fn is_running(&self, index: usize, now: Ms) -> bool {
+        self.node(index).is_some() && self.hosts[index].stopped_until <= now
+    }
+
+    pub(super) fn pause(&mut self, index: usize, until: Ms) {
+        self.hosts[index].stopped_until = until.max(self.hosts[index].stopped_until);
+    }
+
+    pub(super) fn crash(&mut self, index: usize, restart: Ms) {
+        self.hosts[index].node = None;
+        self.pause(index, restart);
+    }
+
+    pub(super) fn cut(&mut self, index: usize, until: Ms) {
+        self.hosts[index].cut_until = until;
+    }
+
+    /// Delivers what was sent before `now`, and runs the nodes.
+    pub(super) fn step(&mut self, now: Ms) {
+        for index in 0..NODES {
+            if self.node(index).is_none() && self.hosts[index].stopped_until.max(self.hosts[index].cut_until) <= now {
+                self.start(index, now);
+            }
+        }
+        let reachable: [bool; NODES] =
+            std::array::from_fn(|it| self.is_running(it, now) && self.hosts[it].cut_until <= now);
+        let mut has_changed = now == 0;
+        for ((from, to), path) in &mut self.paths {
+            has_changed |= path.update(reachable[*from] && reachable[*to], now);
+        }
+        if has_changed {
+            (0..NODES).for_each(|index| self.announce(index, now));
+        }
+        for ((from, to), path) in self.paths.iter_mut().filter(|((from, to), _)| reachable[*from] && reachable[*to]) {
+            path.deliver(id(*from), self.hosts[*to].node.as_mut().unwrap());
+        }
+        for (from, host) in self.hosts.iter_mut().enumerate().filter(|(_, host)| host.stopped_until <= now) {
+            let Some(node) = &mut host.node else { continue };
+            node.run();
+            for (to, sent) in node.mesh.take_sent() {
+                self.paths.get_mut(&(from, usize::from(to.0))).unwrap().in_flight.push(sent);
+            }
+        }
+    }
+
+    fn start(&mut self, index: usize, now: Ms) {
+        let mut config = self.config.clone();
+        config.cluster.ordinal = id(index).0;
+        if now > 0 {
+            self.hosts[index].generation += 1;
+            // A real node joins its cluster before it starts its shards.
+            self.paths
+                .iter_mut()
+                .filter(|(pair, _)| pair.0 == index || pair.1 == index)
+                .for_each(|it| it.1.confirmed = 0);
+        }
+        self.hosts[index].node = Some(Node::start(config, self.hosts[index].generation, self.view(1, [true; NODES])));
+    }
+
+    /// Gives a node the changes of its links, and the view that follows from them.
+    fn announce(&mut self, index: usize, now: Ms) {
+        let Some(mesh) = self.node(index).map(|node| node.mesh.clone()) else { return };
+        let is_up: [bool; NODES] = std::array::from_fn(|peer| peer == index || !self.paths[&(index, peer)].is_down);
+        let mut events = Vec::new();
+        for peer in (0..NODES).filter(|peer| *peer != index && mesh.set_link(id(*peer), is_up[*peer])) {
+            let (node, generation, reason) = (id(peer), self.hosts[peer].generation, String::new());
+            events.push(if is_up[peer] {
+                Event::LinkUp { node, generation }
+            } else {
+                Event::LinkDown { node, generation, reason }
+            });
+        }
+        // A paused node finds its links closed, but has declared no peer down.
+        if self.is_running(index, now) {
+            mesh.set_view(self.view(mesh.view().version + 1, is_up));
+            events.push(Event::View(mesh.view()));
+        }
+        events.into_iter().for_each(|event| self.hosts[index].node.as_mut().unwrap().receive(event));
+    }
+
+    fn view(&self, version: u64, is_up: [bool; NODES]) -> Arc<View> {
+        static TABLES: [OnceLock<Arc<Table>>; 1 << NODES] = [const { OnceLock::new() }; 1 << NODES];
+        let member = |index: usize| Member {
+            node: id(index),
+            name: index.to_string(),
+            generation: self.hosts[index].generation,
+            addr: ([127, 0, 0, 1], 0).into(),
+            state: if is_up[index] { MemberState::Alive } else { MemberState::Down },
+            left: false,
+        };
+        let (members, outside): (Vec<_>, _) = (0..NODES).map(member).partition(|it| it.state == MemberState::Alive);
+        let ids: Vec<NodeId> = members.iter().map(|member| member.node).collect();
+        let table =
+            TABLES[ids.iter().map(|id| 1_usize << id.0).sum::<usize>()].get_or_init(|| Table::build(&ids).into());
+        Arc::new(View { version, members, outside, table: table.clone() })
+    }
+}
+
+impl Path {
+    /// Returns whether the link has begun or ended.
+    fn update(&mut self, is_reachable: bool, now: Ms) -> bool {
+        if self.is_down != is_reachable {
+            self.confirmed = now;
+        }
+        let changes = now >= self.confirmed + if self.is_down { DIAL_TIME } else { DETECTION_TIME };
+        if changes {
+            *self = Path { is_down: !self.is_down, confirmed: now, ..Path::default() };
+        }
+        changes
+    }
+
+    fn deliver(&mut self, from: NodeId, to: &mut Node) {
+        for (mut replied, reply) in std::mem::take(&mut self.replies) {
+            match replied.try_recv() {
+                Err(TryRecvError::Empty) => self.replies.push((replied, reply)),
+                result => _ = reply.send(result.map_err(|_| RequestError::Refused)),
+            }
+        }
+        for sent in self.in_flight.drain(..) {
+            to.receive(match sent {
+                Sent::Frame(lane, frame) => Event::Frame { from, lane, frame },
+                Sent::Request(body, reply) => {
+                    let (responder, replied) = Responder::channel();
+                    self.replies.push((replied, reply));
+                    Event::Request { from, body, responder }
+                }
+            });
+        }
+    }
+}
+
+fn id(index: usize) -> NodeId {
+    NodeId(u16::try_from(index).unwrap())
+}

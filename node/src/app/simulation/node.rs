@@ -1,0 +1,192 @@
+//! One node on a runtime of its own. Its tasks run only inside [`Node::run`], and end when it is dropped.
+
+use std::{
+    pin::Pin,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{self, Wake, Waker},
+    time::Duration,
+};
+
+use mesh::{ClusterKey, ClusterKeys, Event, Handler as _, View};
+use serde_json::json;
+use tokio::{
+    io::DuplexStream,
+    runtime::{Builder, Runtime},
+    sync::oneshot,
+    task::{LocalSet, yield_now},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::plan::Features;
+use crate::{
+    api::workers::{absence, emitters::hub, readiness, simulated},
+    app::{mesh_events::Peers, shard_thread, start},
+    config::{NodeConfig, Sources},
+    runtime::{
+        clock, mailbox,
+        time::{sleep, timeout},
+    },
+    shard::{
+        Shard,
+        context::Context,
+        gateway::Task,
+        handler,
+        message::Message,
+        recovery_task,
+        transport::poll_reply::PollReply,
+        workers::{audit, host::Host as _},
+    },
+    state::{Mesh, admission, health::Condition},
+    worker::{command::Verdict, route::RouteKey},
+};
+
+/// Short limits keep the runs short.
+const SETTINGS: &str = r#"
+    store = { kind = "memory", history.size = 2 }
+    socketio.serve_client = false
+    cluster.presence_ghost = "2s"
+    [workers]
+    enabled = true
+    timeout = "7s"
+    offline_after = "1s"
+"#;
+
+pub(super) fn config(features: Features) -> NodeConfig {
+    let route_by = if features.route_by { "route_by = 'query:doc'" } else { "" };
+    let history = if features.history { "history = ['chat']" } else { "" };
+    let text = format!("server.shards = {}{SETTINGS}{route_by}\n{history}", features.shards);
+    let mut config = NodeConfig::load(&Sources::of_text(Some(&text)), "").unwrap();
+    config.cluster.seeds = vec!["simulated".to_owned()];
+    config
+}
+
+/// Records that a local task of a node is ready.
+#[derive(Default)]
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+pub(super) struct Node {
+    pub(super) context: Arc<Context>,
+    pub(super) mesh: Mesh,
+    peers: Peers,
+    shards: Vec<Rc<Shard>>,
+    tasks: LocalSet,
+    runtime: Runtime,
+    woken: Arc<Woken>,
+    mesh_events: Vec<Event>,
+}
+
+impl Node {
+    pub(super) fn start(config: NodeConfig, generation: u64, view: Arc<View>) -> Node {
+        // It has no timers, so a task that uses Tokio's instead of those of `runtime::time` panics.
+        let runtime = Builder::new_current_thread().event_interval(u32::MAX).build().unwrap();
+        let (entered, tasks, mesh) = (runtime.enter(), LocalSet::new(), Mesh::new(view));
+        let keys = ClusterKeys { current: ClusterKey::from_bytes(&Vec::from_iter(64..128)).unwrap(), previous: None };
+        let (context, peers, parts) = start::parts_in_cluster(config, generation, mesh.clone(), &keys).unwrap();
+        let mut shards = Vec::new();
+        for (number, (slots, inbox)) in (0..).zip(parts) {
+            let shard = Shard::new(number, context.clone(), slots, CancellationToken::new());
+            tasks.spawn_local(turns(shard.clone(), inbox));
+            shards.push(shard);
+        }
+        context.health.set(Condition::Listening, true);
+        let own = context.clone();
+        tasks.spawn_local(async move {
+            tokio::join!(readiness::watch(&own), absence::watch(&own), hub::run(&own), audit::run(&own));
+        });
+        drop(entered);
+        Node { context, mesh, peers, shards, tasks, runtime, woken: Arc::default(), mesh_events: Vec::new() }
+    }
+
+    /// Runs the node's tasks until none is ready.
+    pub(super) fn run(&mut self) {
+        let waker = Waker::from(self.woken.clone());
+        self.runtime.block_on(async {
+            self.mesh_events.drain(..).for_each(|event| self.peers.handle(event));
+            self.peers.flush();
+            loop {
+                assert!(Pin::new(&mut self.tasks).poll(&mut task::Context::from_waker(&waker)).is_pending());
+                yield_now().await;
+                if !self.woken.0.swap(false, Relaxed) {
+                    break;
+                }
+            }
+        });
+    }
+
+    pub(super) fn receive(&mut self, event: Event) {
+        self.mesh_events.push(event);
+    }
+
+    /// Returns the worker's end of a new link.
+    pub(super) fn accept_link(&self) -> DuplexStream {
+        let (near, far) = tokio::io::duplex(usize::MAX);
+        self.tasks.spawn_local(simulated::serve(handler::Node::new(self.context.clone()), near));
+        far
+    }
+
+    /// Returns the receiver of the response to a polling handshake.
+    pub(super) fn accept_client(&self, client: usize, route: Option<RouteKey>) -> oneshot::Receiver<PollReply> {
+        let (to, response) = oneshot::channel();
+        self.tasks.spawn_local(handshake(self.shards[client % self.shards.len()].clone(), route, to));
+        response
+    }
+}
+
+/// The event loop of a shard without sockets.
+async fn turns(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
+    loop {
+        let now = clock::now();
+        shard.with(|gateway| inbox.take().into_iter().for_each(|message| gateway.handle(message, now)));
+        for task in shard.turn(now) {
+            if let Task::Recover(claimant) = task {
+                shard.spawn(recovery_task::run(shard.clone(), claimant));
+            } else if let Task::Fetch { read, from, request } = task {
+                shard.spawn(shard_thread::fetch(shard.clone(), read, from, request));
+            } else {
+                panic!("{task:?} is not simulated");
+            }
+        }
+        // The store has threads of its own, and no virtual time may pass while they work.
+        while shard.awaits_store() {
+            std::thread::sleep(Duration::from_micros(50));
+        }
+        if !shard.has_more() {
+            let due = shard.poll_timeout().into_iter().fold(now + Duration::from_secs(1), Ord::min);
+            let due = due.max(now + Duration::from_millis(1));
+            shard.wait_for_input(async { _ = timeout(due - now, inbox.filled()).await }).await;
+        }
+    }
+}
+
+/// Offers a handshake to the workers until one accepts it, or the client gives up.
+async fn handshake(shard: Rc<Shard>, route: Option<RouteKey>, mut to: oneshot::Sender<PollReply>) {
+    shard.context().workers.completed().await;
+    while !to.is_closed() {
+        let Some((conn, verdict)) = shard.with(|it| it.handshakes().begin(|| json!({}), route, clock::now())) else {
+            sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let is_accepted = tokio::select! {
+            biased;
+            () = to.closed() => false,
+            verdict = verdict => matches!(verdict, Ok(Verdict::Accept(_))),
+        };
+        if is_accepted {
+            let admitted = shard.context().admit([127, 0, 0, 1].into(), &admission::handshake(), clock::now());
+            let mut session = admitted.ok().unwrap();
+            session.worker = Some(conn);
+            return shard.with(|gateway| gateway.open_polling(session, to, clock::now()));
+        }
+        shard.with(|gateway| gateway.handshakes().withdraw(conn));
+    }
+}

@@ -1,0 +1,162 @@
+//! The features and the faults of one run, as its scenario and its seed determine them.
+
+use std::ops::Range;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Virtual milliseconds: a duration, or the time since the start of a run.
+pub(super) type Ms = u64;
+
+pub(super) const NODES: usize = 3;
+/// The number of workers that take clients. A replacement takes the place of the one that it replaces.
+pub(super) const WORKERS: usize = 2;
+pub(super) const CLIENTS: usize = 6;
+/// When the nodes have started, so that the clients and the traffic can.
+pub(super) const START: Ms = 300;
+
+pub(super) struct Rng(u64);
+
+impl Rng {
+    pub(super) fn next(&mut self) -> u64 {
+        self.0 = xxh3_64(&self.0.to_le_bytes());
+        self.0
+    }
+
+    pub(super) fn fork(&mut self) -> Rng {
+        Rng(!self.next())
+    }
+
+    pub(super) fn within(&mut self, range: Range<u64>) -> u64 {
+        range.start + self.next() % (range.end - range.start)
+    }
+
+    pub(super) fn index(&mut self, length: usize) -> usize {
+        usize::try_from(self.within(0..length as u64)).unwrap()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scenario {
+    Deploys,
+    Resets,
+    Pauses,
+    Crashes,
+    Partitions,
+    Mixed,
+}
+
+impl Scenario {
+    pub(super) const ALL: [Scenario; 6] = [
+        Scenario::Deploys,
+        Scenario::Resets,
+        Scenario::Pauses,
+        Scenario::Crashes,
+        Scenario::Partitions,
+        Scenario::Mixed,
+    ];
+
+    pub(super) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    /// One incident, and how long it lasts. Node 0 serves the backends, and has no fault of its own.
+    fn incident(self, rng: &mut Rng) -> (Incident, Ms) {
+        let (node, worker) = (1 + rng.index(NODES - 1), rng.index(WORKERS));
+        match (self, rng.index(3)) {
+            (Scenario::Deploys, _) => (Incident::Deploy { worker }, 500),
+            (Scenario::Resets, 0) => (Incident::Reset { worker, node: None }, rng.within(0..1_200)),
+            (Scenario::Resets, 1) => (Incident::Reset { worker, node: Some(node) }, rng.within(0..200)),
+            (Scenario::Resets, _) => (Incident::Reset { worker, node: Some(node) }, rng.within(0..4_500)),
+            (Scenario::Pauses, 0) => (Incident::PauseWorker { worker }, rng.within(200..8_000)),
+            (Scenario::Pauses, _) => (Incident::PauseNode { node }, rng.within(1_000..6_000)),
+            (Scenario::Crashes, 0) => (Incident::CrashNode { node }, rng.within(2_500..4_000)),
+            (Scenario::Crashes, _) => (Incident::CrashWorker { worker }, 0),
+            (Scenario::Partitions, _) => (Incident::Partition { node, worker }, rng.within(2_500..5_000)),
+            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len())].incident(rng),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Incident {
+    /// A new worker starts, and the old one stops gracefully.
+    Deploy {
+        worker: usize,
+    },
+    /// A client loses its connection, with the response that is in flight.
+    Drop {
+        client: usize,
+    },
+    /// A client disconnects for good.
+    Leave {
+        client: usize,
+    },
+    /// A worker's link to one node, or to each, breaks with a part of what is in flight.
+    Reset {
+        worker: usize,
+        node: Option<usize>,
+    },
+    PauseWorker {
+        worker: usize,
+    },
+    PauseNode {
+        node: usize,
+    },
+    CrashWorker {
+        worker: usize,
+    },
+    /// A node restarts without its store.
+    CrashNode {
+        node: usize,
+    },
+    /// A node reaches neither its peers nor one of the workers.
+    Partition {
+        node: usize,
+        worker: usize,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Features {
+    pub(super) recover: bool,
+    pub(super) resume: bool,
+    pub(super) route_by: bool,
+    pub(super) history: bool,
+    /// The application handles `online` and `offline`. That opens many slots, so most runs go without.
+    pub(super) presence: bool,
+    pub(super) shards: usize,
+}
+
+pub(super) struct Plan {
+    pub(super) scenario: Scenario,
+    pub(super) features: Features,
+    /// Each with its start and its end, the next one last.
+    pub(super) incidents: Vec<(Range<Ms>, Incident)>,
+    /// When the traffic ends, which is after the last incident.
+    pub(super) end: Ms,
+    pub(super) has_emitter: bool,
+    pub(super) rng: Rng,
+}
+
+impl Plan {
+    pub(super) fn new(scenario: Scenario, seed: u64) -> Plan {
+        let mut rng = Rng(seed << 8 | scenario as u64);
+        let [recover, resume, route_by, history] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
+        let (presence, shards) = (rng.index(4) == 0, 1 + usize::from(rng.index(4) == 0));
+        let features = Features { recover, resume, route_by, history, presence, shards };
+        let (mut incidents, mut at) = (Vec::new(), START + rng.within(600..1_000));
+        for _ in 0..if scenario == Scenario::Mixed { 3 } else { 1 } {
+            let (incident, duration) = scenario.incident(&mut rng);
+            incidents.push((at..at + duration, incident));
+            at += rng.within(0..duration + 500);
+        }
+        let end = incidents.iter().map(|(time, _)| time.end).max().unwrap() + 700;
+        let [first, second] = [(); 2].map(|()| Incident::Drop { client: rng.index(CLIENTS) });
+        for incident in [first, second, Incident::Leave { client: rng.index(CLIENTS) }] {
+            let at = rng.within(START + 600..end);
+            incidents.push((at..at, incident));
+        }
+        incidents.sort_by_key(|(time, _)| std::cmp::Reverse(time.start));
+        Plan { scenario, features, incidents, end, has_emitter: rng.index(2) == 0, rng }
+    }
+}
