@@ -297,7 +297,7 @@ pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Insta
             warn_limited!("delivering a message of a history room before its worker's link has brought the marker");
         }
         let Some(mut keys) = only else {
-            if let Some(at) = publisher_of(&frame).filter(|at| at.1 > gateway.workers().sessions.received.of(at.0)) {
+            if let Some(at) = publisher_of(&frame) {
                 Arc::make_mut(&mut frame).except.extend(gateway.selector().recovered_past(room, at));
             }
             gateway.fanout().append_frame(&frame, unordered_source(&frame));
