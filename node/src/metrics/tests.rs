@@ -101,6 +101,7 @@ fn label_names_are_a_fixed_set() {
         "path",
         "event",
         "credential",
+        "cause",
     ];
     let labels: BTreeSet<_> = samples.iter().flat_map(|(_, labels, _)| labels.keys().map(String::as_str)).collect();
     assert_eq!(labels, allowed.into_iter().collect());
