@@ -33,7 +33,7 @@ use crate::{
     metrics::{WorkerMove, WorkerWait},
     shard::{
         disconnect::{DisconnectReason, DisconnectScope},
-        recovery::missed::publisher_of,
+        recovery::{missed::publisher_of, room_hash},
         socket_ref::SocketRef,
     },
     worker::{
@@ -297,7 +297,8 @@ pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Insta
             warn_limited!("delivering a message of a history room before its worker's link has brought the marker");
         }
         let Some(mut keys) = only else {
-            if let Some(at) = publisher_of(&frame) {
+            let stored = (frame.n > 0).then(|| (room_hash(room, frame.lineage), frame.n));
+            for at in publisher_of(&frame).into_iter().chain(stored) {
                 Arc::make_mut(&mut frame).except.extend(gateway.selector().recovered_past(room, at));
             }
             gateway.fanout().append_frame(&frame, unordered_source(&frame));
