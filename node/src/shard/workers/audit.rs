@@ -71,7 +71,7 @@ pub(crate) async fn run(context: &Context) {
     if context.settings().config.workers.enabled {
         tokio::join!(count_keys(context), exchange_external(context));
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 async fn count_keys(context: &Context) {
