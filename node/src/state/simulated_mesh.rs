@@ -116,8 +116,10 @@ impl Deref for Mesh {
     }
 }
 
+/// Keeps the state that a real mesh has before it runs.
 impl From<mesh::Mesh> for Mesh {
-    fn from(_: mesh::Mesh) -> Mesh {
-        panic!("a node with a real mesh needs an integration test")
+    fn from(real: mesh::Mesh) -> Mesh {
+        let (links, sent) = Default::default();
+        Mesh(Arc::new(Shared { view: ArcSwap::new(real.view()), seeded_peers: real.seeded_peers(), links, sent }))
     }
 }

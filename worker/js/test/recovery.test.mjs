@@ -240,11 +240,23 @@ describe("recovery", () => {
 describe("recovery on one node", () => {
   const nodes = harness.sharedNodes(1);
 
-  test("a client does not recover if broadcasts were lost with the node", async () => {
+  test("a client gets the broadcasts from the time in which the node was stopped", async () => {
     const { io, starling } = await harness.startWorker(nodes, undefined, OPTIONS);
     const ann = await connect(nodes[0]);
     await nodes[0].stop();
     io.emit("n", 0);
+    await nodes[0].start();
+    await eventually(() => starling.nodes.length === 1);
+    assert.equal(await reconnect(ann, nodes[0]), true);
+    await eventually(() => harness.received(ann, "n").length === 1);
+  });
+
+  test("a client does not recover if the worker could not keep those broadcasts", async () => {
+    const { io, starling } = await harness.startWorker(nodes, undefined, { ...OPTIONS, maxBufferSize: 100_000 });
+    const ann = await connect(nodes[0]);
+    await nodes[0].stop();
+    await eventually(() => starling.nodes.length === 0);
+    for (const n of range(20)) io.emit("n", n, "x".repeat(10_000));
     await nodes[0].start();
     await eventually(() => starling.nodes.length === 1);
     assert.equal(await reconnect(ann, nodes[0]), "not_retained");

@@ -130,7 +130,7 @@ describe("a worker that loses links", () => {
     each(relays, "restore");
     await Promise.all(clients.map((client) => next(client, "connect")));
     assert.ok(clients.every((client) => !client.recovered));
-    assert.match(causes[0], /while a worker had no link/);
+    assert.match(causes[0], /while a worker or an emitter had no link/);
     assert.equal(await closes(), earlier + 1);
   });
 
