@@ -87,7 +87,7 @@ test("each option that differs from the node's is named", () => {
   const options = { pingInterval: 1, pingTimeout: 1, maxHttpBufferSize: 1, allowEIO3: true, cors: {}, cookie: true };
   assert.deepEqual(
     differences("/ws", options, node).map((sentence) => sentence.split(" ")[0]),
-    ["path", "pingInterval", "pingTimeout", "maxHttpBufferSize", "allowEIO3", "cors.origin", "cookie"],
+    ["path", "pingInterval", "pingTimeout", "maxHttpBufferSize", "allowEIO3", "cors.origin"],
   );
 });
 

@@ -201,6 +201,7 @@ async def _tick(worker: Worker) -> None:
         except asyncio.CancelledError:
             if worker.is_ready() and worker.sockets.connections:
                 log.warning("The event loop ended without `await starling.close()`: client events may be lost")
+            worker.note_loop_ended()
             raise
         worker.update_site()
         _advance(worker, worker.tick())

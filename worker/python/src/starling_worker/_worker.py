@@ -144,6 +144,11 @@ class Worker:
             self._release_jobs()
             self._send_ready(self._links)
 
+    def note_loop_ended(self) -> None:
+        """No link can follow, so later broadcasts are reported instead of being kept."""
+        with self.lock:
+            self._links.stop_keeping()
+
     def update_site(self) -> None:
         """Sends `READY` once the HTTP server has started. The driver calls this before a tick, without the lock."""
         if self.lock.inherited or not self.serving.done() or self._closing.has_begun:
