@@ -104,6 +104,19 @@ describe("the site of starling run", { concurrency: 3 }, () => {
     assert.equal(await greeting(app, app.port, { path: "/api" }), "late");
   });
 
+  test("a server on loopback gets no visitors while a configured node waits for a slow application", async (t) => {
+    const app = await create(t);
+    app.write("node.toml", 'store.kind = "memory"');
+    app.write("server.js", `${site("public")}
+      require("http").createServer((_, response) => response.end("private")).listen(${app.port + 6}, "127.0.0.1", () => {
+        console.log("migrating");
+        setTimeout(() => server.listen(${app.port + 5}), 6000);
+      });`);
+    app.start(["--config", "node.toml", "node", "server.js"], { STARLING_SERVER__UPSTREAM_WAIT: "60s" });
+    await app.until(() => app.output.includes("migrating"));
+    assert.equal(await visit(app.port), "200 public");
+  });
+
   test("pages and Socket.IO may have a server each, and a second path stays a stock server", async (t) => {
     const app = await create(t);
     const own = app.port + 5;

@@ -72,7 +72,7 @@ pub(super) struct Grant {
 #[derive(Default)]
 pub(super) struct Claims(Mutex<Vec<Weak<Grant>>>);
 
-/// The variables by which a process recognizes the node's ports.
+/// The variables by which a process recognizes the node's ports, and whether they may be public.
 pub(super) fn variables(node: &NodeState) -> impl Iterator<Item = (&'static str, String)> + use<> {
     let server = &node.settings().config.server;
     let host = if server.listen.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { server.listen.ip() };
@@ -80,7 +80,7 @@ pub(super) fn variables(node: &NodeState) -> impl Iterator<Item = (&'static str,
     let url = is_plain.then(|| format!("http://{}", SocketAddr::new(host, server.listen.port())));
     let own = node.application.own_port().borrow().as_ref().map(|own| own.address.port().to_string());
     [
-        ("STARLING_RUN_NODE_HOST", Some(server.listen.ip().to_string())),
+        ("STARLING_RUN_DEVELOPMENT", node.settings().config.development.then(|| "1".to_owned())),
         ("STARLING_RUN_NODE_URL", url),
         ("STARLING_RUN_OWN_PORT", own),
     ]

@@ -10,7 +10,7 @@ import { type AddressInfo, isIPv6, type Server } from "node:net";
 import { Server as TlsServer } from "node:tls";
 import { exitWith, StarlingError, warningPrinter } from "../errors.js";
 import { nextTurn, sleep } from "../timers.js";
-import { type Address, asSeenAt, type Binding, isLoopback, reachable, servesPlainHttp } from "./binding.js";
+import { type Address, asSeenAt, type Binding, reachable, servesPlainHttp } from "./binding.js";
 import type { Claim, ClaimRequest } from "./claim.js";
 import { Handoff } from "./handoff.js";
 import { Ports } from "./ports.js";
@@ -28,7 +28,7 @@ export class Site {
   readonly handoff: Handoff;
   readonly #claim: Claim;
   readonly #worker: () => SiteWorker | undefined;
-  readonly #isNodeLocal: boolean;
+  readonly #isDevelopment: boolean;
   readonly #attached = new Map<Server, { placed: Promise<void>; resolve(): void }>();
   #main: Main | undefined;
   #hasClaimed = false;
@@ -40,7 +40,7 @@ export class Site {
     this.router = new Router(env, () => this.#main, worker);
     this.#claim = claim;
     this.#worker = worker;
-    this.#isNodeLocal = isLoopback(env.STARLING_RUN_NODE_HOST);
+    this.#isDevelopment = Boolean(env.STARLING_RUN_DEVELOPMENT);
     this.ports = new Ports(env, {
       isCandidate: (server, requested) =>
         !this.#isBystander && (!this.#main || this.#main.server === server || this.#takesPages(requested)),
@@ -151,10 +151,10 @@ export class Site {
     });
   }
 
-  /** A server on loopback may be private, so it gets visitors only from a node on loopback. */
+  /** A server on loopback may be private, so it gets visitors only from a node that is set up for development. */
   #isOnlyCandidate({ requested: { host, port } }: Binding): boolean {
     const isOnly = this.ports.isFirstStart && this.ports.bindings.length === 1 && !cluster.isWorker;
-    return isOnly && !this.#isNested && port > 0 && (this.#isNodeLocal || reachable(host) !== host);
+    return isOnly && !this.#isNested && port > 0 && (this.#isDevelopment || reachable(host) !== host);
   }
 
   /** Serves the connections that the primary of a `cluster` would hand to `server`. */
