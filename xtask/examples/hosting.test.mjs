@@ -55,7 +55,7 @@ describe("the hosting guide", { concurrency: 2 }, () => {
 
   test("under supervisord a deploy follows the current link", async (t) => {
     const app = await Application.create();
-    t.after(() => app.stop());
+    t.after(() => app.stop().finally(() => app.kill()));
     for (const release of [1, 2]) {
       mkdirSync(join(app.folder, `releases/${release}`), { recursive: true });
       app.write(`releases/${release}/server.js`, server(`${SAVES} log("release ${release}");`));
