@@ -54,6 +54,7 @@ fn check_untrusted_peer(remote: RemoteAddr, headers: &HeaderMap, trusted: &Netwo
     ["x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"].iter().for_each(|name| drop(own.remove(*name)));
     let client = ClientInfo::of(remote, headers, trusted);
     assert_eq!((client.address, client.is_secure()), (remote.address, remote.secure));
+    assert_eq!(client.peer(), remote.address, "a header has chosen the peer");
     assert_eq!(client, ClientInfo::of(remote, &own, trusted), "the headers of an untrusted peer were used");
     assert!(client.host().is_none() || headers.contains_key(http::header::HOST), "the host is not from `Host`");
 }
