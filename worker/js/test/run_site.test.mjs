@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { get } from "node:http";
 import { describe, test } from "node:test";
-import { Application } from "./run/harness.mjs";
+import { Application, inPackage } from "./run/harness.mjs";
 
 async function create(t) {
   const application = await Application.create();
@@ -90,6 +90,29 @@ describe("the site of starling run", { concurrency: 3 }, () => {
     app.write("start.js", `require("child_process").fork("server.js");`);
     await app.start(["node", "start.js"]).serving();
     assert.equal(await greeting(app, app.port), "child");
+  });
+
+  test("the children of a sticky cluster share the clients of the primary's port, also after a reload", async (t) => {
+    const app = await create(t);
+    const edit = (name) => app.write("server.js", `
+      const [cluster, sticky] = [require("cluster"), require(${JSON.stringify(inPackage("node_modules/@socket.io/sticky"))})];
+      if (cluster.isPrimary) {
+        const front = require("http").createServer();
+        sticky.setupMaster(front);
+        front.listen(${app.port + 5}, () => [cluster.fork(), cluster.fork()]);
+      } else {
+        ${site(name)}
+        io.on("connection", () => io.emit("said", cluster.worker.id));
+        sticky.setupWorker(io);
+      }`);
+    edit("one");
+    await app.start(["node", "server.js"]).serving();
+    const first = app.client({ transports: ["polling"] });
+    await app.until(async () => (await greeting(app, app.port + 5)) === "one" && new Set(first.seen.said).size === 2);
+    edit("two");
+    const { code, output } = await app.reload();
+    assert.equal(code, 0, output);
+    assert.deepEqual([await visit(app.port + 5), await greeting(app, app.port)], ["200 two", "two"]);
   });
 
   test("a server on a fixed port gets pages, one of which creates its Socket.IO server", async (t) => {
