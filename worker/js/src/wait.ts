@@ -20,3 +20,9 @@ export async function atMost(ms: number, work: Promise<unknown>): Promise<void> 
   await Promise.race([work, new Promise((resolve) => (timer = setTimeout(resolve, milliseconds(ms))))]);
   clearTimeout(timer);
 }
+
+/** A promise and its `resolve`. Node.js 20 has no `Promise.withResolvers`. */
+export function deferred<T>(): { promise: Promise<T>; resolve: (value: T) => void } {
+  let resolve!: (value: T) => void;
+  return { promise: new Promise<T>((settle) => (resolve = settle)), resolve };
+}

@@ -4,6 +4,7 @@
 
 import cluster from "node:cluster";
 import { once } from "node:events";
+import { deferred } from "../wait.js";
 import { type AddressInfo, createServer, type Server } from "node:net";
 import { type Report, StarlingError } from "../errors.js";
 import { sleep } from "../timers.js";
@@ -104,9 +105,4 @@ export class Handoff {
     for (const other of this.#ports.bindings) if (other !== binding) await this.#ports.restore(other);
     return binding.requested;
   }
-}
-
-function deferred<T>(): { promise: Promise<T>; resolve: (value: T) => void } {
-  let resolve!: (value: T) => void;
-  return { promise: new Promise<T>((settle) => (resolve = settle)), resolve };
 }

@@ -10,6 +10,7 @@ import { type AddressInfo, isIPv6, type Server } from "node:net";
 import { Server as TlsServer } from "node:tls";
 import { exitWith, StarlingError, warningPrinter } from "../errors.js";
 import { nextTurn, sleep } from "../timers.js";
+import { deferred } from "../wait.js";
 import { type Address, asSeenAt, type Binding, reachable, servesPlainHttp } from "./binding.js";
 import type { Claim, ClaimRequest } from "./claim.js";
 import { Handoff } from "./handoff.js";
@@ -79,9 +80,9 @@ export class Site {
   place(server: Server): Promise<void> {
     const known = this.#attached.get(server);
     if (known) return known.placed;
-    let resolve!: () => void;
+    const { promise, resolve } = deferred<void>();
     // The application's own listeners run first.
-    const placed = new Promise<void>((settle) => (resolve = settle)).then(() => nextTurn());
+    const placed = promise.then(() => nextTurn());
     this.#attached.set(server, { placed, resolve });
     if (!this.#hasClaimed && !this.#isNested) void this.#claim.request({ strength: "intent" });
     if (cluster.isWorker) void this.handoff.address(server).then((it) => this.#decide(() => this.#handed(server, it)));
@@ -139,7 +140,7 @@ export class Site {
     if (this.#main) return this.#takesPages(requested) ? this.router.add(server, requested) : undefined;
     const isKnown = this.ports.isKnown(requested);
     if (Object.keys(cluster.workers ?? {}).length > 0 || !(isKnown || this.#isOnlyCandidate(binding))) return;
-    // A guess leaves the server where it is, and excludes no other process, so a wrong one does no lasting harm.
+    // A guess leaves the server where it is, and another program of the command can still claim the visitors.
     const strength = isKnown ? "serving" : "guess";
     const host = reachable(binding.isDiverted ? this.ports.host : (server.address() as AddressInfo | null)?.address);
     if (!binding.port) return;
