@@ -44,11 +44,11 @@ pub(crate) enum Language {
     Python,
 }
 
-/// The path of a script in the end-to-end folder, where its modules are installed.
+/// The path of a script in `tests/chaos`.
 fn script(name: &str) -> Result<PathBuf> {
-    let folder =
-        std::env::var_os("STARLING_E2E").context("set STARLING_E2E to xtask/e2e, as `cargo xtask chaos` does")?;
-    Ok(PathBuf::from(folder).join(name))
+    let folder = std::env::var_os("STARLING_E2E")
+        .context("set STARLING_E2E to the folder `tests`, as `cargo xtask chaos` does")?;
+    Ok(PathBuf::from(folder).join("chaos").join(name))
 }
 
 fn javascript(name: &str) -> Result<Command> {

@@ -1,7 +1,7 @@
 //! Finds free loopback ports for the nodes under test.
 //!
 //! Invariant: no other test receives a port, even while its node is stopped. The process reserves blocks of ports by
-//! listening on the first port of each, as `xtask/e2e/lib/ports.mjs` does.
+//! listening on the first port of each, as `tests/support/ports.mjs` does.
 
 use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;

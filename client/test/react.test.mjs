@@ -11,8 +11,8 @@ const { after, test } = await import("node:test");
 const { act, createElement, StrictMode } = await import("react");
 const { createRoot } = await import("react-dom/client");
 const { useRoom } = await import("../dist/react.js");
-const { closeAll, connect, freshRoom } = await import("../../xtask/e2e/lib/client.mjs");
-const { startCluster } = await import("../../xtask/e2e/lib/cluster.mjs");
+const { closeAll, connect, freshRoom } = await import("../../tests/support/client.mjs");
+const { startCluster } = await import("../../tests/support/cluster.mjs");
 
 let cluster;
 after(async () => {

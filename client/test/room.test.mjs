@@ -4,10 +4,10 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { io } from "socket.io-client";
 import { Room } from "../dist/room.js";
-import { ask, closeAll, connect, done, freshRoom, join, publish, range, received, refused } from "../../xtask/e2e/lib/client.mjs";
-import { startCluster } from "../../xtask/e2e/lib/cluster.mjs";
-import { Way } from "../../xtask/e2e/lib/returning.mjs";
-import { until } from "../../xtask/e2e/lib/wait.mjs";
+import { ask, closeAll, connect, done, freshRoom, join, publish, range, received, refused } from "../../tests/support/client.mjs";
+import { startCluster } from "../../tests/support/cluster.mjs";
+import { Way } from "../../tests/support/returning.mjs";
+import { until } from "../../tests/support/wait.mjs";
 
 const SOON_MS = 15_000;
 

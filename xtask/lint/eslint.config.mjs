@@ -13,7 +13,7 @@ const exempt = readFileSync(new URL('exempt.txt', import.meta.url), 'utf8')
 /** Scripts that a browser loads. */
 const pages = ['node/assets/**', 'loadtest/assets/**', 'examples/**/page.js'];
 /** Node.js tests that also pass functions to a browser. */
-const browserTests = ['xtask/e2e/**/*browser*.mjs'];
+const browserTests = ['tests/**/*browser*.mjs'];
 
 /** @type {import('eslint').Linter.Config[]} */
 export default [

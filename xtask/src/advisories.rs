@@ -11,9 +11,9 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
-const NPM: [&str; 5] = ["client", "worker/js", "xtask/e2e", "xtask/lint", "xtask/site"];
+const NPM: [&str; 5] = ["client", "worker/js", "tests", "xtask/lint", "xtask/site"];
 /// The pins of the worker package's tests include everything that it needs at run time.
-const PYTHON: [&str; 2] = ["worker/python/requirements-dev.txt", "xtask/e2e/requirements.txt"];
+const PYTHON: [&str; 2] = ["worker/python/requirements-dev.txt", "tests/requirements.txt"];
 
 #[derive(Args)]
 pub(crate) struct Options {

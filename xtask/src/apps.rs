@@ -1,4 +1,4 @@
-//! `cargo xtask apps`: installs the applications of `xtask/apps`, and runs their trials.
+//! `cargo xtask apps`: installs the applications of `tests/apps`, and runs their trials.
 //!
 //! Invariants: only what the selected applications need is installed; a binary that `STARLING_BIN` names is used as it
 //! is, and none is built.
@@ -63,5 +63,5 @@ fn script(arguments: &[String]) -> Command {
 }
 
 fn folder() -> PathBuf {
-    run::root().join("xtask/apps")
+    run::root().join("tests/apps")
 }

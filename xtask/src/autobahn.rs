@@ -1,7 +1,7 @@
 //! `cargo xtask autobahn`: runs the WebSocket cases of the Autobahn suite against the client port.
 //!
 //! Invariants: the server is the `echo` example, which has no code specific to the suite; the server is always stopped
-//! afterwards. The driver and its pinned packages are in `xtask/autobahn`.
+//! afterwards. The driver and its pinned packages are in `tests/autobahn`.
 
 use crate::server::{self, Server};
 use crate::{binaries, install, run};
@@ -19,7 +19,7 @@ pub(crate) struct Options {
 
 /// Runs the cases. Returns true if every case conforms to RFC 6455 and RFC 7692.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    let folder = run::root().join("xtask/autobahn");
+    let folder = run::root().join("tests/autobahn");
     let python = install::environment("autobahn", &folder.join("requirements.txt"))?;
     binaries::build()?;
     let port = server::free_port()?;

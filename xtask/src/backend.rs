@@ -1,6 +1,6 @@
 //! `cargo xtask backend`: measures the publish throughput of one node's HTTP API, and the cost of a stalled backend.
 //!
-//! This file builds the server and runs `xtask/e2e/backend.mjs`, which starts a node and acts as both client and
+//! This file builds the server and runs `tests/hooks/backend.mjs`, which starts a node and acts as both client and
 //! backend.
 //!
 //! Invariant: it uses a release binary, because the latency of a debug build is not representative.
@@ -27,7 +27,7 @@ pub(crate) struct Options {
 
 /// Builds the release binary and runs the script; true when everything was in time and within its bounds.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    let mut script = install::release_script("backend.mjs")?;
+    let mut script = install::release_script("tests/hooks/backend.mjs")?;
     for (name, value) in [("seconds", options.seconds), ("wanted", options.wanted), ("stall", options.stall)] {
         script.arg(format!("--{name}={value}"));
     }

@@ -51,7 +51,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     if needs_released(&options.chaos) {
         chaos.arg("--from").arg(build_released(options.debug)?);
     }
-    let ended = chaos.env("STARLING_E2E", install::e2e()).status().context("cannot start chaos")?;
+    let ended = chaos.env("STARLING_E2E", install::tests()).status().context("cannot start chaos")?;
     if ended.code() == Some(run::EXIT_SKIPPED) {
         std::process::exit(run::EXIT_SKIPPED);
     }
@@ -85,7 +85,7 @@ pub(crate) fn short() -> Result<Count> {
     for (kind, arguments) in SHORT {
         let mut chaos = run::command(binaries::folder().join("chaos"));
         chaos.arg(kind).args(arguments.split(' ')).arg("--binary").arg(binaries::folder().join("starling"));
-        chaos.arg("--dir").arg(run::target().join("chaos").join(kind)).env("STARLING_E2E", install::e2e());
+        chaos.arg("--dir").arg(run::target().join("chaos").join(kind)).env("STARLING_E2E", install::tests());
         sum += count_rounds(&mut chaos, kind)?;
     }
     Ok(sum)

@@ -153,7 +153,7 @@ fn fails(copy: &TreeCopy, test: &str) -> Result<Option<String>> {
     let Some((suite, name)) = test.split_once(".test.mjs ") else { return unit_fails(copy, "node", test) };
     run::check(&mut copy.cargo(&["build", "--quiet", "--locked", "-p", "node", "--bins", "--examples"]))?;
     let mut node = run::command("node");
-    node.current_dir(install::e2e()).args(["--test", "--test-reporter=spec", "--test-name-pattern", name]);
+    node.current_dir(install::tests()).args(["--test", "--test-reporter=spec", "--test-name-pattern", name]);
     node.arg(format!("{suite}.test.mjs")).env("STARLING_BIN", copy.target().join("debug/starling"));
     run_test(node, test, counts::node)
 }
@@ -189,7 +189,7 @@ mod tests {
     /// Whether the sources define this end-to-end test, unit test or scenario of the slot simulator.
     fn is_defined(package: &str, run: &str) -> bool {
         if let Some((suite, name)) = run.split_once(".test.mjs ") {
-            let source = fs::read_to_string(install::e2e().join(format!("{suite}.test.mjs"))).unwrap_or_default();
+            let source = fs::read_to_string(install::tests().join(format!("{suite}.test.mjs"))).unwrap_or_default();
             return source.lines().any(|line| line.trim_start().starts_with("test(") && line.contains(name));
         }
         let Some((module, name)) = run.rsplit_once("::") else {

@@ -4,7 +4,7 @@
 //! `target/` and the npm folders; if a prerequisite cannot be installed, the error names it.
 
 use crate::{binaries, run};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -16,6 +16,13 @@ const SEMVER_CHECKS: &str = "0.47.0";
 const KUBECTL_PACKAGE: &str = "kubernetes-client>=1.30";
 /// The oldest Node.js whose built-in test runner supports the suites.
 const NODE_MAJOR_MIN: u32 = 20;
+/// Folders that use the npm packages of another folder, through a link. A test that runs a worker in its own process
+/// must load the same copy of socket.io as the worker package.
+const SHARED_PACKAGES: [(&str, &str); 3] = [
+    ("tests/workers", "../../worker/js/node_modules"),
+    ("tests/support/workers", "../../../worker/js/node_modules"),
+    ("bench", "../tests/node_modules"),
+];
 
 /// Installs everything that `cargo xtask test --all` needs. All failures are reported together, so that they can be
 /// fixed at once.
@@ -70,9 +77,15 @@ fn subcommand(name: &str, wanted: &str, options: &[&str]) -> Result<()> {
     run::check(run::cargo(&["install", "--locked", &format!("cargo-{name}"), "--version", wanted]).args(options))
 }
 
-/// Installs the npm packages of the end-to-end tests.
+/// Installs the npm packages of `tests` and `bench`.
 pub(crate) fn npm() -> Result<()> {
-    npm_of(&e2e())
+    for (folder, packages) in SHARED_PACKAGES {
+        let link = run::root().join(folder).join("node_modules");
+        if let Err(error) = std::os::unix::fs::symlink(packages, &link) {
+            ensure!(link.is_symlink(), "cannot create the link {}: {error}", link.display());
+        }
+    }
+    npm_of(&tests())
 }
 
 /// Installs ESLint and its rules, and returns the folder that holds them.
@@ -197,9 +210,9 @@ pub(crate) fn languages() -> Result<()> {
     programs(&[("ruby", "ruby"), ("php", "php-cli")])
 }
 
-/// Creates a Python virtual environment with the packages of `xtask/e2e/requirements.txt`, and returns its interpreter.
+/// Creates a Python virtual environment with the packages of `tests/requirements.txt`, and returns its interpreter.
 pub(crate) fn python() -> Result<PathBuf> {
-    environment("venv", &e2e().join("requirements.txt"))
+    environment("venv", &tests().join("requirements.txt"))
 }
 
 /// Creates the virtual environment `target/NAME` from a requirements file, and returns its interpreter.
@@ -282,18 +295,18 @@ fn find_program(name: &str) -> Option<PathBuf> {
     run::which(&[name]).or_else(|| Some(Path::new("/usr/sbin").join(name)).filter(|file| file.is_file()))
 }
 
-/// Builds the `dist` binaries and returns a command that runs this end-to-end script with them.
-pub(crate) fn release_script(name: &str) -> Result<Command> {
+/// Builds the `dist` binaries and returns a command that runs the script at this path from the root with them.
+pub(crate) fn release_script(path: &str) -> Result<Command> {
     npm()?;
     let (mut script, release) = (run::command("node"), run::build_dist()?);
-    script.arg(e2e().join(name));
+    script.arg(run::root().join(path));
     script.env("STARLING_BIN", release.join("starling")).env("LOADTEST_BIN", release.join("loadtest"));
     Ok(script)
 }
 
-/// The folder of the end-to-end tests.
-pub(crate) fn e2e() -> PathBuf {
-    run::root().join("xtask/e2e")
+/// The folder of the system tests.
+pub(crate) fn tests() -> PathBuf {
+    run::root().join("tests")
 }
 
 /// Runs `work` unless the `stamp` file equals the `wanted` file, then copies `wanted` to `stamp`.

@@ -1,4 +1,4 @@
-//! `cargo xtask k8s`: runs the trials of `xtask/e2e/k8s` on a real Kubernetes, or starts a cluster for use by hand.
+//! `cargo xtask k8s`: runs the trials of `tests/k8s` on a real Kubernetes, or starts a cluster for use by hand.
 //! `cargo xtask k8s render` renders the kustomize files from the chart.
 //!
 //! Invariant: the only clusters ever contacted are the one that `--kubeconfig` names and the one that `own` starts.
@@ -141,7 +141,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
 /// Builds and installs what the trials need, and returns the command that runs them.
 fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command> {
     install::npm()?;
-    let main = install::e2e().join("k8s/main.mjs");
+    let main = install::tests().join("k8s/main.mjs");
     let mut node = Command::new("node");
     node.arg(&main);
     if trials.list {
@@ -196,7 +196,7 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
     if !without.is_empty() {
         install::openssl()?;
         settings["chaos"] = json!(chaos::build(trials.debug)?);
-        program.env("STARLING_E2E", install::e2e()).env("STARLING_PYTHON", install::python()?);
+        program.env("STARLING_E2E", install::tests()).env("STARLING_PYTHON", install::python()?);
     }
     program.arg("run").arg(settings.to_string());
     Ok(program)

@@ -1,6 +1,6 @@
 //! `cargo xtask reloads`: deploys an unmodified chat with `starling reload`, under load, in Chromium and behind Caddy.
 //!
-//! The trial is `worker/js/test/run/trial.mjs`. `xtask/e2e/launch_time.mjs` measures what `run` adds to the start.
+//! The trial is `tests/workers/run/trial.mjs`. `tests/workers/run/launch_time.mjs` measures what `run` adds to the start.
 
 use crate::{install, run};
 use anyhow::Result;
@@ -33,14 +33,14 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         Some(binary) => std::path::absolute(binary)?,
         None => run::build_dist()?.join("starling"),
     };
-    let worker = install::worker_js()?;
+    install::worker_js()?;
     let script = |file: PathBuf| {
         let mut node = run::command("node");
         node.arg("--test-reporter=spec").arg(file).env("STARLING_BIN", &binary);
         node
     };
-    let starts_fast = run::tee(&mut script(install::e2e().join("launch_time.mjs")))?.success;
-    let mut trial = script(worker.join("test/run/trial.mjs"));
+    let starts_fast = run::tee(&mut script(install::tests().join("workers/run/launch_time.mjs")))?.success;
+    let mut trial = script(install::tests().join("workers/run/trial.mjs"));
     trial.args([format!("--reloads={reloads}"), format!("--clients={clients}"), format!("--requests={requests}")]);
     Ok(run::tee(trial.env("CHROMIUM", install::chromium()?))?.success && starts_fast)
 }

@@ -1,4 +1,4 @@
-//! The trials that are scripts in `xtask/e2e`. Each script begins with a description of what it checks.
+//! The trials that are scripts in `tests`. Each script begins with a description of what it checks.
 //!
 //! Invariants: a script gets every field of its options as `--NAME=VALUE`; it runs `dist` binaries, because the latency
 //! and the capacity of a debug build are not representative.

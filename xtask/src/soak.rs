@@ -1,4 +1,4 @@
-//! `cargo xtask soak`: prepares the programs for the trial in `xtask/e2e/soak`, and runs it.
+//! `cargo xtask soak`: prepares the programs for the trial in `tests/soak`, and runs it.
 
 use crate::{install, run, scripts};
 use anyhow::Result;
@@ -34,7 +34,7 @@ pub(crate) struct Options {
 /// Runs the trial. Returns true if nothing was lost, no node was stuck, and nothing grew.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::openssl()?;
-    let mut script = install::release_script("soak/main.mjs")?;
+    let mut script = install::release_script("tests/soak/main.mjs")?;
     if options.language == "python" {
         script.env("PYTHON", install::worker_python()?);
     } else {

@@ -282,13 +282,13 @@ fn client() -> Result<Count> {
     run_node(node.current_dir(install::client()?))
 }
 
-/// The command for a step's files in `xtask/e2e`. Two files run at a time, because each mostly waits for its own server
+/// The command for a step's files in `tests`. Two files run at a time, because each mostly waits for its own server
 /// processes.
 fn node_tests(step: &str, parts: &[Part]) -> Result<Command> {
     install::npm()?;
     let mut node = run::command("node");
     node.args(["--test", "--test-concurrency=2", "--test-reporter=spec"]).args(files::of(step, parts)?);
-    node.current_dir(install::e2e());
+    node.current_dir(install::tests());
     Ok(node)
 }
 
@@ -305,8 +305,9 @@ fn e2e_python() -> Result<Count> {
     install::openssl()?;
     let files = files::of("e2e-python", Part::BOTH)?;
     let mut python = run::command(install::python()?);
-    python.args(["-m", "unittest", "-v"]).args(files.iter().filter_map(|file| file.file_stem()));
-    counted(&run::tee(with_binaries(python.current_dir(install::e2e()))?)?, counts::unittest)
+    python.args(["-m", "unittest", "-v"]).args(files);
+    python.env("PYTHONPATH", std::env::join_paths(["support", "transports"].map(|name| install::tests().join(name)))?);
+    counted(&run::tee(with_binaries(python.current_dir(install::tests()))?)?, counts::unittest)
 }
 
 /// Parses a test runner's counts. A runner that reports no failure but exits non-zero is an error.

@@ -1,7 +1,7 @@
 //! Lane guarantees between three meshes while datagrams are lost, duplicated, reordered or blocked.
 //!
 //! The tests use real sockets and seeded faults. A lane delivers frames in order and at most once, and `LinkDown`
-//! signals any loss. Resending is the job of the slots (`xtask/e2e/links.test.mjs`).
+//! signals any loss. Resending is the job of the slots (`tests/cluster/links.test.mjs`).
 
 use std::time::{Duration, Instant};
 

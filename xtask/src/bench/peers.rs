@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SERVER_CORE: &str = "0";
-const APPLICATION: &str = "xtask/e2e/workers/bench/server.mjs";
-const PYTHON_APPLICATION: &str = "xtask/e2e/workers/bench/server.py";
+const APPLICATION: &str = "bench/workers/server.mjs";
+const PYTHON_APPLICATION: &str = "bench/workers/server.py";
 /// The variable that gives the Node.js applications the folder of the worker packages.
 pub(super) const WORKER_PACKAGES: &str = "BENCH_WORKERS";
 /// The shared library that the uWebSockets package needs.
@@ -27,7 +27,7 @@ pub(super) const EMIT: &[&str] = &["--dialect", "emit:join,publish"];
 pub(super) enum Program {
     /// Starling.
     Starling,
-    /// A binary of the workspace `xtask/peers`.
+    /// A binary of the workspace `bench/peers`.
     Rust(&'static str),
     /// The Socket.IO server for Node.js.
     SocketIo,
@@ -127,11 +127,11 @@ impl Program {
             Program::Starling | Program::Worker(_) | Program::PythonWorker | Program::Rust("floor") => None,
             Program::Rust(_) => {
                 let version =
-                    pinned(&run::root().join("xtask/peers/Cargo.lock"), "name = \"socketioxide\"\nversion = \"")?;
+                    pinned(&run::root().join("bench/peers/Cargo.lock"), "name = \"socketioxide\"\nversion = \"")?;
                 Some(format!("socketioxide {version}"))
             }
             Program::SocketIo | Program::Application { .. } => {
-                let folder = if self == Program::SocketIo { install::e2e() } else { run::root().join("worker/js") };
+                let folder = if self == Program::SocketIo { install::tests() } else { run::root().join("worker/js") };
                 let installed = folder.join("node_modules/socket.io/package.json");
                 let version = pinned(&installed, "\"version\": \"")?;
                 Some(format!("socket.io {version} on Node.js {}", version_of("node".as_ref())?))
@@ -160,7 +160,7 @@ impl Program {
         };
         match self {
             Program::Starling | Program::Rust(_) => {}
-            Program::SocketIo => drop(command.arg(install::e2e().join("socketio_peer.mjs"))),
+            Program::SocketIo => drop(command.arg(run::root().join("bench/peers/socketio_peer.mjs"))),
             Program::Application { recover } => drop(command.arg(APPLICATION).args(recover.then_some("--recover"))),
             Program::Python => drop(command.args(["-B", PYTHON_APPLICATION])),
             Program::Worker(_) | Program::PythonWorker => drop(command.env("STARLING_WORKERS__ENABLED", "true")),
@@ -183,7 +183,7 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
     };
     let takes_part = |wanted: fn(Program) -> bool| peers.iter().any(|peer| wanted(peer.program));
     if peers.iter().any(|peer| matches!(peer.program, Program::Rust(name) if !binaries.join(name).is_file())) {
-        let mut build = run::cargo(&["build", "--release", "--locked", "--manifest-path", "xtask/peers/Cargo.toml"]);
+        let mut build = run::cargo(&["build", "--release", "--locked", "--manifest-path", "bench/peers/Cargo.toml"]);
         run::check(build.arg("--target-dir").arg(target()))?;
     }
     if takes_part(|program| matches!(program, Program::SocketIo | Program::Application { .. })) {
@@ -252,10 +252,10 @@ fn uwebsockets() -> Result<OsString> {
 }
 
 fn uwebsockets_folder() -> PathBuf {
-    run::root().join("xtask/peers/uwebsockets")
+    run::root().join("bench/peers/uwebsockets")
 }
 
-/// The target directory of the workspace `xtask/peers`, which holds the other Rust servers.
+/// The target directory of the workspace `bench/peers`, which holds the other Rust servers.
 fn target() -> PathBuf {
     run::target().join("peers")
 }

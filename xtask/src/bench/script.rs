@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::path::Path;
 
 /// The first word of such a scenario's load. The kind of measurement and the number of clients follow.
-pub(super) const SCRIPT: &str = "xtask/e2e/workers/bench/main.mjs";
+pub(super) const SCRIPT: &str = "bench/workers/main.mjs";
 /// The script's word for each program that it can start.
 const SERVERS: [(Program, &str); 5] = [
     (Program::Application { recover: false }, "redis"),

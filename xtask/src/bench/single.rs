@@ -65,7 +65,7 @@ pub(super) static SUITE: Suite = Suite {
 };
 
 const ACKS_OFF: &[&str] = &["--dialect", "unacked"];
-const HISTORY_OFF: &[&str] = &["--config", "xtask/peers/history-off.toml"];
+const HISTORY_OFF: &[&str] = &["--config", "bench/peers/history-off.toml"];
 
 const PEERS: &[Peer] = &[
     Peer::new(FLOOR, Program::Rust("floor"), EMIT),

@@ -33,13 +33,13 @@ pub(super) static SUITE: Suite = Suite {
             each client. With resume a deploy disconnects no client, but pauses some for up to about half a second \
             on a busy core.",
     charts: &["Broadcast", "Ack latency"],
-    method: "[One Socket.IO application](../xtask/e2e/workers/bench/server.mjs) runs as a stock server and as a \
+    method: "[One Socket.IO application](../bench/workers/server.mjs) runs as a stock server and as a \
             [worker](how-to/workers.md) behind one node. The stock server gets core 0, node and worker share that \
             core, and the load generator runs on core 1, with WebSocket clients over loopback. CPU time and resident \
             memory are the sum of node and worker. Payloads have 128 B, and no room has history. `link B per \
             broadcast` is what the node received from the worker (`starling_worker_bytes_total`) divided by the \
             broadcasts, so it includes a share of the clients' handshakes and joins.\n\n\
-            `Resume memory` and `Resume deploy` use [another application](../xtask/e2e/workers/bench/application.mjs) \
+            `Resume memory` and `Resume deploy` use [another application](../bench/workers/application.mjs) \
             and stock clients with their default reconnection delays. In the deploy, each of three processes stops \
             when its replacement is ready: a stock server with `io.close()`, a worker with `starling.close()`. All of \
             them share core 0 with Redis or the node. Each client sends a request every 10 s, and each process \
@@ -63,7 +63,7 @@ pub(super) static SUITE: Suite = Suite {
             `Single threads`, `Recovery rate` and the Python scenarios run three nodes with three workers, or three \
             stock servers with Redis. They share all cores with the load generator. The first two follow 3 s of warm-up. \
             `Single threads` divides the CPU time of a thread by that of the nodes alone. [The Python \
-            application](../xtask/e2e/workers/bench/server.py) runs on aiohttp, and has no recovery as a stock \
+            application](../bench/workers/server.py) runs on aiohttp, and has no recovery as a stock \
             server.\n\n\
             [The notation](benchmarks.md#method) is that of the other benchmarks.",
     file: "docs/benchmarks-workers.md",

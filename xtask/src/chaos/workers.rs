@@ -1,4 +1,4 @@
-//! `cargo xtask chaos workers`: prepares the programs for the trial in `xtask/e2e/workers`, and runs it.
+//! `cargo xtask chaos workers`: prepares the programs for the trial in `tests/chaos/workers`, and runs it.
 //!
 //! Invariant: a program that an option or an environment variable names is used as it is, and not built.
 
@@ -7,7 +7,7 @@ use crate::{binaries, counts::Count, install, released, run};
 use anyhow::Result;
 use std::process::Command;
 
-/// The releases that have workers, newest first. `xtask/e2e/workers/setup.mjs` lists what each supports.
+/// The releases that have workers, newest first. `tests/chaos/workers/setup.mjs` lists what each supports.
 const RELEASES: [&str; 3] = ["bae7c4d", "9366ae7", "be47f4b"];
 
 /// Runs the trial with these arguments, and an upgrade that names no release once from each. Returns true if every guarantee held.
@@ -82,6 +82,6 @@ pub(crate) fn short(arguments: &[&str]) -> Result<Count> {
 
 fn script() -> Command {
     let mut node = run::command("node");
-    node.arg(install::e2e().join("workers/main.mjs")).arg("--dir").arg(run::target().join("chaos"));
+    node.arg(install::tests().join("chaos/workers/main.mjs")).arg("--dir").arg(run::target().join("chaos"));
     node
 }

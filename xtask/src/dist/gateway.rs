@@ -41,7 +41,7 @@ pub(super) fn test(packed: &Path) -> Result<Finished> {
     install::npm()?;
     install::npm_of(&run::root().join("worker/js"))?;
     let mut node = run::command("node");
-    node.args(["--test", "--test-reporter=spec", "packaging/test/install.test.mjs"]).env("PACKAGES", packed);
+    node.args(["--test", "--test-reporter=spec", "tests/install/install.test.mjs"]).env("PACKAGES", packed);
     run::tee(node.env("WORKER_PYTHON", install::worker_python()?))
 }
 

@@ -1,7 +1,7 @@
 //! Runs the commands that the pages show, so that a stale page fails the build.
 //!
 //! All marked blocks of a page form one bash script, which starts with `prelude.sh`. It runs in an empty folder, with
-//! the built binaries on the search path, and `starling-client` and the npm and Python packages of `xtask/e2e` available.
+//! the built binaries on the search path, and `starling-client` and the npm and Python packages of `tests` available.
 //!
 //! Invariants: a page's background processes are stopped when its script ends; the script has a time limit; its home
 //! directory is its own folder, so that it installs nothing for the user.
@@ -54,7 +54,7 @@ fn prepare() -> Result<Command> {
         fs::create_dir(new)?;
     }
     std::os::unix::fs::symlink(install::client()?, packages.join("starling-client"))?;
-    std::os::unix::fs::symlink(install::e2e().join("node_modules"), folder().join("node_modules"))?;
+    std::os::unix::fs::symlink(install::tests().join("node_modules"), folder().join("node_modules"))?;
 
     let ours = [Some(binaries::folder()), install::python()?.parent().map(Path::to_path_buf)].into_iter().flatten();
     let others = env::var_os("PATH").unwrap_or_default();

@@ -33,9 +33,9 @@ output() {
   done <<< "$2"
 }
 
-# Does in Chromium what the page tells its reader to do. `xtask/e2e/lib/tabs.mjs` lists the actions.
+# Does in Chromium what the page tells its reader to do. `tests/support/tabs.mjs` lists the actions.
 browser() {
-  [ -n "${TABS_PID:-}" ] || coproc TABS { exec node "$ROOT/xtask/e2e/lib/tabs.mjs"; }
+  [ -n "${TABS_PID:-}" ] || coproc TABS { exec node "$ROOT/tests/support/tabs.mjs"; }
   echo "$*" >&"${TABS[1]}"
   read -r -u "${TABS[0]}"
 }

@@ -1,5 +1,5 @@
 //! The image of the application that the trials run as workers: this machine's Node.js, socket.io, the worker package
-//! and `xtask/e2e/k8s/application.mjs`.
+//! and `tests/k8s/application.mjs`.
 
 use crate::archive::{self, Owner};
 use crate::image::{self, Libraries};
@@ -26,7 +26,7 @@ pub(super) fn write(file: &Path) -> Result<()> {
     let node = PathBuf::from(run::output(run::command("node").args(["--print", "process.execPath"]))?.trim());
     archive::copy(&node, &root, "node")?;
     Libraries::of(&node)?.copy_to(&root)?;
-    archive::copy(&install::e2e().join("k8s/application.mjs"), &root, "application.mjs")?;
+    archive::copy(&install::tests().join("k8s/application.mjs"), &root, "application.mjs")?;
     run::check(archive::append(&layer, &root, Owner::ROOT).arg("."))?;
 
     let packages = run::output(run::command("npm").args(["query", PACKAGES]).current_dir(&worker))?;

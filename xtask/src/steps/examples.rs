@@ -1,6 +1,6 @@
 //! The `examples` step of `cargo xtask test`, which runs the applications in `examples`.
 //!
-//! Invariant: all examples share the pinned packages of `xtask/examples`, and nothing is written to `examples`.
+//! Invariant: all examples share the pinned packages of `tests/examples`, and nothing is written to `examples`.
 
 use super::plan::Part;
 use super::{files, run_node, with_browser};
@@ -25,5 +25,5 @@ pub(super) fn python() -> Result<PathBuf> {
 }
 
 pub(super) fn folder() -> PathBuf {
-    run::root().join("xtask/examples")
+    run::root().join("tests/examples")
 }

@@ -8,65 +8,89 @@ use crate::counts::Count;
 use crate::{run, tidy};
 use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-/// Files of one folder, and where they run.
+/// Test files, and where they run.
 struct Rule {
     step: &'static str,
     part: Part,
-    folder: &'static str,
-    /// The file names, with `*` for a stem.
-    pattern: &'static str,
-    /// The stems that the rule matches. If there is none, it matches all that no earlier rule has.
-    stems: &'static [&'static str],
+    /// How the names of the files end.
+    ending: &'static str,
+    /// Folders, and files without the ending, from the root.
+    places: &'static [&'static str],
 }
 
-const fn rule(step: &'static str, part: Part, (folder, pattern): Place, stems: &'static [&'static str]) -> Rule {
-    Rule { step, part, folder, pattern, stems }
+const fn rule(step: &'static str, part: Part, ending: &'static str, places: &'static [&'static str]) -> Rule {
+    Rule { step, part, ending, places }
 }
 
-/// A folder, and the pattern of its test files.
-type Place = (&'static str, &'static str);
-
-const E2E: Place = ("xtask/e2e", "*.test.mjs");
-const WORKER_JS: Place = ("worker/js/test", "*.test.mjs");
-const WORKER_PY: Place = ("worker/python/tests", "test_*.py");
+const JS: &str = ".test.mjs";
 
 /// A file of the quick part takes seconds, and starts no Redis, nginx, OpenSSL, browser or other system package.
-const RULES: [Rule; 12] = [
-    rule(
-        "e2e-js",
-        Quick,
-        E2E,
-        &["api", "cli", "connect", "http", "late_join", "order", "permissions", "recovery", "rooms"],
-    ),
-    rule("browser", Rest, E2E, &["admin_ui", "browser", "demo", "endings_browser", "report"]),
-    rule("promises", Rest, E2E, &["promises"]),
-    rule("e2e-js", Rest, E2E, &[]),
-    rule("e2e-python", Rest, ("xtask/e2e", "*_test.py"), &[]),
-    rule("client", Quick, ("client/test", "*.test.mjs"), &[]),
+const RULES: &[Rule] = &[
+    rule("client", Quick, JS, &["client/test"]),
     rule(
         "worker-js",
         Quick,
-        WORKER_JS,
-        &["features", "frames", "history", "link", "options", "ordinary", "units", "wire"],
+        JS,
+        &[
+            "tests/workers/api/features",
+            "tests/workers/api/ordinary",
+            "tests/workers/history/history",
+            "tests/workers/protocol",
+            "tests/workers/setup/options",
+        ],
     ),
-    rule("worker-js", Rest, WORKER_JS, &[]),
-    rule("worker-py", Quick, WORKER_PY, &["core", "moves", "protocol", "revisions", "state"]),
-    rule("worker-py", Rest, WORKER_PY, &[]),
-    rule("installs", Rest, ("packaging/test", "*.test.mjs"), &["install"]),
-    rule("examples", Rest, ("xtask/examples", "*.test.mjs"), &[]),
+    rule("worker-js", Rest, JS, &["tests/workers"]),
+    rule(
+        "worker-py",
+        Quick,
+        ".py",
+        &[
+            "tests/workers/python/test_core",
+            "tests/workers/python/test_moves",
+            "tests/workers/python/test_protocol",
+            "tests/workers/python/test_revisions",
+            "tests/workers/python/test_state",
+        ],
+    ),
+    rule("worker-py", Rest, ".py", &["tests/workers/python"]),
+    rule("installs", Rest, JS, &["tests/install/install"]),
+    rule("examples", Rest, JS, &["tests/examples"]),
+    rule(
+        "browser",
+        Rest,
+        JS,
+        &["tests/demo", "tests/loadtest/report", "tests/monitoring/admin_ui", "tests/transports/endings_browser"],
+    ),
+    rule("promises", Rest, JS, &["tests/auth/promises"]),
+    rule(
+        "e2e-js",
+        Quick,
+        JS,
+        &[
+            "tests/api/api",
+            "tests/auth/permissions",
+            "tests/cli/cli",
+            "tests/recovery/recovery",
+            "tests/rooms/late_join",
+            "tests/rooms/order",
+            "tests/rooms/rooms",
+            "tests/transports/connect",
+            "tests/transports/http",
+        ],
+    ),
+    rule("e2e-js", Rest, JS, &["tests"]),
+    rule("e2e-python", Rest, "_test.py", &["tests"]),
 ];
 
 impl Rule {
-    fn path(&self, stem: &str) -> String {
-        format!("{}/{}", self.folder, self.pattern.replace('*', stem))
+    fn matches(&self, path: &str) -> bool {
+        self.places.iter().any(|place| self.matches_at(place, path))
     }
 
-    fn matches(&self, path: &str) -> bool {
-        let pattern = self.path("*");
-        let stem = pattern.split_once('*').and_then(|(head, tail)| path.strip_prefix(head)?.strip_suffix(tail));
-        stem.is_some_and(|stem| !stem.contains('/') && (self.stems.is_empty() || self.stems.contains(&stem)))
+    fn matches_at(&self, place: &str, path: &str) -> bool {
+        path.strip_suffix(self.ending).is_some_and(|stem| Path::new(stem).starts_with(place))
     }
 }
 
@@ -77,25 +101,22 @@ fn runner(path: &str) -> Option<(&'static str, Part)> {
 
 /// The test files that a step runs in these parts.
 pub(super) fn of(step: &str, parts: &[Part]) -> Result<BTreeSet<PathBuf>> {
-    let mut paths = BTreeSet::new();
-    for Rule { folder, .. } in RULES.iter().filter(|rule| rule.step == step) {
-        for file in run::list(&run::root().join(folder))? {
-            let path = format!("{folder}/{}", file.file_name().unwrap_or_default().display());
-            if runner(&path).is_some_and(|(of, part)| of == step && parts.contains(&part)) {
-                paths.insert(file);
-            }
-        }
-    }
+    let runs = |path: &String| runner(path).is_some_and(|(of, part)| of == step && parts.contains(&part));
+    let paths: BTreeSet<PathBuf> = all()?.into_iter().filter(runs).map(|path| run::root().join(path)).collect();
     // Without arguments, a test runner would search for files itself.
     ensure!(!paths.is_empty(), "the step `{step}` has no test files");
     Ok(paths)
 }
 
+/// The paths of all test files, from the root.
+fn all() -> Result<Vec<String>> {
+    let (files, _) = tidy::walk(&run::root())?;
+    Ok(files.into_iter().map(|file| file.path).filter(|path| is_test(path)).collect())
+}
+
 /// The `test-files` step.
 pub(super) fn check() -> Result<Count> {
-    let (files, _) = tidy::walk(&run::root())?;
-    let tests: Vec<String> = files.into_iter().map(|file| file.path).filter(|path| is_test(path)).collect();
-    let problems = problems(&tests);
+    let problems = problems(&all()?);
     ensure!(problems.is_empty(), "correct the rules in {}:\n{}", file!(), problems.join("\n"));
     Ok(Count::ONE)
 }
@@ -112,8 +133,9 @@ fn is_test(path: &str) -> bool {
 
 fn problems(tests: &[String]) -> Vec<String> {
     let unassigned = tests.iter().filter(|path| runner(path).is_none()).map(|path| format!("no step runs {path}"));
-    let named = RULES.iter().flat_map(|rule| rule.stems.iter().map(|stem| rule.path(stem)));
-    unassigned.chain(named.filter(|path| !tests.contains(path)).map(|path| format!("{path} does not exist"))).collect()
+    let is_empty = |rule: &Rule, place: &str| !tests.iter().any(|path| rule.matches_at(place, path));
+    let empty = RULES.iter().flat_map(|rule| rule.places.iter().filter(move |place| is_empty(rule, place)));
+    unassigned.chain(empty.map(|place| format!("{place} has no test file"))).collect()
 }
 
 #[cfg(test)]
@@ -122,15 +144,15 @@ mod tests {
 
     #[test]
     fn a_named_file_runs_where_it_is_named_and_a_new_file_in_the_rest() {
-        assert_eq!(runner("xtask/e2e/rooms.test.mjs"), Some(("e2e-js", Quick)));
-        assert_eq!(runner("xtask/e2e/demo.test.mjs"), Some(("browser", Rest)));
-        assert_eq!(runner("xtask/e2e/new_rooms.test.mjs"), Some(("e2e-js", Rest)));
-        assert_eq!(runner("worker/python/tests/test_new.py"), Some(("worker-py", Rest)));
+        assert_eq!(runner("tests/rooms/rooms.test.mjs"), Some(("e2e-js", Quick)));
+        assert_eq!(runner("tests/demo/demo.test.mjs"), Some(("browser", Rest)));
+        assert_eq!(runner("tests/rooms/rooms_new.test.mjs"), Some(("e2e-js", Rest)));
+        assert_eq!(runner("tests/workers/python/test_new.py"), Some(("worker-py", Rest)));
     }
 
     #[test]
     fn a_file_that_no_step_runs_is_reported() {
-        for path in ["xtask/e2e/lib/a.test.mjs", "client/test/a.spec.ts", "worker/python/tests/a_test.py"] {
+        for path in ["bench/a.test.mjs", "client/test/a.spec.ts", "tests/rooms/test_a.py"] {
             assert!(is_test(path), "{path}");
             assert_eq!(problems(&[path.to_owned()])[0], format!("no step runs {path}"));
         }
@@ -138,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_named_file_that_is_gone_is_reported() {
-        assert!(problems(&[]).contains(&"xtask/e2e/promises.test.mjs does not exist".to_owned()));
+        assert!(problems(&[]).contains(&"tests/auth/promises has no test file".to_owned()));
     }
 
     #[test]

@@ -17,15 +17,16 @@ pub(super) fn eslint() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// Lints Python with Ruff's default rules, and `worker/python` also with its own rules and format.
+/// Lints Python with Ruff's default rules, and `worker/python` and its tests also with their own rules and format.
 pub(super) fn ruff() -> Result<Count> {
     let list = run::root().join("xtask/lint/exempt.txt");
     let list = std::fs::read_to_string(&list).with_context(|| format!("cannot read {}", list.display()))?;
     let exempt: Vec<&str> = list.lines().filter(|line| line.ends_with(".py")).chain(["target"]).collect();
     let mut ruff = run::command(install::python()?.with_file_name("ruff"));
     run::check(ruff.args(["check", "--isolated", "--no-cache", "--extend-exclude", &exempt.join(","), "."]))?;
-    run::check(&mut python_module(&["ruff", "check", "--no-cache", "."])?)?;
-    run::check(&mut python_module(&["ruff", "format", "--check", "--no-cache", "."])?)?;
+    let tests = "../../tests/workers/python";
+    run::check(&mut python_module(&["ruff", "check", "--no-cache", ".", tests])?)?;
+    run::check(&mut python_module(&["ruff", "format", "--check", "--no-cache", ".", tests])?)?;
     Ok(Count::ONE)
 }
 

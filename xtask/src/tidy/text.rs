@@ -96,7 +96,7 @@ mod tests {
         for host in joined(&HOSTS) {
             let line = format!("\"resolved\": \"https://{host}/x\"\n");
             assert_eq!(check("a.json", &line).len(), 1, "{host}");
-            assert_eq!(check("xtask/e2e/package-lock.json", &line), []);
+            assert_eq!(check("tests/package-lock.json", &line), []);
         }
     }
 }

@@ -1,0 +1,46 @@
+// An unedited application under `starling run`. A deploy is `starling reload`, and a restart is that of `starling run` itself.
+
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
+import { starling } from "../../support/cluster.mjs";
+import { reserveBlock } from "../../support/ports.mjs";
+import { Admin } from "./admin.mjs";
+import { PROCESS_MS, Program } from "./program.mjs";
+
+/** @type {import("../trial.mjs").StartSite} */
+export async function start(trial) {
+  const [port, adminPort, ...spare] = await reserveBlock();
+  const [url, adminUrl] = [`http://127.0.0.1:${port}`, `http://127.0.0.1:${adminPort}`];
+  const admin = new Admin(adminUrl);
+  const launcher = [starling(), "run", "--port", String(port), ...(trial.level === "default" ? [] : [`--${trial.level}`]), "--"];
+  /** @type {Program} */
+  let run;
+
+  async function serves(except) {
+    await run.serves(url);
+    await run.until(() => admin.hasWorkerExcept(except), "a new worker to link");
+  }
+  async function launch() {
+    run = new Program(trial, { port: spare.at(-1), launcher });
+    await serves([]);
+  }
+
+  await launch();
+  return {
+    url,
+    admin,
+    faults: {
+      deploy: () => promisify(execFile)(starling(), ["reload", "--admin", adminUrl, "--timeout", String(PROCESS_MS / 1000)]),
+      async kill() {
+        // A worker's name is its host and its process id.
+        const [{ id, name }] = (await admin.report()).workers;
+        process.kill(Number(/:([1-9]\d*)$/.exec(name)[1]), "SIGKILL");
+        await serves([id]);
+      },
+      async restart() {
+        await run.stop();
+        await launch();
+      },
+    },
+  };
+}

@@ -1,0 +1,53 @@
+// nginx and HAProxy in round robin, as the documentation configures them: every kind of client, nothing lost, nobody cut.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { describe, test } from "node:test";
+import { WebSocket } from "ws";
+import { balancers, before, introduced, passThrough } from "../support/balancers.mjs";
+import { closeAll, MODES } from "../support/client.mjs";
+import { startCluster } from "../support/cluster.mjs";
+import { talk } from "../support/traffic.mjs";
+
+for (const [name, start] of Object.entries(balancers)) {
+  describe(`behind ${name}`, () => {
+    test("clients of every kind talk to each other", async () => {
+      const cluster = await startCluster(3, [], before);
+      const proxy = await start(cluster.nodes).catch(async (error) => {
+        await cluster.stop();
+        throw error;
+      });
+      try {
+        const options = Object.values(MODES).flatMap((mode) => [mode, mode, mode]);
+        await talk(proxy.url, options, { together: options.length, every: 100, ms: 3_000, least: 25 });
+        const carried = cluster.nodes.map((node) => node.metric("starling_forwarded_requests_total", { result: "answered" }));
+        assert.ok((await Promise.all(carried)).reduce((sum, n) => sum + n) > 50, "requests reached other nodes");
+        const unknown = cluster.nodes.map((node) => node.metric("starling_handshake_errors_total", {}));
+        assert.deepEqual(await Promise.all(unknown), [0, 0, 0]);
+      } finally {
+        closeAll();
+        await proxy.close();
+        await cluster.stop();
+      }
+    });
+  });
+}
+
+test("HAProxy in TCP mode names its clients, and limits by address are theirs", async () => {
+  const cluster = await startCluster(1, [], { ...introduced, STARLING_LIMITS__PER_IP: "1" });
+  const proxy = await passThrough(cluster.nodes).catch(async (error) => {
+    await cluster.stop();
+    throw error;
+  });
+  const from = async (localAddress) => {
+    const socket = new WebSocket(`${proxy.url}/socket.io/?EIO=4&transport=websocket`.replace("http", "ws"), { localAddress });
+    const [answer] = await Promise.race([once(socket, "message"), once(socket, "unexpected-response").then(([, reply]) => [reply.statusCode])]);
+    return answer === 429 ? 429 : JSON.parse(answer.toString().slice(1)).upgrades;
+  };
+  try {
+    assert.deepEqual([await from("127.0.0.2"), await from("127.0.0.3"), await from("127.0.0.2")], [[], [], 429]);
+  } finally {
+    await proxy.close();
+    await cluster.stop();
+  }
+});

@@ -1,0 +1,178 @@
+// Installs the packages in empty folders with npm, pnpm and pip, and deploys a chat with each.
+//
+// `cargo xtask dist` runs it on a release, and `cargo xtask test` on the development build. It needs `PACKAGES`, and a
+// Python with pip in `WORKER_PYTHON`.
+
+import assert from "node:assert/strict";
+import { existsSync, readFileSync, renameSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { chat, inPackage } from "../workers/run/harness.mjs";
+import { pause } from "../support/wait.mjs";
+import { PACKAGES, Project, tarballs } from "./project.mjs";
+
+const NPM_INSTALL = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts"];
+const PNPM = ["npx", "--yes", "pnpm@10.18.0"];
+const LAUNCHER = "node_modules/.bin/starling";
+const NODE_CHAT = ["node", "server.js"];
+const SERVER = `starling-gateway-linux-${process.arch}`;
+const FROM_SOURCE = /has no server for .*\n[^]*cargo install --locked --path node/;
+
+const { devDependencies } = JSON.parse(readFileSync(inPackage("package.json"), "utf8"));
+const LIBRARIES = ["express", "socket.io"].map((name) => `${name}@${devDependencies[name]}`);
+const filesFor = (server) => ["starling-gateway", "starling-worker", server].map((name) => tarballs[name]);
+
+/** @param {number} version */
+const pythonChat = (version) => `
+import socketio, starling_worker
+sio = socketio.AsyncServer(async_mode="asgi")
+@sio.event
+async def connect(sid, environ):
+    await sio.emit("hello", ${version}, to=sid)
+@sio.event
+async def say(sid, text):
+    await sio.emit("said", text)
+async def start():
+    await starling_worker.use_starling(sio)
+app = socketio.ASGIApp(sio, on_startup=start, static_files={"/": "page.txt"})`;
+
+/**
+ * @param {import("node:test").TestContext} t
+ * @returns {Promise<Project>}
+ */
+async function emptyProject(t) {
+  const project = await Project.create();
+  t.after(() => project.kill());
+  return project;
+}
+
+/**
+ * Starts a chat, reloads it after an edit, and checks its page and a client before and after.
+ * @param {Project} project
+ * @param {string[]} starling The words that start `starling`.
+ * @param {string[]} application
+ */
+async function deploy(project, starling, application = NODE_CHAT) {
+  const write = (version) => {
+    project.write("server.js", chat(version, project.port));
+    project.write("app.py", pythonChat(version));
+    project.write("page.txt", `version ${version}`);
+  };
+  write(0);
+  await project.serve(starling, application);
+  const client = project.client();
+  for (const version of [0, 1]) {
+    if (version > 0) {
+      write(version);
+      await project.check(...starling, "reload", "--admin", `127.0.0.1:${project.port + 1}`, "--timeout", "90");
+    }
+    assert.equal(await project.page(), `200 version ${version}`);
+    await project.until(() => client.seen.hello.includes(version));
+    client.emit("say", version);
+    await project.until(() => client.seen.said.includes(version));
+  }
+  client.disconnect();
+}
+
+test("npm", async (t) => {
+  const project = await emptyProject(t);
+  project.write("package.json", "{}");
+  await project.check(...NPM_INSTALL, ...filesFor(SERVER), ...LIBRARIES);
+  const ended = async () => {
+    const status = await project.exited;
+    await project.until(() => project.processes().length === 0);
+    return status;
+  };
+
+  await t.test("npx starling runs and reloads a chat, and Ctrl-C ends every process", async () => {
+    await deploy(project, ["npx", "--no", "--", "starling"]);
+    project.signalGroup("SIGINT");
+    await ended();
+  });
+
+  await t.test("the server receives a Ctrl-C once, and a second one kills the application", async () => {
+    project.write("server.js", chat(0, project.port, `process.on("SIGINT", () => console.log("interrupted"));`));
+    await project.serve(["env", "STARLING_LOG__FILTER=info", LAUNCHER], NODE_CHAT);
+    project.signalGroup("SIGINT");
+    await project.until(() => project.output.includes("interrupted"));
+    assert.equal(project.output.match(/SIGINT/g).length, 1, project.output);
+    // The server takes signals within 200 ms as one.
+    await pause(400);
+    project.signalGroup("SIGINT");
+    await ended();
+    assert.match(project.output, /killing the application/);
+  });
+
+  await t.test("the command ends as the server does, and a killed command leaves no process", async () => {
+    assert.equal((await project.run([LAUNCHER, "--no-such-flag"])).code, 2);
+    project.write("server.js", chat(0, project.port));
+    const endings = { SIGTERM: [0, null], SIGHUP: [0, null], SIGUSR2: [null, "SIGUSR2"], SIGKILL: [null, "SIGKILL"] };
+    for (const [signal, status] of Object.entries(endings)) {
+      await project.serve([LAUNCHER], NODE_CHAT);
+      project.child.kill(signal);
+      assert.deepEqual(await ended(), status, project.output);
+    }
+  });
+
+  await t.test("the command serves an application that has none of the packages, as after a global install", async (t) => {
+    const other = await emptyProject(t);
+    await other.check("mkdir", "node_modules");
+    await other.check("ln", "-s", inPackage("node_modules/express"), inPackage("node_modules/socket.io"), "node_modules");
+    other.write("server.js", chat(0, other.port));
+    await other.serve([join(project.folder, LAUNCHER)], NODE_CHAT);
+  });
+
+  await t.test("without a server, the command states what to do", async () => {
+    project.write("other.cjs", `Object.defineProperty(process, "platform", { value: "freebsd" });`);
+    const other = await project.run(["node", "--require", "./other.cjs", LAUNCHER]);
+    assert.match(other.output, FROM_SOURCE);
+    renameSync(join(project.folder, "node_modules", SERVER), join(project.folder, "removed"));
+    const missing = await project.run([LAUNCHER]);
+    assert.match(missing.output, new RegExp(`${SERVER} is missing`));
+    assert.deepEqual([other.code, missing.code], [1, 1]);
+  });
+});
+
+test("pnpm installs the worker and the server as dependencies, and hoists neither", async (t) => {
+  const project = await emptyProject(t);
+  // The overrides take the place of a registry. pnpm does not filter local files by platform.
+  const overrides = Object.fromEntries(Object.entries(tarballs).map(([name, path]) => [name, `file:${path}`]));
+  project.write("package.json", JSON.stringify({ pnpm: { overrides } }));
+  await project.check(...PNPM, "add", "--config.hoist=false", tarballs["starling-gateway"], ...LIBRARIES);
+  assert.ok(!existsSync(join(project.folder, "node_modules/starling-worker")));
+  await deploy(project, [LAUNCHER]);
+});
+
+test("pip", async (t) => {
+  const project = await emptyProject(t);
+  const python = process.env.WORKER_PYTHON;
+  const pip = [python, "-m", "pip", "--python", "venv/bin/python", "install", "--no-compile", "--disable-pip-version-check"];
+  await project.check(python, "-m", "venv", "--without-pip", "venv");
+  const own = [...pip, "--no-index", "--no-deps", "--find-links", PACKAGES];
+
+  await t.test("starling runs and reloads a chat under Uvicorn", async () => {
+    await project.check(...own, "starling-gateway", "starling-worker");
+    await project.check(...pip, "--constraint", inPackage("../python/requirements-dev.txt"), "starling-gateway", "uvicorn");
+    await deploy(project, ["venv/bin/starling"], ["venv/bin/python", "-B", "-m", "uvicorn", "app:app"]);
+  });
+
+  await t.test("on another platform, the command states how to build from source", async () => {
+    await project.check(...own, "--platform", "macosx_14_0_arm64", "--target", "mac", "starling-gateway");
+    const { code, output } = await project.run(["mac/bin/starling"]);
+    assert.match(output, FROM_SOURCE);
+    assert.equal(code, 1);
+  });
+});
+
+for (const [cpu, emulator] of Object.entries({ x64: "qemu-x86_64", arm64: "qemu-aarch64" })) {
+  const server = `starling-gateway-linux-${cpu}`;
+  if (server === SERVER || !tarballs[server]) continue;
+  test(`the server for ${cpu} runs and reloads a chat under ${emulator}`, async (t) => {
+    const project = await emptyProject(t);
+    project.write("package.json", "{}");
+    await project.check(...NPM_INSTALL, "--force", ...filesFor(server), ...LIBRARIES);
+    await deploy(project, [emulator, `node_modules/${server}/bin/starling`]);
+    project.signalGroup("SIGINT");
+    assert.deepEqual(await project.exited, [0, null], project.output);
+  });
+}

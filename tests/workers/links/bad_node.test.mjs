@@ -1,0 +1,100 @@
+// A node that is frozen, or that a worker has not reached, harms only its own clients.
+
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { describe, test } from "node:test";
+import { starling } from "../../support/cluster.mjs";
+import { freePort } from "../../support/ports.mjs";
+import * as harness from "../../support/workers/harness.mjs";
+
+const { connectTo, eventually, next, range, received, startTwoWorkers } = harness;
+
+describe("one bad node", () => {
+  const nodes = harness.sharedNodes(3);
+
+  test("calls go on through the other nodes, and nothing is repeated when it returns", async () => {
+    await harness.healed(nodes);
+    const [one, two] = await startTwoWorkers(nodes);
+    const [ann] = await connectTo(two, nodes[1]);
+    const calls = [];
+    two.io.on("call", (n, reply) => reply(calls.push(n)));
+    ann.on("question", (reply) => reply("yes"));
+    const thaw = harness.freeze(nodes[0]);
+    one.io.socketsJoin("chat:frozen");
+    for (const n of range(3)) one.io.to("chat:frozen").emit("n", n);
+    const [sockets, replies, acks, page] = await Promise.all([
+      one.io.in("chat:frozen").fetchSockets(),
+      one.io.serverSideEmitWithAck("call", 0),
+      one.io.timeout(20_000).emitWithAck("question"),
+      one.starling.history("chat:frozen", { last: 9 }),
+    ]);
+    assert.deepEqual(
+      [sockets.length, replies, acks, page.events.flatMap(({ args }) => args)],
+      [1, [1], ["yes"], range(3)],
+    );
+    thaw();
+    await harness.healed(nodes);
+    await one.io.serverSideEmitWithAck("call", 1);
+    assert.deepEqual([calls, received(ann, "n")], [range(2), range(3)]);
+  });
+
+  test("a socket that joins a room whose broadcast waits for a failover gets the later broadcasts too", async () => {
+    await harness.healed(nodes);
+    const [one, two] = await startTwoWorkers(nodes);
+    const [[ann, annAtTwo], [bob, bobAtOne]] = [await connectTo(two, nodes[1]), await connectTo(one, nodes[1])];
+    const stored = range(30).map((n) => `chat:${n}`);
+    for (const room of stored) await two.starling.join(annAtTwo, room, { last: 1 });
+    harness.freeze(nodes[0]);
+    for (const room of stored) one.io.to(room).emit("stored");
+    one.io.to([stored[0], "late"]).emit("n", 0);
+    one.io.to("late").emit("n", 1);
+    bobAtOne.emit("routed");
+    await next(bob, "routed");
+    annAtTwo.join("late");
+    annAtTwo.emit("n", "joined");
+    await eventually(() => received(ann, "n").includes("joined"));
+    one.io.to("late").emit("n", 2);
+    await eventually(() => received(ann, "n").includes(2));
+    // On a very slow machine the failover ends before the join.
+    const events = received(ann, "n");
+    assert.deepEqual(events, events[0] === "joined" ? ["joined", 0, 1, 2] : [0, "joined", 2]);
+  });
+
+  test("a node that has missed a worker's broadcast gets it on the next link", async () => {
+    const [one, two] = await startTwoWorkers(nodes);
+    const [[, socket], [bob], [cat]] = [
+      await connectTo(one, nodes[1]),
+      await connectTo(two, nodes[1]),
+      await connectTo(two, nodes[2]),
+    ];
+    socket.conn.link.fail("link_lost", "the test has cut it");
+    one.io.emit("n", 0);
+    await eventually(() => [bob, cat].every((client) => client.connected && received(client, "n").length === 1));
+  });
+
+  test("a restarted node is not ready until every running worker has linked", async () => {
+    const late = await harness.startProcess(nodes, "late");
+    await harness.startWorker(nodes);
+    await nodes[2].stop("SIGKILL");
+    late.kill("SIGSTOP");
+    const started = nodes[2].start();
+    const status = () => spawnSync(starling(), ["status", "--admin", nodes[0].admin], { encoding: "utf8" });
+    await eventually(() => /DEGRADED.*admits no clients.*: late\n/.test(status().stdout));
+    assert.equal((await fetch(`${nodes[2].admin}/readyz`)).status, 503);
+    assert.equal((await fetch(`${nodes[2].url}/socket.io/?EIO=4&transport=polling`)).status, 503);
+    late.kill("SIGCONT");
+    await started;
+    await harness.connect(nodes[2]);
+  });
+
+  test("the readiness port follows the worker's state", async () => {
+    const port = (process.env.STARLING_READY_PORT = await freePort());
+    harness.defer(() => delete process.env.STARLING_READY_PORT);
+    let open;
+    await harness.startWorker(nodes, undefined, { ready: new Promise((resolve) => (open = resolve)) });
+    const probe = async () => (await fetch(`http://127.0.0.1:${port}/`)).status;
+    assert.equal(await probe(), 503);
+    open();
+    await eventually(async () => (await probe()) === 200);
+  });
+});

@@ -1,0 +1,125 @@
+// The worker against a scripted node, for what a real node cannot be made to do at a chosen moment.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { test } from "node:test";
+import { Server } from "socket.io";
+import { listen } from "../../support/ports.mjs";
+import { useStarling } from "../../../worker/js/dist/index.js";
+import { Writer } from "../../../worker/js/dist/wire/writer.js";
+import { codes, eventually } from "../../support/workers/harness.mjs";
+import { scripted } from "../../support/workers/scripted.mjs";
+
+const [HELLO, ACCEPT, REFUSE, ADMIT, PUBLISH, READ] = [65, 66, 67, 69, 78, 80];
+const w = new Writer();
+const OPEN = w.begin(3).u64(1).json({ method: "GET", url: "/", headers: [], transport: "websocket" }).finish();
+const text = (packet) => ({ text: packet, attachments: [] });
+
+test("a malformed frame ends the link with a reason, and the worker links again", async (t) => {
+  const { links, warnings } = await scripted(t);
+  links[0].write(w.begin(99).finish());
+  await eventually(() => links.length === 2);
+  assert.deepEqual(codes({ warnings }), ["protocol_error"]);
+  assert.match(warnings[0].message, /the link to mock ended: unknown frame kind 99/);
+});
+
+test("events that arrive in one chunk with the close are handled before the disconnect", async (t) => {
+  const { io, links } = await scripted(t, (kind, _reader, socket) => {
+    if (kind === ACCEPT) socket.write(w.begin(4).u64(1).str("/").str("id").packet(text("0")).finish());
+    if (kind !== ADMIT) return;
+    const data = ['2["n",1]', "30[2]", '2["n",3]'].map((packet) => w.begin(5).u64(1).packet(text(packet)).finish());
+    socket.write(Buffer.concat([...data, w.begin(8).u64(1).str("ping timeout").finish()]));
+  });
+  const seen = [];
+  const record = (value) => seen.push(value);
+  io.on("connection", (socket) => socket.on("n", record).on("disconnect", record).emit("question", record));
+  links[0].write(OPEN);
+  await eventually(() => seen.includes("ping timeout"));
+  assert.deepEqual(seen, [1, 2, 3, "ping timeout"]);
+});
+
+test("an async handler that waits for no I/O finishes before the next client's starts", async (t) => {
+  const conns = Array.from({ length: 600 }, (_, at) => at + 1);
+  const handshake = { url: "/", headers: [], transport: "websocket" };
+  const { io, links } = await scripted(t);
+  const sendAll = (frameOf) => links[0].write(Buffer.concat(conns.flatMap(frameOf)));
+  let [counter, calls] = [0, 0];
+  async function add() {
+    calls++;
+    const value = await counter;
+    await new Promise(process.nextTick);
+    counter = value + 1;
+  }
+  io.on("connection", (socket) => add(socket.on("add", add).on("disconnect", add)));
+  sendAll((conn) => w.begin(3).u64(conn).json(handshake).finish());
+  await eventually(() => io.engine.clientsCount === conns.length);
+  sendAll((conn) => w.begin(4).u64(conn).str("/").str(`id${conn}`).packet(text("0")).finish());
+  await eventually(() => calls === conns.length);
+  sendAll((conn) => [
+    w.begin(5).u64(conn).packet(text('2["add"]')).finish(),
+    w.begin(8).u64(conn).str("transport close").finish(),
+  ]);
+  await eventually(() => calls === 3 * conns.length);
+  assert.equal(counter, calls);
+});
+
+test("a client that arrives while the worker links meets the middleware that is added after the await", async (t) => {
+  let verdict;
+  const { io } = await scripted(t, (kind, _reader, socket) => {
+    if (kind === HELLO) socket.write(OPEN);
+    if (kind === ACCEPT || kind === REFUSE) verdict = kind;
+  });
+  io.engine.use((_request, _response, next) => next(new Error("not allowed")));
+  await eventually(() => verdict);
+  assert.equal(verdict, REFUSE);
+});
+
+test("an event that the room's owner refuses is reported", async (t) => {
+  const { io, warnings } = await scripted(t, (kind, reader, socket) => {
+    const error = { code: "unavailable", message: "no owner" };
+    if (kind === PUBLISH) socket.write(w.begin(13).u32(reader.u32()).json({ error }).finish());
+  });
+  io.to("chat").emit("message");
+  await eventually(() => warnings.length > 0);
+  assert.equal(warnings[0].code, "publish_failed");
+  assert.match(warnings[0].message, /room "chat" of \/ may lack an event: no owner/);
+});
+
+test("a read of history waits for the worker's earlier events, but not for later ones", async (t) => {
+  const replies = [];
+  const { io, starling, links } = await scripted(t, (kind, reader, socket) => {
+    if (kind === PUBLISH) replies.push(w.begin(13).u32(reader.u32()).json({}).finish());
+    if (kind === READ) socket.write(w.begin(15).u32(reader.u32()).json({ more: replies.length }).u32(0).finish());
+  });
+  let page;
+  io.to("chat").emit("earlier");
+  starling.history("chat", { last: 1 }).then((result) => (page = result));
+  io.to("chat").emit("later");
+  await eventually(() => replies.length === 2);
+  links[0].write(replies.shift());
+  await eventually(() => page);
+  assert.equal(page.more, 1, "the node had one unanswered event when it got the read");
+  links[0].write(replies.shift());
+});
+
+test("a history range that a node could not decode is refused", async (t) => {
+  const { starling } = await scripted(t, (kind, reader, socket) => {
+    if (kind === READ) socket.write(w.begin(15).u32(reader.u32()).json({}).u32(0).finish());
+  });
+  const limits = [-1, 1.5, "10", 2 ** 32].map((limit) => ({ since: 0, epoch: "e", limit }));
+  for (const range of [{ last: 2 ** 32 }, { since: 0, epoch: "\ud800" }, ...limits]) {
+    await assert.rejects(starling.history("chat", range), { code: "invalid_argument" }, JSON.stringify(range));
+  }
+  assert.deepEqual((await starling.history("chat", { since: 0, epoch: "e", limit: 10 })).events, []);
+});
+
+test("a port without a node, a wrong URL and an object that is no server are refused", async () => {
+  const server = createServer((_request, response) => response.writeHead(404).end());
+  const url = await listen(server);
+  await assert.rejects(useStarling(new Server(), { url }), { code: "link_refused", message: /404: is this the admin/ });
+  await once(server.close(), "close");
+  await assert.rejects(useStarling(new Server(), { url, connectTimeout: 0 }), { code: "node_unreachable" });
+  await assert.rejects(useStarling(new Server(), { url: "localhost:3001" }), { code: "invalid_argument" });
+  await assert.rejects(useStarling({}, { url }), { code: "unsupported", message: /lacks Server._nsps/ });
+});

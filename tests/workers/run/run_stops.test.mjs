@@ -1,0 +1,127 @@
+// How `starling run` stops a process, and what it shows to its host.
+
+import assert from "node:assert/strict";
+import { connect } from "node:net";
+import { describe, test } from "node:test";
+import { Application, server } from "./harness.mjs";
+
+const isRefused = (port) =>
+  new Promise((resolve) => {
+    const socket = connect(port, "127.0.0.1", () => resolve(!socket.destroy()));
+    socket.on("error", ({ code }) => resolve(code === "ECONNREFUSED"));
+  });
+
+describe("stopping under starling run", { concurrency: 3 }, () => {
+  test("a plain process finishes its handlers, gets its signal with its sockets, and loses them when its server closes", async (t) => {
+    const app = await Application.create(t);
+    app.write("server.js", server(`
+      io.on("connection", (socket) => socket.on("disconnect", () => log("left")).on("work", async (begun) => {
+        begun();
+        await new Promise((resolve) => setTimeout(resolve, 1000));
+        log("worked");
+      }));
+      process.on("SIGTERM", () => {
+        log("signal " + io.sockets.sockets.size);
+        http.close(() => process.exit(log("closed")));
+        io.emit("said", "bye");
+      });`));
+    await app.start(["node", "server.js"]).serving();
+    const clients = ["polling", "websocket"].map((transport) => app.client({ transports: [transport] }));
+    for (const [round, stop] of [() => app.deploy("restart"), () => app.deploy("reload"), () => app.stop()].entries()) {
+      await app.until(() => clients.every(({ seen }) => seen.hello.length > round));
+      await clients[1].emitWithAck("work");
+      await stop();
+      await app.until(() => app.log.length >= 5 * (round + 1) && clients.every(({ seen }) => seen.said.length === round + 1));
+      assert.deepEqual(app.log.slice(5 * round), ["worked", "signal 2", "left", "left", "closed"]);
+    }
+  });
+
+  test("the generations of a plain process reach only their own clients", async (t) => {
+    const app = await Application.create(t);
+    app.write("server.js", server(`
+      setInterval(() => io.emit("said", process.pid), 20);
+      process.on("SIGTERM", () => setInterval(() => {
+        if (!fs.existsSync("moved")) return;
+        io.emit("said", process.pid);
+        io.disconnectSockets();
+        process.exit();
+      }, 20));`));
+    await app.start(["node", "server.js"]).serving();
+    const [client, foreign] = [app.client(), []];
+    client.on("said", (pid) => pid === client.seen.hello.at(-1) || foreign.push(pid));
+    await app.until(() => client.seen.said.length > 0);
+    await Promise.all([app.deploy("reload"), app.until(() => client.seen.hello.length === 2).then(() => app.write("moved", ""))]);
+    const count = client.seen.said.length;
+    await app.until(() => client.seen.said.length > count + 3);
+    assert.deepEqual([foreign, client.seen.disconnect], [[], ["transport close"]]);
+  });
+
+  test("a stop closes the port, relays a stream past the signal, and ends what the server waits for", async (t) => {
+    const app = await Application.create(t);
+    app.write("server.js", server(`
+      app.get("/stream", (_, response) => process.on("SIGTERM", () => response.write("last")) && response.write("first "));
+      app.get("/poll", () => log("polled"));
+      io.on("connection", (socket) => socket.on("disconnect", () => log("left")));
+      process.on("SIGTERM", () => http.close(() => process.exit(log("saved"))) && log("signal"));`));
+    await app.start(["--recover", "node", "server.js"]).serving();
+    const [client, stream, chunks] = [app.client({ transports: ["websocket"] }), await fetch(`${app.url}/stream`), []];
+    const broken = [app.page("/poll"), stream.body.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) }))];
+    await app.until(() => client.connected && app.log.length === 1);
+    const refused = app.until(() => app.log.includes("signal")).then(() => isRefused(app.port));
+    await Promise.all([app.stop(), ...broken.map((request) => assert.rejects(request))]);
+    assert.deepEqual([await refused, String(Buffer.concat(chunks)), app.log], [true, "first last", ["polled", "left", "signal", "saved"]]);
+  });
+
+  test("the probes show a hang and a crash loop, and a reload does not wait for a hung process", async (t) => {
+    const app = await Application.create(t);
+    app.write("server.js", server(`
+      if (fs.existsSync("broken")) process.exit(1);
+      process.on("SIGTERM", () => process.exit());
+      app.get("/hang", (_, response) => response.end(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)));
+      app.get("/crash", (_, response) => response.end(() => process.exit(1)));`));
+    await app.start(["node", "server.js"], { STARLING_SERVER__HEALTH_PATH: "/up" }).serving();
+    const probeReplies = (status) => app.until(async () => (await app.page("/up")).startsWith(status));
+    const status = async () => (await app.command(["status", ...app.admin])).output;
+    await app.page("/hang");
+    await probeReplies(503);
+    assert.match(await status(), /DEGRADED.*does not respond/);
+    await app.deploy("reload");
+    await probeReplies(200);
+    assert.match(app.output, /does not respond; killing it/);
+    assert.doesNotMatch(app.output, /no longer waiting/);
+    app.write("broken", "");
+    await app.page("/crash");
+    await probeReplies(503);
+    await app.until(async () => /DEGRADED.*keeps crashing/.test(await status()));
+  });
+
+  test("a node stays ready while another process serves", async (t) => {
+    const app = await Application.create(t);
+    app.write("server.js", server(`if (process.env.NODE_APP_INSTANCE === "1") return setInterval(() => {}, 1000);`));
+    await app.start(["--workers", "2", "node", "server.js"], { STARLING_SERVER__HEALTH_PATH: "/up" }).serving();
+    await app.until(async () => /^200 .*"application","ok":false/.test(await app.page("/up")));
+    assert.equal((await app.command(["status", ...app.admin])).code, 4);
+  });
+
+  test("under nohup a hang-up stops nothing, and each generation reads the standard input", async (t) => {
+    const app = await Application.create(t);
+    app.write("server.js", server(`require("readline").createInterface(process.stdin).on("line", log); process.send("ready");`));
+    await app.start(["node", "server.js"], {}, { launcher: ["nohup"] }).serving();
+    app.child.kill("SIGHUP");
+    app.child.stdin.write("one\n");
+    await app.until(() => app.log.includes("one"));
+    await app.deploy("restart");
+    app.child.stdin.write("two\n");
+    await app.until(() => app.log.includes("two"));
+  });
+
+  test("a line that is typed into the terminal reaches the process", async (t) => {
+    const app = await Application.create(t);
+    app.write("server.js", server(`require("readline").createInterface(process.stdin).on("line", log);`));
+    const launcher = [process.env.WORKER_PYTHON, "-c", "import pty, sys; pty.spawn(sys.argv[1:])"];
+    await app.start(["node", "server.js"], {}, { launcher }).serving();
+    await app.deploy("reload");
+    app.child.stdin.write("typed\n");
+    await app.until(() => app.log.includes("typed"));
+  });
+});

@@ -1,0 +1,175 @@
+// One scenario's application, on a stock server or under `starling run`. Both get the same files, command and variables.
+
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
+import { delimiter, dirname, join } from "node:path";
+import { promisify } from "node:util";
+import { starling } from "../../support/cluster.mjs";
+import { reserveBlock } from "../../support/ports.mjs";
+import { freshFolder } from "../../support/scratch.mjs";
+import { until } from "../../support/wait.mjs";
+import { inPackage } from "../run/harness.mjs";
+
+/**
+ * @typedef {object} Scenario
+ * @property {string} name
+ * @property {Record<string, string>} files
+ * @property {string} command Words, in which `OWN_PORT` stands for the port that the application chooses.
+ * @property {(site: Site) => Promise<unknown>} visit Returns what the visitors and the application saw.
+ * @property {Record<string, string>} [options] The source of each server option in `files`.
+ * @property {Record<string, string>} [env]
+ * @property {number} [processes] How many processes have a Socket.IO server.
+ * @property {boolean} [redis] Whether it needs a Redis server at `REDIS_URL`.
+ * @property {boolean} [pagesOnly] Whether `starling run` finds no Socket.IO server in it, and forwards its clients like pages.
+ * @property {boolean} [short] Whether `cargo xtask test` runs it.
+ */
+
+const START_MS = 90_000;
+const unused = [];
+
+/** The first of three consecutive ports. */
+async function threePorts() {
+  if (unused.length < 3) unused.push(...(await reserveBlock()));
+  return unused.splice(0, 3)[0];
+}
+
+/** @param {number} port */
+function listens(port) {
+  const socket = connect(port, "127.0.0.1");
+  return once(socket, "connect").then(() => true, () => false).finally(() => socket.destroy());
+}
+
+export class Site {
+  output = "";
+  #folder = freshFolder();
+  #cleanUps = [];
+  #child;
+  #starts = 0;
+
+  /** @param {Scenario} scenario */
+  async open(scenario) {
+    this.scenario = scenario;
+    this.port = await threePorts();
+    this.url = `http://127.0.0.1:${this.port}`;
+    const packages = join(this.#folder, "node_modules");
+    mkdirSync(packages);
+    symlinkSync(inPackage(""), join(packages, "starling-worker"));
+    for (const name of readdirSync(inPackage("node_modules"))) symlinkSync(inPackage(`node_modules/${name}`), join(packages, name));
+    // Python then reads the package's .pth file, as after `pip install`.
+    writeFileSync(join(this.#folder, "sitecustomize.py"), `import site; site.addsitedir(${JSON.stringify(inPackage("../python"))})`);
+    cpSync(inPackage("../../tests/workers/stock/fixtures"), this.#folder, { recursive: true });
+    for (const [name, text] of Object.entries({ ...scenario.files, journal: "" })) writeFileSync(join(this.#folder, name), text);
+    if (scenario.redis) {
+      this.#spawn(["redis-server", "--bind", "127.0.0.1", "--port", this.port + 2, "--save", ""]);
+      await until(() => listens(this.port + 2), START_MS, () => "Redis");
+    }
+    await this.start();
+  }
+
+  /** @param {(string | number)[]} [prefix] The words before the application's command. */
+  async start(prefix = []) {
+    this.#child = this.#spawn([...prefix, ...this.scenario.command.replaceAll("OWN_PORT", this.port).split(" ")]);
+    this.exited = once(this.#child, "exit").then(([code, signal]) => code ?? signal);
+    await this.started();
+  }
+
+  /** Waits for the next generation of the application's processes. */
+  async started() {
+    this.#starts += 1;
+    const isReady = () => {
+      if (this.#child.exitCode !== null) throw new Error("the command has ended");
+      return this.journal().started?.length >= this.#starts * (this.scenario.processes ?? 1) && this.serves();
+    };
+    await until(isReady, START_MS, () => "the application's start");
+  }
+
+  /** Signals the command, or its process group as a terminal does. @param {NodeJS.Signals} signal */
+  signal(signal, { group = false } = {}) {
+    process.kill(group ? -this.#child.pid : this.#child.pid, signal);
+  }
+
+  /** @returns {Record<string, unknown[]>} What the application has recorded, by subject. */
+  journal() {
+    const journal = {};
+    for (const line of readFileSync(join(this.#folder, "journal"), "utf8").split("\n").slice(0, -1)) {
+      const [subject, value] = JSON.parse(line);
+      (journal[subject] ??= []).push(value);
+    }
+    return journal;
+  }
+
+  /** @param {() => unknown} cleanUp */
+  defer(cleanUp) {
+    this.#cleanUps.unshift(cleanUp);
+  }
+
+  close() {
+    for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
+  }
+
+  #spawn([program, ...words]) {
+    const env = {
+      ...process.env,
+      PATH: [dirname(process.env.WORKER_PYTHON), process.env.PATH].join(delimiter),
+      PYTHONPATH: [inPackage("../python/src"), this.#folder].join(delimiter),
+      PYTHONDONTWRITEBYTECODE: "1",
+      PORT: this.port,
+      OWN_PORT: this.port,
+      REDIS_URL: `redis://127.0.0.1:${this.port + 2}`,
+      npm_config_update_notifier: "false",
+      ...this.scenario.env,
+    };
+    const child = spawn(program, words, { cwd: this.#folder, env, detached: true, stdio: ["ignore", "pipe", "pipe"] });
+    for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (this.output += text));
+    const kill = () => {
+      process.off("exit", kill);
+      try {
+        process.kill(-child.pid, "SIGKILL");
+      } catch (error) {
+        if (error.code !== "ESRCH") throw error;
+      }
+    };
+    process.on("exit", kill);
+    this.defer(kill);
+    return child;
+  }
+}
+
+/** The application alone, under a process manager that stops it with SIGTERM and starts it again when it has ended. */
+export class StockSite extends Site {
+  serves() {
+    return listens(this.port);
+  }
+
+  async deploy() {
+    this.signal("SIGTERM");
+    await this.replaced();
+  }
+
+  async replaced() {
+    await this.exited;
+    await this.start();
+  }
+}
+
+export class RunSite extends Site {
+  start() {
+    return super.start([starling(), "run", "--port", this.port, "--"]);
+  }
+
+  serves() {
+    return this.output.includes(this.scenario.pagesOnly ? "forwarding pages" : "the application serves");
+  }
+
+  /** @param {string[]} words A deploy command. */
+  async deploy(...words) {
+    await promisify(execFile)(starling(), [...words, "--admin", `127.0.0.1:${this.port + 1}`, "--timeout", START_MS / 1000]);
+    await this.started();
+  }
+
+  replaced() {
+    return this.started();
+  }
+}
