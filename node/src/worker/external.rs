@@ -111,6 +111,12 @@ impl External {
         route.periods[0].1.insert(socket);
     }
 
+    /// Records an event that was not sent. The link may outlast that, as it does when a paused node is declared down.
+    pub(crate) fn note_unsent(&self, node: NodeId, socket: &str) {
+        self.routes().entry(node).or_default().undelivered.insert(socket);
+        self.exchange_wanted.notify_one();
+    }
+
     pub(crate) fn note_link_down(&self, node: NodeId, now: Instant) {
         let mut routes = self.routes();
         let Route { is_linked, periods, undelivered } = routes.entry(node).or_default();

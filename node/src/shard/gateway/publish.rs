@@ -70,7 +70,10 @@ impl Gateway {
         let is_stored = publish.flags & FLAG_VOLATILE == 0 && self.env.context.workers.journal().is_enabled();
         let Publish { room, mut except, payload, .. } = publish.clone();
         except.extend(is_stored.then(|| ByteString::from_static(STORED_COPY)));
-        self.route_direct(place, Direct { shard: place.shard, room, except, payload });
+        let is_sent = self.route_direct(place, Direct { shard: place.shard, room, except, payload });
+        if !is_sent && self.workers.is_enabled() && is_external(&self.env, &publish) {
+            self.env.context.workers.external().note_unsent(NodeId(place.node), publish.room.room());
+        }
         if !is_stored {
             return self.pending.insert_ready(socket_ref, Ok(NO_POSITION));
         }
@@ -99,8 +102,8 @@ impl Gateway {
         Ok(Outcome::Published(position))
     }
 
-    /// Sends a message to the node and shard that issued its socket's id.
-    fn route_direct(&mut self, place: Place, direct: Direct) {
+    /// Sends a message to the node and shard that issued its socket's id. Returns false if that node is down.
+    fn route_direct(&mut self, place: Place, direct: Direct) -> bool {
         let node = NodeId(place.node);
         if node == self.env.context.node && place.shard == self.env.shard {
             self.deliver_direct(&direct);
@@ -110,7 +113,9 @@ impl Gateway {
             self.outgoing.send_to_peer(node, place.shard % LANES, direct.encode());
         } else {
             self.publish_to_moved_socket(direct);
+            return false;
         }
+        true
     }
 
     /// Delivers a message to a socket whose id this shard issued.
@@ -162,7 +167,7 @@ fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
 
 /// Records the addressees of an event that a fault of the mesh can keep from the workers' clients.
 fn note_external(env: &Env, publish: &Publish, now: Instant) {
-    if publish.flags & FLAG_VOLATILE != 0 || is_workers(env, publish) {
+    if !is_external(env, publish) {
         return;
     }
     let (context, name) = (&env.context, publish.room.room());
@@ -173,6 +178,10 @@ fn note_external(env: &Env, publish: &Publish, now: Instant) {
     if let Some(node) = node.filter(|node| *node != context.node) {
         context.workers.external().note_direct(node, name, now);
     }
+}
+
+fn is_external(env: &Env, publish: &Publish) -> bool {
+    publish.flags & FLAG_VOLATILE == 0 && !is_workers(env, publish)
 }
 
 fn is_workers(env: &Env, publish: &Publish) -> bool {
