@@ -1,4 +1,4 @@
-// `cargo xtask sync-cost`: prints the rate and the latency of acknowledged publishes, with and without a sync.
+// `cargo xtask trial sync-cost`: prints the rate and the latency of acknowledged publishes, with and without a sync.
 
 import { loadavg } from "node:os";
 import { closeAll, connect, publish, range } from "../tests/support/client.mjs";

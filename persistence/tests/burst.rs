@@ -1,4 +1,4 @@
-//! A short version of `cargo xtask store-burst`: unpaced bursts into a store of the smallest supported size.
+//! A short version of `cargo xtask trial store-burst`: unpaced bursts into a store of the smallest supported size.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 #[path = "../examples/burst/load.rs"]

@@ -1,4 +1,4 @@
-// The verdicts of `cargo xtask apps`: each way in which a trial must fail.
+// The verdicts of `cargo xtask trial apps`: each way in which a trial must fail.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-// `cargo xtask apps`: reads the options, runs the trials and reports them. See docs/testing/applications.md.
+// `cargo xtask trial apps`: reads the options, runs the trials and reports them. See docs/testing/applications.md.
 
 import { fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
@@ -16,7 +16,7 @@ const CHOICES = {
   faults: ["deploy", "kill", "restart"],
   modes: ["line", "run"],
 };
-const USAGE = `Usage: cargo xtask apps [OPTIONS], or STARLING_BIN=FILE node tests/apps/main.mjs [OPTIONS]
+const USAGE = `Usage: cargo xtask trial apps [OPTIONS], or STARLING_BIN=FILE node tests/apps/main.mjs [OPTIONS]
 
   --apps A,B      ${CHOICES.apps.join(", ")} (all)
   --levels A,B    ${CHOICES.levels.join(", ")} (all)

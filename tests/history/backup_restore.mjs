@@ -1,4 +1,4 @@
-// `cargo xtask backup-restore`: backs up three nodes and restores the file to five, both under load. Exits 0 if every
+// `cargo xtask trial backup-restore`: backs up three nodes and restores the file to five, both under load. Exits 0 if every
 // room then has its messages once, in order and with their times, and no process exceeded its memory limit.
 
 import assert from "node:assert/strict";

@@ -1,4 +1,4 @@
-// `cargo xtask default-limits`: the trial of `support/population.mjs` as a command. `STARLING_BIN` names the binary.
+// `cargo xtask trial default-limits`: the trial of `support/population.mjs` as a command. `STARLING_BIN` names the binary.
 
 import { parseArgs } from "node:util";
 import { tryPopulation } from "../support/population.mjs";

@@ -1,4 +1,4 @@
-// The verdicts of `cargo xtask soak`: on growth, on history, and on a record that is trimmed while it is checked.
+// The verdicts of `cargo xtask trial soak`: on growth, on history, and on a record that is trimmed while it is checked.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

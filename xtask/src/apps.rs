@@ -1,4 +1,4 @@
-//! `cargo xtask apps`: installs the applications of `tests/apps`, and runs their trials.
+//! `cargo xtask trial apps`: installs the applications of `tests/apps`, and runs their trials.
 //!
 //! Invariants: only what the selected applications need is installed; a binary that `STARLING_BIN` names is used as it
 //! is, and none is built.
@@ -10,7 +10,7 @@ use clap::Args;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Options of `cargo xtask apps`.
+/// Options of `cargo xtask trial apps`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Passed to the script, which lists them for `--help`.

@@ -22,7 +22,9 @@ pub(crate) fn build() -> Result<()> {
     if are_built() {
         return Ok(());
     }
-    run::check(&mut run::cargo(&["build", "--locked", "--workspace", "--bins", "--examples"]))
+    // `--bins` would compile xtask once more, with the features of the workspace.
+    let targets = ["--bin=starling", "--bin=loadtest", "--bin=chaos", "--examples"];
+    run::check(run::cargo(&["build", "--locked", "--workspace"]).args(targets))
 }
 
 /// Where `build` leaves the binaries.

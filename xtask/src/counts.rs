@@ -3,7 +3,8 @@
 //! Invariant: a missing summary is an error. So is a run without tests, except for doc tests, which a workspace need
 //! not have.
 
-use anyhow::{Context, Result, ensure};
+use crate::run::Finished;
+use anyhow::{Context, Result, bail, ensure};
 use std::ops::AddAssign;
 
 /// The numbers of tests that passed and failed.
@@ -33,6 +34,15 @@ impl AddAssign for Count {
         self.passed += other.passed;
         self.failed += other.failed;
     }
+}
+
+/// Parses a test runner's counts. A runner that reports no failure but exits non-zero is an error.
+pub(crate) fn counted(finished: &Finished, read: fn(&str) -> Result<Count>) -> Result<Count> {
+    let count = read(&finished.output)?;
+    if !finished.success && count.failed == 0 {
+        bail!("the runner exited with an error after {} tests passed", count.passed);
+    }
+    Ok(count)
 }
 
 /// Parses `Summary [ 1.2s] 45 tests run: 44 passed (1 slow), 1 failed, 0 skipped`.
@@ -133,6 +143,14 @@ fn something_ran(count: Count, runner: &str) -> Result<Count> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::run;
+
+    #[test]
+    fn a_runner_that_dies_after_its_summary_does_not_pass() {
+        let mut dies = run::command("sh");
+        dies.args(["-c", "echo 'test result: ok. 3 passed; 0 failed'; exit 1"]);
+        assert!(counted(&run::tee(&mut dies).unwrap(), libtest).is_err());
+    }
 
     #[test]
     fn a_failed_trial_is_found_among_those_that_passed() {

@@ -35,8 +35,11 @@ pub(crate) fn everything() -> Result<()> {
         npm_of(&run::root().join("client")),
         npm_of(&run::root().join("worker/js")),
         worker_python().map(drop),
+        npm_of(&tests().join("examples")),
+        examples_python().map(drop),
         openssl(),
         valgrind(),
+        programs(&[("patch", "patch")]),
         balancers(),
         redis(),
         prometheus().map(drop),
@@ -155,6 +158,11 @@ pub(crate) fn npm_build(folder: PathBuf) -> Result<PathBuf> {
 /// Creates the virtual environment for the checks and tests of `worker/python`, and returns its interpreter.
 pub(crate) fn worker_python() -> Result<PathBuf> {
     environment("worker-venv", &run::root().join("worker/python/requirements-dev.txt"))
+}
+
+/// Creates the virtual environment of the Python examples, and returns its interpreter.
+pub(crate) fn examples_python() -> Result<PathBuf> {
+    environment("examples-venv", &tests().join("examples/requirements.txt"))
 }
 
 /// Installs `openssl`, which creates the certificates of the TLS suites and computes signatures in shell examples.

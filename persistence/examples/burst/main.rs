@@ -1,4 +1,4 @@
-//! `cargo xtask store-burst`: a stress test of the store at realistic sizes, without a node.
+//! `cargo xtask trial store-burst`: a stress test of the store at realistic sizes, without a node.
 //!
 //! `burst [--gigabytes N] [--only bursts|share|restart]` prints its results. It fails on a hang, on a wrong record,
 //! when the files exceed `max_bytes`, or when less than half of `max_bytes` holds history.

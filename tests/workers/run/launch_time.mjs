@@ -1,4 +1,4 @@
-// Part of `cargo xtask reloads`: what `starling run` adds to the start of a chat. It needs an optimized build.
+// Part of `cargo xtask trial reloads`: what `starling run` adds to the start of a chat. It needs an optimized build.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";

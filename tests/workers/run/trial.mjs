@@ -1,4 +1,4 @@
-// `cargo xtask reloads`: an unmodified chat under `starling run --recover`. Needs CHROMIUM, and `caddy` on the PATH.
+// `cargo xtask trial reloads`: an unmodified chat under `starling run --recover`. Needs CHROMIUM, and `caddy` on the PATH.
 //
 // It checks reloads under load, two browser tabs through an edit, and the files of docs/how-to/one-machine.md.
 

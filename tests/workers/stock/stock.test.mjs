@@ -1,5 +1,5 @@
 // Runs the same applications on a stock server and under `starling run`, and compares what they and their visitors see.
-// Only the scenarios marked `short` run, unless SCENARIOS is set to a pattern for their names, as by `cargo xtask stock`.
+// Only the scenarios marked `short` run, unless SCENARIOS is set to a pattern for their names, as by `cargo xtask trial stock`.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

@@ -1,4 +1,5 @@
-//! `cargo xtask crowd`: three nodes with tens of thousands of recoverable clients in small rooms. One node is killed.
+//! `cargo xtask trial crowd`: three nodes with tens of thousands of recoverable clients in small rooms. One node is
+//! killed.
 //!
 //! The generator measures two steps: a steady one for the cost model, and one with the crash. The killed node is
 //! restarted, as a StatefulSet would do, because two processes may not have enough file descriptors for all clients.
@@ -46,7 +47,7 @@ const RESULTS: [(&str, &str); 16] = [
     ("lost", "/1/lost"),
 ];
 
-/// Options of `cargo xtask crowd`.
+/// Options of `cargo xtask trial crowd`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Members, in rooms of ten. Each room also has a publisher.

@@ -5,7 +5,7 @@
 
 use super::plan::Part::{self, Quick, Rest};
 use crate::counts::Count;
-use crate::{run, tidy};
+use crate::{install, run, tidy};
 use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -27,6 +27,7 @@ const fn rule(step: &'static str, part: Part, ending: &'static str, places: &'st
 const JS: &str = ".test.mjs";
 
 /// A file of the quick part takes seconds, and starts no Redis, nginx, OpenSSL, browser or other system package.
+/// Of the binaries, it can use only `starling`.
 const RULES: &[Rule] = &[
     rule("client", Quick, JS, &["client/test"]),
     rule(
@@ -38,6 +39,9 @@ const RULES: &[Rule] = &[
             "tests/workers/api/ordinary",
             "tests/workers/history/history",
             "tests/workers/protocol",
+            "tests/workers/resume/resume",
+            "tests/workers/run/run",
+            "tests/workers/run/run_pages",
             "tests/workers/setup/options",
         ],
     ),
@@ -70,7 +74,6 @@ const RULES: &[Rule] = &[
         JS,
         &[
             "tests/api/api",
-            "tests/auth/permissions",
             "tests/cli/cli",
             "tests/recovery/recovery",
             "tests/rooms/late_join",
@@ -99,13 +102,61 @@ fn runner(path: &str) -> Option<(&'static str, Part)> {
     RULES.iter().find(|rule| rule.matches(path)).map(|rule| (rule.step, rule.part))
 }
 
-/// The test files that a step runs in these parts.
-pub(super) fn of(step: &str, parts: &[Part]) -> Result<BTreeSet<PathBuf>> {
-    let runs = |path: &String| runner(path).is_some_and(|(of, part)| of == step && parts.contains(&part));
-    let paths: BTreeSet<PathBuf> = all()?.into_iter().filter(runs).map(|path| run::root().join(path)).collect();
-    // Without arguments, a test runner would search for files itself.
-    ensure!(!paths.is_empty(), "the step `{step}` has no test files");
-    Ok(paths)
+/// The test files of one step.
+pub(super) struct Files {
+    paths: BTreeSet<PathBuf>,
+    are_quick: bool,
+    /// Whether the command line has named them.
+    are_named: bool,
+}
+
+impl Files {
+    /// The files that a step runs in these parts. If there are `names`, only the files that they select.
+    pub(super) fn of(step: &str, parts: &[Part], names: &[String]) -> Result<Files> {
+        let mut paths = all()?;
+        paths.retain(|path| runner(path).is_some_and(|(of, part)| of == step && parts.contains(&part)));
+        paths.retain(|path| names.is_empty() || names.iter().any(|name| selects(name, path)));
+        // Without arguments, a test runner would search for files itself.
+        ensure!(!paths.is_empty(), "the step `{step}` has no test files");
+        Ok(Files {
+            are_quick: paths.iter().all(|path| runner(path) == Some((step, Quick))),
+            are_named: !names.is_empty(),
+            paths: paths.iter().map(|path| run::root().join(path)).collect(),
+        })
+    }
+
+    pub(super) fn paths(&self) -> &BTreeSet<PathBuf> {
+        &self.paths
+    }
+
+    /// Installs a system package that some files of the step need. Most need none, so named files also run without it.
+    pub(super) fn may_need<T>(&self, install: fn() -> Result<T>) -> Result<Option<T>> {
+        match (!self.are_quick).then(install).transpose() {
+            Err(error) if self.are_named => {
+                println!("warning: some tests of this step need a package: {error:#}");
+                Ok(None)
+            }
+            outcome => outcome,
+        }
+    }
+}
+
+/// The steps that run the files which these names select. Each name must select a file.
+pub(super) fn steps_of(names: &[String]) -> Result<BTreeSet<&'static str>> {
+    let (all, mut steps) = (all()?, BTreeSet::new());
+    for name in names {
+        let runners: Vec<_> = all.iter().filter(|path| selects(name, path)).filter_map(|path| runner(path)).collect();
+        ensure!(!runners.is_empty(), "`{name}` has no test file: name a folder or a file of `tests`");
+        steps.extend(runners.iter().map(|(step, _)| step));
+    }
+    Ok(steps)
+}
+
+/// Whether `name` is a folder of the file, or the file with or without its extensions. It starts at `tests` or the root.
+fn selects(name: &str, path: &str) -> bool {
+    let stem = path.split_once('.').map_or(path, |(stem, _)| stem);
+    let places = [install::tests(), run::root()].map(|start| start.join(name));
+    places.iter().any(|place| run::root().join(path).starts_with(place) || run::root().join(stem) == *place)
 }
 
 /// The paths of all test files, from the root.
@@ -151,6 +202,25 @@ mod tests {
     }
 
     #[test]
+    fn a_name_selects_a_folder_or_one_file() {
+        let selects = |name: &str| selects(name, "tests/workers/run/run_site.test.mjs");
+        for name in ["workers", "workers/run/", "workers/run/run_site", "./tests/workers/run/run_site.test.mjs"] {
+            assert!(selects(name), "{name}");
+        }
+        for name in ["work", "run", "workers/run/run"] {
+            assert!(!selects(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_missing_system_package_stops_only_a_whole_step_of_the_rest() {
+        let runs = |part, names: &[String]| {
+            Files::of("worker-js", &[part], names).unwrap().may_need::<()>(|| anyhow::bail!("no root")).is_ok()
+        };
+        assert!(runs(Quick, &[]) && runs(Rest, &["workers/resume".to_owned()]) && !runs(Rest, &[]));
+    }
+
+    #[test]
     fn a_file_that_no_step_runs_is_reported() {
         for path in ["bench/a.test.mjs", "client/test/a.spec.ts", "tests/rooms/test_a.py"] {
             assert!(is_test(path), "{path}");
@@ -172,7 +242,8 @@ mod tests {
 
     #[test]
     fn the_parts_of_a_step_share_no_file_and_together_have_all() {
-        let [quick, rest, both] = [&[Quick], &[Rest], Part::BOTH].map(|parts| of("worker-js", parts).unwrap());
+        let [quick, rest, both] =
+            [&[Quick], &[Rest], Part::BOTH].map(|parts| Files::of("worker-js", parts, &[]).unwrap().paths);
         assert!(quick.is_disjoint(&rest));
         assert_eq!(&quick | &rest, both);
     }

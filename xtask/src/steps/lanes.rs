@@ -2,8 +2,8 @@
 //!
 //! The steps of one lane run one after another, each as a child process. The lanes of one stage run at the same time.
 //!
-//! Invariants: no stage starts after a step has failed; the output of steps is not interleaved, and that of a failed
-//! step is printed after the last stage.
+//! Invariants: no stage starts after a build has failed, or without `--keep-going` after any step; the output of steps
+//! is not interleaved, and that of a failed step is printed after the last stage.
 
 use super::plan::{self, Lane, Part};
 use crate::counts::{self, Count};
@@ -13,6 +13,9 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, thread};
+
+/// Starts the last two lines of a run.
+pub(super) const TOTALS: &str = "\nall steps took";
 
 /// A step, and how the plan runs it.
 #[derive(Clone, Copy)]
@@ -42,8 +45,9 @@ impl fmt::Display for Outcome {
 }
 
 /// Runs the stages of these parts with `run_job`, and returns the outcomes of the steps that ran.
-pub(super) fn run_all(parts: &[Part], run_job: impl Fn(Job) -> Outcome + Sync) -> Vec<Outcome> {
+pub(super) fn run_all(parts: &[Part], keep_going: bool, run_job: impl Fn(Job) -> Outcome + Sync) -> Vec<Outcome> {
     let mut outcomes: Vec<Outcome> = Vec::new();
+    let is_fatal = |step| !keep_going || [plan::BUILD, plan::PACKAGES].contains(&step);
     for &part in parts {
         let mut is_after_build = false;
         for stage in part.stages() {
@@ -56,7 +60,7 @@ pub(super) fn run_all(parts: &[Part], run_job: impl Fn(Job) -> Outcome + Sync) -
                     outcomes.extend(lane.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
                 }
             });
-            if outcomes.iter().any(|outcome| outcome.failure.is_some()) {
+            if outcomes.iter().any(|outcome| outcome.failure.is_some() && is_fatal(outcome.job.step)) {
                 return outcomes;
             }
             is_after_build |= stage.iter().any(|lane| lane.steps().contains(&plan::BUILD));
@@ -68,7 +72,7 @@ pub(super) fn run_all(parts: &[Part], run_job: impl Fn(Job) -> Outcome + Sync) -
 /// Runs steps as `xtask test --PART --only STEP`, with their output in a file each.
 pub(super) struct Children {
     folder: PathBuf,
-    /// A copy of this program, because the `build` step replaces the original.
+    /// A copy of this program, because cargo may replace the original during the run.
     program: PathBuf,
 }
 
@@ -97,7 +101,7 @@ impl Children {
             return Outcome { job, count, time, failure: Some(output) };
         }
         // The child's totals would read like those of the whole run.
-        println!("{}", output.rsplit_once(super::TOTALS).map_or(&*output, |(own, _)| own));
+        println!("{}", output.rsplit_once(TOTALS).map_or(&*output, |(own, _)| own));
         Outcome { job, count, time, failure: None }
     }
 
@@ -121,8 +125,8 @@ mod tests {
     use std::sync::Barrier;
 
     /// Runs both parts with one step that fails, and returns the jobs that ran.
-    fn jobs(failing: &str, before: impl Fn(Job) + Sync) -> Vec<Job> {
-        let outcomes = run_all(Part::BOTH, |job| {
+    fn jobs(failing: &str, keep_going: bool, before: impl Fn(Job) + Sync) -> Vec<Job> {
+        let outcomes = run_all(Part::BOTH, keep_going, |job| {
             before(job);
             Outcome { job, count: Count::ONE, time: Duration::ZERO, failure: (job.step == failing).then(String::new) }
         });
@@ -132,8 +136,8 @@ mod tests {
     #[test]
     fn the_lanes_of_a_stage_run_at_the_same_time() {
         let both = Barrier::new(2);
-        let jobs = jobs("", |job| {
-            if ["fmt", "eslint"].contains(&job.step) {
+        let jobs = jobs("", false, |job| {
+            if ["install", plan::BUILD].contains(&job.step) {
                 both.wait();
             }
         });
@@ -141,16 +145,21 @@ mod tests {
     }
 
     #[test]
-    fn a_lint_error_ends_the_run_before_the_build() {
-        for linter in ["fmt", "tidy", "ruff", "mypy", "eslint", "packages", "clippy"] {
-            let steps: Vec<&str> = jobs(linter, drop).iter().map(|job| job.step).collect();
-            assert!(steps.contains(&linter) && !steps.contains(&plan::BUILD), "{linter}: {steps:?}");
+    fn a_failure_ends_the_run_after_its_stage() {
+        assert_eq!(jobs("e2e-js", false, drop).last().unwrap().step, "worker-js");
+    }
+
+    #[test]
+    fn with_keep_going_only_a_failed_build_ends_the_run() {
+        assert_eq!(jobs("e2e-js", true, drop).len(), jobs("", false, drop).len());
+        for build in [plan::BUILD, plan::PACKAGES] {
+            assert!(jobs(build, true, drop).iter().all(|job| !job.is_after_build), "{build}");
         }
     }
 
     #[test]
     fn each_part_builds_before_its_tests() {
-        for job in jobs("", drop) {
+        for job in jobs("", false, drop) {
             match job.step {
                 "packages" | "install" | plan::BUILD => assert!(!job.is_after_build, "{}", job.step),
                 "nextest" | "e2e-js" | "worker-chaos" => assert!(job.is_after_build, "{}", job.step),

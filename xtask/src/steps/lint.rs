@@ -1,12 +1,35 @@
-//! The `eslint`, `ruff` and `mypy` steps of `cargo xtask test`.
+//! The linters and type checkers: steps of `cargo xtask lint`, and of `cargo xtask test --all`.
 //!
 //! Invariants: every JavaScript and Python file is linted unless `xtask/lint/exempt.txt` lists it; a step passes if
 //! there is nothing to lint.
 
-use super::examples;
-use super::workers::python_module;
-use crate::{counts::Count, install, run};
-use anyhow::{Context, Result};
+use crate::{counts::Count, install, run, tidy};
+use anyhow::{Context, Result, ensure};
+use std::process::Command;
+
+pub(super) fn fmt() -> Result<Count> {
+    run::check(&mut run::cargo(&["fmt", "--all", "--check"])).context("format with `cargo fmt --all`")?;
+    Ok(Count::ONE)
+}
+
+pub(super) fn clippy() -> Result<Count> {
+    let arguments = ["clippy", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"];
+    run::check(&mut run::cargo(&arguments))?;
+    Ok(Count::ONE)
+}
+
+pub(super) fn tidied() -> Result<Count> {
+    ensure!(tidy::command()?, "the findings are above");
+    Ok(Count::ONE)
+}
+
+/// Runs cargo-deny without the advisory check, because the advisory database is not available everywhere. Instead,
+/// `cargo xtask tidy` enforces minimum versions of crates with known flaws.
+pub(super) fn deny() -> Result<Count> {
+    let mut deny = run::command(install::python()?.with_file_name("cargo-deny"));
+    run::check(deny.args(["--locked", "check", "bans", "licenses", "sources"]))?;
+    Ok(Count::ONE)
+}
 
 /// Lints JavaScript with ESLint's recommended rules. The configuration reads the list of exempt files itself.
 pub(super) fn eslint() -> Result<Count> {
@@ -37,10 +60,19 @@ pub(super) fn mypy() -> Result<Count> {
     for example in run::list(&run::root().join("examples"))? {
         if example.join("requirements.txt").is_file() {
             let mut mypy = python_module(&["mypy", "--config-file"])?;
-            mypy.arg(examples::folder().join("mypy.ini")).arg("--python-executable").arg(examples::python()?);
+            mypy.arg(install::tests().join("examples/mypy.ini"))
+                .arg("--python-executable")
+                .arg(install::examples_python()?);
             mypy.arg("--cache-dir").arg(run::target().join("mypy").join(example.file_name().unwrap_or_default()));
             run::check(mypy.arg(&example))?;
         }
     }
     Ok(Count::ONE)
+}
+
+/// A command that runs a module in the environment and the folder of `worker/python`.
+fn python_module(arguments: &[&str]) -> Result<Command> {
+    let mut python = run::command(install::worker_python()?);
+    python.args(["-B", "-m"]).args(arguments).current_dir(run::root().join("worker/python"));
+    Ok(python)
 }

@@ -1,14 +1,14 @@
 //! The two parts of the tests, and the order in which each runs its steps.
 //!
-//! Invariants: the quick part needs no root, and no system package beyond those in the README; its linters and type
-//! checks finish before the binaries are built.
+//! Invariants: the quick part needs no root, and no system package beyond those in the README, and runs no linter; at
+//! most two lanes of tests run at a time, and nothing runs beside a test of a time limit.
 
 /// A part of the tests. `cargo xtask test --all` runs both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     /// What `cargo xtask test` runs.
     Quick,
-    /// The slow tests, and those that need system packages.
+    /// The linters, the tests that are slow to compile or to run, and those that need system packages.
     Rest,
 }
 
@@ -55,27 +55,28 @@ impl Lane {
     }
 }
 
-/// The step after whose stage the binaries and the npm packages are built.
+/// The steps that build the binaries and the npm packages. They share a stage, and all later stages need them.
 pub(super) const BUILD: &str = "build";
+pub(super) const PACKAGES: &str = "packages";
 
 // Two lanes of one stage must not install the same tool.
 const QUICK: &[Stage] = &[
-    &[Lane::Normal(&["fmt", "tidy", "test-files", "ruff", "mypy", "deny"]), Lane::Normal(&["eslint", "packages"])],
-    &[Lane::Normal(&["clippy"])],
-    &[Lane::Normal(&["install"]), Lane::Normal(&[BUILD])],
-    &[Lane::Normal(&["nextest"]), Lane::Normal(&["e2e-js", "client", "worker-js", "worker-py", "compat"])],
+    &[Lane::Normal(&["install", PACKAGES]), Lane::Normal(&[BUILD])],
+    &[Lane::Normal(&["formats", "e2e-js", "client", "worker-py"]), Lane::Normal(&["worker-js"])],
     // A trial loads the machine itself and checks the product's own time limits, so no other test runs beside it.
     &[Lane::Normal(&["worker-chaos"])],
 ];
 
 const REST: &[Stage] = &[
-    &[Lane::Normal(&["install", "packages"]), Lane::Normal(&[BUILD])],
+    &[Lane::Normal(&["fmt", "tidy", "test-files", "install", PACKAGES, "ruff", "deny"]), Lane::Normal(&[BUILD])],
+    // The system tests mostly wait, so the compilers use the cores meanwhile. Only one lane can hold cargo's lock.
     &[
-        Lane::Background(&["simulation", "instructions", "doctest"]),
-        Lane::Normal(&["e2e-js", "k8s", "installs"]),
-        Lane::Normal(&["e2e-python", "worker-js", "worker-py", "docs", "nextest"]),
+        Lane::Background(&["eslint", "mypy", "clippy", "build-tests", "simulation", "instructions", "doctest"]),
+        Lane::Normal(&["e2e-js", "installs", "examples"]),
+        Lane::Normal(&["e2e-python", "worker-js", "worker-py"]),
     ],
+    &[Lane::Normal(&["nextest"]), Lane::Normal(&["compat", "k8s", "docs"])],
     // A shard yields its core even to a process of the lowest priority, so no compiler runs beside the trials.
-    &[Lane::Normal(&["promises", "browser", "chaos", "worker-chaos"])],
-    &[Lane::Normal(&["apps", "examples"]), Lane::Background(&["fuzz-check", "rust-api"])],
+    &[Lane::Normal(&["nextest-slow", "promises", "browser", "chaos", "worker-chaos"])],
+    &[Lane::Normal(&["apps"]), Lane::Background(&["fuzz-check", "rust-api"])],
 ];

@@ -1,13 +1,13 @@
 //! The steps of `cargo xtask test` that compile and run the Rust tests.
 //!
-//! Invariant: `simulation` and the two parts of `nextest` select each test exactly once, because each filter excludes
-//! the others.
+//! Invariants: each test runs in exactly one step, because each filter excludes the others; every command selects the
+//! whole workspace and a test, so that the dependencies have the same features and are compiled once.
 
-use super::counted;
 use super::plan::Part;
-use crate::counts::{self, Count};
-use crate::{install, run};
+use crate::counts::{self, Count, counted};
+use crate::{binaries, install, run};
 use anyhow::Result;
+use std::process::Command;
 
 /// The simulators. They use no sockets and no real clock, so they can run at the lowest priority.
 const SIMULATORS: &str = "(package(node) & test(/^app::simulation::/)) | package(mesh) & (binary(sim_interest) \
@@ -17,23 +17,46 @@ const SIMULATORS: &str = "(package(node) & test(/^app::simulation::/)) | package
 const SLOW: &str = "(binary(process) & test(/^(bad_input|shortage)::/)) | binary(system_calls) \
                     | (binary(network) & test(/^hostile::.*flood/))";
 
-/// Builds the binaries and the Rust tests, so that no compiler runs beside the tests that depend on real time.
-pub(super) fn build() -> Result<Count> {
-    run::check(&mut run::cargo(&["build", "--locked", "--workspace", "--bins", "--examples", "--tests"]))?;
+/// The test programs of the quick part. They compile in seconds, whereas unit tests compile their crate once more.
+const FORMATS: [&str; 2] = ["golden", "compat"];
+
+/// A cargo command with the programs of `FORMATS` among its targets.
+fn with_formats(verb: &str) -> Command {
+    let mut cargo = run::cargo(&[verb, "--locked", "--workspace"]);
+    cargo.args(FORMATS.map(|name| format!("--test={name}")));
+    cargo
+}
+
+/// Builds the server, and for the rest also the tools and the examples.
+pub(super) fn build(parts: &[Part]) -> Result<Count> {
+    if parts.contains(&Part::Rest) {
+        binaries::build()?;
+    } else {
+        run::check(with_formats("build").arg("--bin=starling"))?;
+    }
     Ok(Count::ONE)
+}
+
+pub(super) fn build_tests() -> Result<Count> {
+    run::check(&mut run::cargo(&["test", "--locked", "--workspace", "--no-run"]))?;
+    Ok(Count::ONE)
+}
+
+pub(super) fn formats() -> Result<Count> {
+    counted(&run::tee(with_formats("test").args(["--", "--test-threads=1"]))?, counts::libtest)
 }
 
 pub(super) fn simulation() -> Result<Count> {
     run_nextest("simulation", SIMULATORS)
 }
 
-pub(super) fn nextest(parts: &[Part]) -> Result<Count> {
-    let filter = match parts {
-        [Part::Quick] => format!("not ({SIMULATORS}) & not ({SLOW})"),
-        [Part::Rest] => format!("not ({SIMULATORS}) & ({SLOW})"),
-        _ => format!("not ({SIMULATORS})"),
-    };
-    run_nextest("ci", &filter)
+pub(super) fn slow() -> Result<Count> {
+    run_nextest("ci", &format!("not ({SIMULATORS}) & ({SLOW})"))
+}
+
+pub(super) fn nextest() -> Result<Count> {
+    let formats = FORMATS.map(|name| format!("binary({name})")).join(" | ");
+    run_nextest("ci", &format!("not ({SIMULATORS}) & not ({SLOW}) & not ({formats})"))
 }
 
 /// Runs the tests that the filter selects, with a profile of `.config/nextest.toml`.

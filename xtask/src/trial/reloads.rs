@@ -1,4 +1,5 @@
-//! `cargo xtask reloads`: deploys an unmodified chat with `starling reload`, under load, in Chromium and behind Caddy.
+//! `cargo xtask trial reloads`: deploys an unmodified chat with `starling reload`, under load, in Chromium and behind
+//! Caddy.
 //!
 //! The trial is `tests/workers/run/trial.mjs`. `tests/workers/run/launch_time.mjs` measures what `run` adds to the start.
 
@@ -7,7 +8,7 @@ use anyhow::Result;
 use clap::Args;
 use std::path::PathBuf;
 
-/// Options of `cargo xtask reloads`.
+/// Options of `cargo xtask trial reloads`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Reloads under load.

@@ -1,11 +1,12 @@
-//! `cargo xtask soak`: prepares the programs for the trial in `tests/soak`, and runs it.
+//! `cargo xtask trial soak`: prepares the programs for the trial in `tests/soak`, and runs it.
 
-use crate::{install, run, scripts};
+use super::scripts;
+use crate::{install, run};
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 
-/// Options of `cargo xtask soak`.
+/// Options of `cargo xtask trial soak`.
 #[derive(Args, Serialize)]
 pub(crate) struct Options {
     /// The duration. Growth is judged only from 30 minutes on.

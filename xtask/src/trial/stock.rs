@@ -1,4 +1,5 @@
-//! `cargo xtask stock`: runs every scenario of `tests/workers/stock/stock.test.mjs`, of which `cargo xtask test` runs a few.
+//! `cargo xtask trial stock`: runs every scenario of `tests/workers/stock/stock.test.mjs`, of which `cargo xtask test`
+//! runs a few.
 //!
 //! Invariant: a binary that `STARLING_BIN` names is used as it is, and none is built.
 
@@ -6,7 +7,7 @@ use crate::{binaries, install, run};
 use anyhow::Result;
 use clap::Args;
 
-/// Options of `cargo xtask stock`.
+/// Options of `cargo xtask trial stock`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Only the scenarios whose name matches this regular expression.

@@ -1,10 +1,11 @@
-//! `cargo xtask store-burst`: builds and runs the `burst` example of `persistence`, which drives a store directly.
+//! `cargo xtask trial store-burst`: builds and runs the `burst` example of `persistence`, which drives a store
+//! directly.
 
 use crate::run;
 use anyhow::Result;
 use clap::Args;
 
-/// Options of `cargo xtask store-burst`.
+/// Options of `cargo xtask trial store-burst`.
 #[derive(Args)]
 pub(crate) struct Burst {
     /// Gigabytes to write in bursts. The store that is reopened holds as much, up to 2.

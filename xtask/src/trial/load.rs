@@ -1,4 +1,5 @@
-//! `cargo xtask joins`, `stalled`, `waiting` and `overload`: tests of guarantees that a steady load does not exercise.
+//! `cargo xtask trial joins`, `stalled`, `waiting` and `overload`: tests of guarantees that a steady load does not
+//! exercise.
 //!
 //! Each runs the `loadtest` subcommand of the same name for several rounds. This file builds the binaries, pins server
 //! and generator to one core each, and prints each result with its range, the machine, the commit and the command.
@@ -91,7 +92,7 @@ pub(crate) fn command(trial: &str, results: &[(&str, &str)], options: &Options) 
     println!("at commit {}, {}", run::commit()?, run::machine()?);
     let queue = options.queue_bytes.iter().map(|bytes| format!(" --queue-bytes {bytes}")).collect::<String>();
     let load = if options.load.is_empty() { String::new() } else { format!(" -- {}", options.load.join(" ")) };
-    println!("cargo xtask {trial} --rounds {}{queue}{load}", options.rounds);
+    println!("cargo xtask trial {trial} --rounds {}{queue}{load}", options.rounds);
     println!("{held} passed, {} failed", options.rounds - held);
     Ok(held == options.rounds)
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask backend`: measures the publish throughput of one node's HTTP API, and the cost of a stalled backend.
+//! `cargo xtask trial backend`: measures the publish throughput of one node's HTTP API, and the cost of a stalled
+//! backend.
 //!
 //! This file builds the server and runs `tests/hooks/backend.mjs`, which starts a node and acts as both client and
 //! backend.

@@ -1,4 +1,4 @@
-//! `cargo xtask idle`: measures the server's memory per idle client.
+//! `cargo xtask trial idle`: measures the server's memory per idle client.
 //!
 //! Each run starts a new server and compares its resident memory before and after thousands of WebSocket clients have
 //! joined `/` and answered their first heartbeat.
@@ -57,7 +57,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         options.connections,
     );
     println!("at commit {}, {}", run::commit()?, run::machine()?);
-    println!("cargo xtask idle --connections {} --runs {}", options.connections, options.runs);
+    println!("cargo xtask trial idle --connections {} --runs {}", options.connections, options.runs);
     Ok(true)
 }
 

@@ -34,7 +34,7 @@ fn arguments(options: &impl Serialize) -> Result<Vec<String>> {
     Ok(options.as_object().into_iter().flatten().map(argument).collect())
 }
 
-/// Options of `cargo xtask any-node`.
+/// Options of `cargo xtask trial any-node`.
 #[derive(Args, Serialize)]
 pub(crate) struct AnyNode {
     /// Clients: a third each with default settings, WebSocket only and long-polling only.
@@ -48,7 +48,7 @@ pub(crate) struct AnyNode {
     every: u32,
 }
 
-/// Options of `cargo xtask default-limits`.
+/// Options of `cargo xtask trial default-limits`.
 #[derive(Args, Serialize)]
 pub(crate) struct DefaultLimits {
     /// Clients, from ten addresses: a third each with default settings, WebSocket only and long-polling only.
@@ -62,7 +62,7 @@ pub(crate) struct DefaultLimits {
     every: u32,
 }
 
-/// Options of `cargo xtask kill-store`.
+/// Options of `cargo xtask trial kill-store`.
 #[derive(Args, Serialize)]
 pub(crate) struct KillStore {
     /// Rounds of a burst, a kill and a restart.
@@ -73,7 +73,7 @@ pub(crate) struct KillStore {
     sync_ms: u32,
 }
 
-/// Options of `cargo xtask damage-store`.
+/// Options of `cargo xtask trial damage-store`.
 #[derive(Args, Serialize)]
 pub(crate) struct DamageStore {
     /// Only cases whose name contains this.
@@ -81,7 +81,7 @@ pub(crate) struct DamageStore {
     only: String,
 }
 
-/// Options of `cargo xtask backup-restore`.
+/// Options of `cargo xtask trial backup-restore`.
 #[derive(Args, Serialize)]
 pub(crate) struct BackupRestore {
     /// The size of the history. The trial needs five times as much disk space.

@@ -1,4 +1,4 @@
-//! `cargo xtask autobahn`: runs the WebSocket cases of the Autobahn suite against the client port.
+//! `cargo xtask trial autobahn`: runs the WebSocket cases of the Autobahn suite against the client port.
 //!
 //! Invariants: the server is the `echo` example, which has no code specific to the suite; the server is always stopped
 //! afterwards. The driver and its pinned packages are in `tests/autobahn`.

@@ -1,0 +1,89 @@
+//! `cargo xtask trial NAME`: the checks that take too long, or need too quiet a machine, for `cargo xtask test`.
+
+mod autobahn;
+mod backend;
+mod idle;
+mod load;
+mod reloads;
+mod scripts;
+mod soak;
+mod stock;
+mod store;
+
+use crate::{apps, bench};
+use anyhow::Result;
+use clap::Subcommand;
+
+#[derive(Subcommand)]
+pub(crate) enum Trial {
+    /// Reload a chat twenty times under 1,000 clients, in Chromium and behind Caddy; checks that nothing is lost.
+    Reloads(reloads::Options),
+    /// Run the same applications on a stock server and under `starling run`; fails on an undocumented difference.
+    Stock(stock::Options),
+    /// Deploy, kill and restart real applications behind a node; none may be worse off than on a stock server.
+    #[command(disable_help_flag = true)]
+    Apps(apps::Options),
+    /// Run five nodes and three workers for an hour of random operations; checks that nothing is lost or grows.
+    Soak(soak::Options),
+    /// Connect 45,000 clients in small rooms to three nodes and kill one; checks that all recover and nothing is lost.
+    Crowd(bench::crowd::Options),
+    /// Join 200 clients during 5,000 publishes a second; each must get history and live messages without a gap or
+    /// duplicate.
+    Joins(load::Options),
+    /// Measure the cost of keeping the sessions of 10,000 disconnected clients for recovery.
+    Waiting(load::Options),
+    /// Measure the effect of 1,000 members that stop reading on the server and on the other members.
+    Stalled(load::Options),
+    /// Offer ten times a node's capacity for 20 seconds; measures refusals, memory and recovery time.
+    Overload(load::Options),
+    /// Flood one room on three nodes, also over a slow link; checks that nothing is lost and quiet rooms stay
+    /// responsive.
+    HotRoom,
+    /// Check that the default limits admit 2,000 clients from ten addresses behind nginx, including a drain.
+    DefaultLimits(scripts::DefaultLimits),
+    /// Measure the server's memory per idle client.
+    Idle(idle::Options),
+    /// Measure publishes over the HTTP API at rising rates, and the effect of a backend that stalls for 30 seconds.
+    Backend(backend::Options),
+    /// Run clients of every transport behind load balancers without sticky sessions; checks that nothing is lost.
+    AnyNode(scripts::AnyNode),
+    /// The WebSocket cases of the Autobahn suite against the client port; the last line counts them.
+    Autobahn(autobahn::Options),
+    /// Kill a node during a burst of publishes and restart it; checks for lost acked messages and for gap reports.
+    KillStore(scripts::KillStore),
+    /// Test bit flips, truncated and missing files, and full or failing disks; the node must recover and serve no wrong
+    /// data.
+    DamageStore(scripts::DamageStore),
+    /// Write 10 GB into a store in unpaced bursts; checks max_bytes, and reports usable share, open time and memory.
+    StoreBurst(store::Burst),
+    /// Back up 2 GB from three nodes and restore it to five, under load; checks every message and the memory.
+    BackupRestore(scripts::BackupRestore),
+    /// Measure the rate and the latency of publishes with and without a sync before the acknowledgement.
+    SyncCost,
+}
+
+/// Runs a trial, and returns whether it passed.
+pub(crate) fn command(trial: &Trial) -> Result<bool> {
+    match trial {
+        Trial::Reloads(options) => reloads::command(options),
+        Trial::Stock(options) => stock::command(options),
+        Trial::Apps(options) => apps::command(options),
+        Trial::Soak(options) => soak::command(options),
+        Trial::Crowd(options) => bench::crowd::command(options),
+        Trial::Joins(options) => load::command("joins", &load::JOINS, options),
+        Trial::Waiting(options) => load::command("waiting", &load::WAITING, options),
+        Trial::Stalled(options) => load::command("stalled", &load::STALLED, options),
+        Trial::Overload(options) => load::command("overload", &load::OVERLOAD, options),
+        Trial::HotRoom => scripts::run("tests/limits/hot_room.mjs", &()),
+        Trial::DefaultLimits(options) => scripts::run_with_balancers("tests/limits/default_limits.mjs", options),
+        Trial::Idle(options) => idle::command(options),
+        Trial::Backend(options) => backend::command(options),
+        Trial::AnyNode(options) => scripts::run_with_balancers("tests/balancers/any_node.mjs", options),
+        Trial::Autobahn(options) => autobahn::command(options),
+        Trial::KillStore(options) => scripts::run("tests/store/kill_store.mjs", options),
+        Trial::DamageStore(options) => scripts::run("tests/store/damage_store.mjs", options),
+        Trial::StoreBurst(options) => store::burst(options),
+        Trial::BackupRestore(options) => scripts::run("tests/history/backup_restore.mjs", options),
+        Trial::SyncCost => scripts::run("bench/sync_cost.mjs", &()),
+    }
+}
