@@ -213,7 +213,7 @@ fn run_in_sequence(steps: &[&Step], options: &Options) -> Count {
         match outcome {
             Ok(Count { passed, failed: 0 }) => println!("=== {} ok: {passed} passed in {seconds:.1} s", step.name),
             Ok(Count { passed, failed }) => {
-                failures.push((step.name, anyhow!("{passed} passed, {failed} failed in {seconds:.1} s")))
+                failures.push((step.name, anyhow!("{passed} passed, {failed} failed in {seconds:.1} s")));
             }
             Err(error) => failures.push((step.name, error)),
         }

@@ -3,10 +3,10 @@
 //! Invariants: each is a release build or a released package with default settings; the other Socket.IO servers handle
 //! the two events `join` and `publish`.
 
-use super::wire::Wire;
+use super::wire::{Wire, create_certificate};
 use crate::server::{self, Server, free_port};
 use crate::{install, run};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -105,6 +105,25 @@ impl Deployment {
 }
 
 impl Program {
+    /// Adds the options for TLS or compression to the server's command. A certificate is created in `folder`.
+    fn configure_wire(self, wire: Wire, command: &mut Command, folder: &Path) -> Result<()> {
+        match (wire, self) {
+            (Wire::Plain, _) => command,
+            (Wire::Compressed, Program::Starling) => command.env("STARLING_COMPRESSION__ENABLED", "true"),
+            (Wire::Compressed, Program::SocketIo) => command.arg("--compression"),
+            (Wire::Tls, Program::Starling) => {
+                let (certificate, key) = create_certificate(folder)?;
+                command.env("STARLING_SERVER__TLS__CERT", certificate).env("STARLING_SERVER__TLS__KEY", key)
+            }
+            (Wire::Tls, Program::SocketIo | Program::UWebSockets) => {
+                let (certificate, key) = create_certificate(folder)?;
+                command.arg("--cert").arg(certificate).arg("--key").arg(key)
+            }
+            (Wire::Compressed | Wire::Tls, _) => bail!("this peer has no option for the scenario's TLS or compression"),
+        };
+        Ok(())
+    }
+
     /// Whether clients connect to a Starling node.
     pub(super) fn is_node(self) -> bool {
         self == Program::Starling || self.has_workers()
@@ -212,7 +231,7 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
         }
         command.args(["--node", "bench-0", "--data-dir"]).arg(folder).env("STARLING_LOG__FILTER", "warn");
     }
-    wire.configure_server(peer.program, &mut command, folder)?;
+    peer.program.configure_wire(wire, &mut command, folder)?;
     let server = Server::start(command.args(peer.options), port)?;
     let worker = peer.program.has_workers().then(|| start_worker(peer, Some(SERVER_CORE), binaries, admin));
     let backends = worker.into_iter().collect::<Result<_>>()?;
