@@ -107,7 +107,11 @@ describe("the site of starling run", { concurrency: 3 }, () => {
       }`);
     edit("one");
     await app.start(["node", "server.js"]).serving();
+    // The loop below adds a client in each turn, so it must not start while a child or the observer is missing.
+    const workers = async () => (await (await fetch(`${app.admin[1]}/api/workers`)).json()).nodes[0].workers;
+    await app.until(async () => (await workers()).filter(({ state }) => state === "active").length === 2);
     const first = app.client({ transports: ["polling"] });
+    await app.until(() => first.connected);
     await app.until(async () => (await greeting(app, app.port + 5)) === "one" && new Set(first.seen.said).size === 2);
     edit("two");
     const { code, output } = await app.reload();
