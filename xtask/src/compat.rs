@@ -19,7 +19,7 @@ use crate::{binaries, run};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use surface::Surface;
 
 pub(crate) use files::exports;
@@ -34,12 +34,15 @@ pub(crate) struct Options {
     /// Build the latest release and list its names in xtask/released.txt, instead of comparing.
     #[arg(long, conflicts_with = "package")]
     record: bool,
+    /// Record from the release's `starling` and `loadtest` in this folder, instead of building them.
+    #[arg(long, value_name = "FOLDER", requires = "record")]
+    binaries: Option<PathBuf>,
 }
 
 /// Returns true if nothing of the release is missing.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     if options.record {
-        return record().map(|()| true);
+        return record(options.binaries.as_deref()).map(|()| true);
     }
     let names_remain = options.package.is_some() || names()?.failed == 0;
     crates::check(options.package.as_deref())?;
@@ -75,8 +78,14 @@ pub(crate) fn names() -> Result<Count> {
     Ok(count)
 }
 
-fn record() -> Result<()> {
-    let binaries = released::build_tools(LATEST)?;
+fn record(binaries: Option<&Path>) -> Result<()> {
+    let binaries = match binaries {
+        Some(folder) => {
+            released::export(LATEST, &released::tree(LATEST))?;
+            std::path::absolute(folder)?
+        }
+        None => released::build_tools(LATEST)?,
+    };
     // A flag of an earlier release may now be a hidden alias, which only the previous list names.
     let previous = Surface::parse(read_record()?.split_once('\n').map_or("", |(_heading, names)| names));
     let surface = collect(&released::tree(LATEST), &binaries, &previous)?;
