@@ -30,14 +30,16 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         Some(binary) => binary.clone(),
         None => {
             install::make()?;
-            run::build_dist()?.join("starling")
+            // Another profile or a further package would not reuse the build of `cargo run --release`.
+            run::check(&mut run::cargo(&["build", "--release", "--locked"]))?;
+            run::target().join("release/starling")
         }
     };
     let (source, packed) = (install::worker_js()?, tempfile::tempdir()?);
     let mut pack = run::command("npm");
     pack.args(["pack", "--ignore-scripts", "--loglevel=warn", "--pack-destination"]).arg(packed.path());
     run::check(pack.current_dir(source))?;
-    // An application that imports the package installs this archive. Its name has no version, so that pages can name it.
+    // An application that imports the package copies this archive. Its name has no version, so that pages can name it.
     let archive = lib.join("starling-worker.tgz");
     fs::copy(run::list(packed.path())?.first().context("npm has packed nothing")?, &archive)?;
     // The application brings its own socket.io.
