@@ -48,6 +48,7 @@ describe("starling dev", () => {
       const admin = (url) => url.replace(/\d+$/, (client) => String(Number(client) + 1));
       for (const url of urls) assert.equal((await fetch(`${admin(url)}/readyz`)).status, 200, url);
       for (const url of [...urls, dev.demo]) assert.ok(dev.output.includes(url), `${url} in\n${dev.output}`);
+      assert.doesNotMatch(dev.output, / INFO |Starling serves/);
       const members = await Promise.all(urls.map((url) => connect(url)));
       const room = freshRoom();
       const lists = members.map((member) => received(member, "m"));

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::{cli::DevArgs, config::Url, files::git_ignore};
 
+/// At the default level, the nodes' logs would push the addresses off the screen.
+const QUIET_LOG: (&str, &str) = ("STARLING_LOG__FILTER", "warn");
 /// The variables of worker mode that the user may set otherwise. A breakpoint in a handler must not end a link.
 const WORKER_DEFAULTS: [(&str, &str); 2] =
     [("STARLING_WORKERS__HISTORY", "chat:*"), ("STARLING_WORKERS__TIMEOUT", "1h")];
@@ -104,10 +106,11 @@ impl Plan {
 
     /// The environment variables that a node gets in addition. A value that the user has set stays.
     pub(super) fn environment(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let defaults = WORKER_DEFAULTS.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
-        let workers = defaults.chain([("STARLING_WORKERS__ENABLED", "true")]).filter(|_| self.workers);
+        let defaults = WORKER_DEFAULTS.into_iter().filter(|_| self.workers).chain([QUIET_LOG]);
+        let defaults = defaults.filter(|(name, _)| std::env::var_os(name).is_none());
+        let workers = self.workers.then_some(("STARLING_WORKERS__ENABLED", "true"));
         let upstream = self.upstream.as_ref().map(|url| ("STARLING_SERVER__UPSTREAM", url.uri().to_string()));
-        workers.map(|(name, value)| (name, value.to_owned())).chain(upstream)
+        defaults.chain(workers).map(|(name, value)| (name, value.to_owned())).chain(upstream)
     }
 
     /// The URLs to print once all nodes are ready. `demo` is whether the demo page is served.
@@ -117,6 +120,7 @@ impl Plan {
             let (name, url, admin) = (Plan::name(index), self.url(index), self.admin_url(index));
             lines.push(format!("  {name:<8} {url}/   admin {admin}/"));
         }
+        lines.push(format!("  console  {}/", self.admin_url(0)));
         if let Some(url) = &self.upstream {
             lines.push(format!("  open     {}/   your application, forwarded to {}", self.url(0), url.uri()));
         }

@@ -45,13 +45,12 @@ pub(super) async fn supervise_node(
         let outcome = match start(&plan, index) {
             Ok(mut child) => {
                 nodes.set_state(index, State::Starting, child.id());
-                lines.spawn(copy(Plan::name(index), child.stdout.take()));
                 lines.spawn(copy(Plan::name(index), child.stderr.take()));
                 wait_for_exit(&plan, &nodes, index, child, &mut phase).await
             }
             Err(error) => Err(error),
         };
-        // The process's pipes are closed now. Print the remaining output.
+        // The process's pipe is closed now. Print the remaining output.
         while lines.join_next().await.is_some() {}
         if nodes.state(index) != Some(State::Killed) {
             nodes.set_state(index, State::Ended, None);
@@ -70,7 +69,8 @@ pub(super) async fn supervise_node(
 
 fn start(plan: &Plan, index: u16) -> io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(plan.arguments(index)).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    // A node's standard output has only its address, and this command prints those of all nodes.
+    command.args(plan.arguments(index)).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     command.envs(plan.environment());
     command.process_group(0).kill_on_drop(true).spawn()
 }
