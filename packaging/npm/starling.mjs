@@ -27,7 +27,7 @@ function findServer() {
   const { name, version, optionalDependencies } = require("./package.json");
   const wanted = `${name}-${process.platform}-${process.arch}`;
   if (!(wanted in optionalDependencies)) {
-    const help = readFileSync(new URL("from-source.txt", import.meta.url), "utf8");
+    const help = readFileSync(new URL(process.platform === "win32" ? "windows.txt" : "from-source.txt", import.meta.url), "utf8");
     fail(`${name} has no server for ${process.platform} on ${process.arch}.\n${help}`);
   }
   try {

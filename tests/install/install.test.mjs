@@ -4,7 +4,7 @@
 // Python with pip in `WORKER_PYTHON`.
 
 import assert from "node:assert/strict";
-import { existsSync, readFileSync, renameSync } from "node:fs";
+import { cpSync, existsSync, readdirSync, readFileSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { chat, inPackage } from "../workers/run/harness.mjs";
@@ -15,12 +15,24 @@ const NPM_INSTALL = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scri
 const PNPM = ["npx", "--yes", "pnpm@10.18.0"];
 const LAUNCHER = "node_modules/.bin/starling";
 const NODE_CHAT = ["node", "server.js"];
-const SERVER = `starling-gateway-linux-${process.arch}`;
+const SERVER = `starling-gateway-${process.platform}-${process.arch}`;
 const FROM_SOURCE = /has no server for .*\n[^]*cargo install --locked --path node/;
+const WSL = /has no server for .*\n[^]*wsl --install[^]*docs\/how-to\/windows\.md/;
+const GUIDE = readFileSync(new URL("../../docs/how-to/install.md", import.meta.url), "utf8");
 
 const { devDependencies } = JSON.parse(readFileSync(inPackage("package.json"), "utf8"));
 const LIBRARIES = ["express", "socket.io"].map((name) => `${name}@${devDependencies[name]}`);
 const filesFor = (server) => ["starling-gateway", "starling-worker", server].map((name) => tarballs[name]);
+
+/**
+ * The guide's commands that install a release with this tool, as a shell script.
+ * @param {string} tool
+ * @returns {string}
+ */
+function documented(tool) {
+  const blocks = [...GUIDE.matchAll(/```sh\n([^`]*)```/g)].map(([, commands]) => commands);
+  return blocks.find((commands) => commands.includes(`${tool} install`)).replaceAll("DIR", '"$PACKAGES"');
+}
 
 /** @param {number} version */
 const pythonChat = (version) => `
@@ -47,7 +59,7 @@ async function emptyProject(t) {
 }
 
 /**
- * Starts a chat, reloads it after an edit, and checks its page and a client before and after.
+ * Starts a chat, deploys an edit with each command, and checks its page and a client at each version.
  * @param {Project} project
  * @param {string[]} starling The words that start `starling`.
  * @param {string[]} application
@@ -61,10 +73,10 @@ async function deploy(project, starling, application = NODE_CHAT) {
   write(0);
   await project.serve(starling, application);
   const client = project.client();
-  for (const version of [0, 1]) {
-    if (version > 0) {
+  for (const [version, command] of [undefined, "reload", "restart"].entries()) {
+    if (command) {
       write(version);
-      await project.check(...starling, "reload", "--admin", `127.0.0.1:${project.port + 1}`, "--timeout", "90");
+      await project.check(...starling, command, "--port", project.port, "--timeout", "90");
     }
     assert.equal(await project.page(), `200 version ${version}`);
     await project.until(() => client.seen.hello.includes(version));
@@ -77,12 +89,25 @@ async function deploy(project, starling, application = NODE_CHAT) {
 test("npm", async (t) => {
   const project = await emptyProject(t);
   project.write("package.json", "{}");
-  await project.check(...NPM_INSTALL, ...filesFor(SERVER), ...LIBRARIES);
+  await project.check(...NPM_INSTALL, "--package-lock-only", ...LIBRARIES);
+  await project.check("sh", "-ec", documented("npm"));
   const ended = async () => {
     const status = await project.exited;
     await project.until(() => project.processes().length === 0);
     return status;
   };
+
+  await t.test("npm ci installs the server of each platform in a copy elsewhere, and none on Windows", async (t) => {
+    const copy = await emptyProject(t);
+    for (const name of ["package.json", "package-lock.json", "vendor"])
+      cpSync(join(project.folder, name), join(copy.folder, "a/b", name), { recursive: true });
+    for (const [os, cpu] of [[process.platform, process.arch], ["darwin", "arm64"], ["win32", "x64"]]) {
+      await copy.check("sh", "-c", `cd a/b && npm ci --os ${os} --cpu ${cpu}`);
+      const installed = readdirSync(join(copy.folder, "a/b/node_modules")).filter((name) => name in tarballs);
+      const expected = ["starling-gateway", `starling-gateway-${os}-${cpu}`, "starling-worker"];
+      assert.deepEqual(installed, expected.filter((name) => name in tarballs));
+    }
+  });
 
   await t.test("npx starling runs and reloads a chat, and Ctrl-C ends every process", async () => {
     await deploy(project, ["npx", "--no", "--", "starling"]);
@@ -123,13 +148,16 @@ test("npm", async (t) => {
   });
 
   await t.test("without a server, the command states what to do", async () => {
-    project.write("other.cjs", `Object.defineProperty(process, "platform", { value: "freebsd" });`);
-    const other = await project.run(["node", "--require", "./other.cjs", LAUNCHER]);
-    assert.match(other.output, FROM_SOURCE);
+    for (const [platform, advice] of Object.entries({ freebsd: FROM_SOURCE, win32: WSL })) {
+      project.write("other.cjs", `Object.defineProperty(process, "platform", { value: "${platform}" });`);
+      const { code, output } = await project.run(["node", "--require", "./other.cjs", LAUNCHER]);
+      assert.match(output, advice);
+      assert.equal(code, 1);
+    }
     renameSync(join(project.folder, "node_modules", SERVER), join(project.folder, "removed"));
     const missing = await project.run([LAUNCHER]);
     assert.match(missing.output, new RegExp(`${SERVER} is missing`));
-    assert.deepEqual([other.code, missing.code], [1, 1]);
+    assert.equal(missing.code, 1);
   });
 });
 
@@ -151,22 +179,32 @@ test("pip", async (t) => {
   const own = [...pip, "--no-index", "--no-deps", "--find-links", PACKAGES];
 
   await t.test("starling runs and reloads a chat under Uvicorn", async () => {
-    await project.check(...own, "starling-gateway", "starling-worker");
-    await project.check(...pip, "--constraint", inPackage("../python/requirements-dev.txt"), "starling-gateway", "uvicorn");
+    await project.check(...pip, "--constraint", inPackage("../python/requirements-dev.txt"), "python-socketio", "uvicorn");
+    const inVenv = `pip() { "$WORKER_PYTHON" -m pip --python venv/bin/python "$@" --no-compile --disable-pip-version-check; }`;
+    await project.check("sh", "-ec", `${inVenv}\n${documented("pip")}`);
     await deploy(project, ["venv/bin/starling"], ["venv/bin/python", "-B", "-m", "uvicorn", "app:app"]);
   });
 
-  await t.test("on another platform, the command states how to build from source", async () => {
+  await t.test("a Mac gets its own wheel", { skip: !tarballs["starling-gateway-darwin-arm64"] }, async () => {
     await project.check(...own, "--platform", "macosx_14_0_arm64", "--target", "mac", "starling-gateway");
-    const { code, output } = await project.run(["mac/bin/starling"]);
-    assert.match(output, FROM_SOURCE);
-    assert.equal(code, 1);
+    await project.check("sh", "-c", "test -x mac/bin/starling && grep 'Tag: .*macosx' mac/*.dist-info/WHEEL");
+  });
+
+  await t.test("without a server, the command states what to do", async () => {
+    await project.check(...own, "--platform", "win_amd64", "--target", "other", "starling-gateway");
+    for (const [platform, advice] of Object.entries({ freebsd14: FROM_SOURCE, win32: WSL })) {
+      const start = `import sys, starling_gateway; sys.platform = "${platform}"; exec(open("other/bin/starling").read())`;
+      const { code, output } = await project.run(["env", "PYTHONPATH=other", "venv/bin/python", "-c", start]);
+      assert.match(output, advice);
+      assert.equal(code, 1);
+    }
   });
 });
 
+// The other architecture needs an emulator only on the machine that has built it.
 for (const [cpu, emulator] of Object.entries({ x64: "qemu-x86_64", arm64: "qemu-aarch64" })) {
   const server = `starling-gateway-linux-${cpu}`;
-  if (server === SERVER || !tarballs[server]) continue;
+  if (server === SERVER || !tarballs[server] || process.env.ONLY_THIS_PLATFORM) continue;
   test(`the server for ${cpu} runs and reloads a chat under ${emulator}`, async (t) => {
     const project = await emptyProject(t);
     project.write("package.json", "{}");

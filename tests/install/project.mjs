@@ -1,7 +1,7 @@
 // An empty folder in which a user without Rust installs the packages of the folder `PACKAGES`.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, readdirSync } from "node:fs";
 import { delimiter, join, resolve } from "node:path";
@@ -25,7 +25,8 @@ export const tarballs = Object.fromEntries(
 /** A folder that has both Rust and Node.js, such as `/usr/bin`, must stay. */
 const isRustFolder = (folder) => existsSync(join(folder, "cargo")) && !existsSync(join(folder, "node"));
 const PATH = process.env.PATH.split(delimiter).filter((folder) => !isRustFolder(folder)).join(delimiter);
-const env = { ...process.env, PATH, npm_config_update_notifier: "false", npm_config_prefer_offline: "true" };
+const npm = { npm_config_audit: "false", npm_config_update_notifier: "false", npm_config_prefer_offline: "true" };
+const env = { ...process.env, ...npm, PACKAGES, PATH };
 
 export class Project extends Application {
   /** @returns {Promise<Project>} */
@@ -74,6 +75,16 @@ export class Project extends Application {
    */
   signalGroup(signal) {
     process.kill(-this.child.pid, signal);
+  }
+
+  /**
+   * macOS has no `/proc`.
+   * @returns {number[]}
+   */
+  processes() {
+    if (process.platform === "linux") return super.processes();
+    const { stdout } = spawnSync("lsof", ["-t", "-a", "-d", "cwd", "--", this.folder], { encoding: "utf8" });
+    return stdout.split("\n").filter(Boolean).map(Number);
   }
 
   /** Also kills what npx or pnpm has started. */

@@ -4,7 +4,9 @@
 //! bytes; `SHA256SUMS` is written last, so a failed run leaves none.
 
 mod gateway;
+mod mach_o;
 mod packages;
+mod platform;
 mod programs;
 
 use crate::archive::{self, Owner};
@@ -12,6 +14,8 @@ use crate::image::{self, Libraries};
 use crate::run::{self, Finished};
 use crate::{binaries, install, notices};
 use anyhow::{Context, Result, ensure};
+use gateway::Server;
+use platform::{Architecture, Platform, System};
 use programs::Programs;
 use std::path::{Path, PathBuf};
 
@@ -19,12 +23,13 @@ use std::path::{Path, PathBuf};
 const SERVER_BYTES_MAX: u64 = 25 << 20;
 const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
 /// The tracked files that the archive contains: the manual and the compose example.
-const MANUAL: [&str; 8] = [
+const MANUAL: [&str; 9] = [
     "README.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
     "docs",
+    "tests/docs",
     "client/README.md",
     "worker/*/README.md",
     "compose",
@@ -38,10 +43,21 @@ pub(crate) struct Options {
     /// Build only for this machine's architecture and glibc, which needs no other Rust target.
     #[arg(long, conflicts_with = "binaries")]
     native: bool,
+    /// Also pack these `starling` programs, which were built on a Mac, for npm and pip.
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    macos: Vec<PathBuf>,
+    /// Build nothing, and test the packages in this folder on this machine.
+    #[arg(long, value_name = "FOLDER", exclusive = true)]
+    test: Option<PathBuf>,
 }
 
-/// Writes the files of a release. Every failure is an error, so the result is never `Ok(false)`.
+/// Writes the files of a release, or tests them.
 pub(crate) fn command(options: &Options) -> Result<bool> {
+    if let Some(folder) = &options.test {
+        return Ok(run::tee(gateway::test(&std::path::absolute(folder)?)?.env("ONLY_THIS_PLATFORM", "1"))?.success);
+    }
+    ensure!(cfg!(target_os = "linux"), "a release is packed on Linux. To use Starling here, run `cargo xtask install`");
+    let mut servers = options.macos.iter().map(|file| macos_server(file)).collect::<Result<Vec<_>>>()?;
     let (out, stripped) = (run::target().join("artifacts"), tempfile::tempdir()?);
     run::empty_folder(&out)?;
     let builds = match &options.binaries {
@@ -56,6 +72,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         println!("The server for {architecture} has {:.1} MiB.", mib(server_bytes));
         let name = format!("starling-{}-linux-{architecture}", env!("CARGO_PKG_VERSION"));
         write_archive(programs, &name, &out)?;
+        servers.push(Server::new(programs.server(), programs.platform()));
         if architecture == std::env::consts::ARCH {
             write_image(programs, &name, &out)?;
         } else {
@@ -63,8 +80,8 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         }
     }
     packages::write(&out)?;
-    gateway::write(&builds, &out)?;
-    ensure!(gateway::test(&out)?.success, "the packages failed their test");
+    gateway::write(&servers, &out)?;
+    ensure!(run::tee(&mut gateway::test(&out)?)?.success, "the packages failed their test");
     write_checksums(&out)?;
     println!("{} is ready.", out.display());
     Ok(true)
@@ -73,10 +90,28 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
 /// Packs the development build as a release is packed, and runs the test of the npm packages and the wheels.
 pub(crate) fn test_packages() -> Result<Finished> {
     binaries::build()?;
+    test_packages_of(&binaries::folder())
+}
+
+/// The same for the programs in this folder.
+pub(crate) fn test_packages_of(folder: &Path) -> Result<Finished> {
     let (out, stripped) = (tempfile::tempdir()?, tempfile::tempdir()?);
     packages::workers(out.path())?;
-    gateway::write(&[Programs::of_host(&binaries::folder(), stripped.path())?], out.path())?;
-    gateway::test(out.path())
+    let host = Programs::of_host(folder, stripped.path())?;
+    // As in a release, the installers must select among several platforms. The test never starts this file.
+    let placeholder = tempfile::NamedTempFile::new()?;
+    let mac = Platform { system: System::MacOs(11, 0), architecture: Architecture::ARM64 };
+    let servers = [Server::new(host.server(), host.platform()), Server::new(placeholder.path().to_owned(), mac)];
+    gateway::write(&servers, out.path())?;
+    run::tee(&mut gateway::test(out.path())?)
+}
+
+fn macos_server(file: &Path) -> Result<Server> {
+    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let platform = mach_o::platform(&bytes)
+        .with_context(|| format!("{} is not a macOS program for either x86-64 or arm64", file.display()))?;
+    check_size(bytes.len() as u64)?;
+    Ok(Server::new(file.to_owned(), platform))
 }
 
 fn check_size(server_bytes: u64) -> Result<()> {

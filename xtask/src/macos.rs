@@ -1,9 +1,9 @@
-//! `cargo xtask check-macos`: type-checks the `starling` binary and its library for macOS.
+//! `cargo xtask check-macos`: checks on Linux the code that macOS uses.
 //!
-//! Invariants: it needs only the Rust standard library for the target. No C code is compiled and nothing is linked or
-//! run. A warning fails the check.
+//! Invariants: the type check needs only the Rust standard library for the target. It compiles no C code and links
+//! nothing. A warning fails it.
 
-use crate::run;
+use crate::{binaries, dist, run};
 use anyhow::{Result, ensure};
 use std::path::{Path, PathBuf};
 
@@ -17,9 +17,18 @@ pub(crate) struct Options {
     /// Use DIR/bin/rustc, such as that of a conda environment, instead of the current toolchain.
     #[arg(long, value_name = "DIR")]
     toolchain: Option<PathBuf>,
+    /// Instead of the type check, build for Linux with the fallbacks of macOS, and run the test of the packages.
+    #[arg(long, conflicts_with = "toolchain")]
+    portable: bool,
 }
 
 pub(crate) fn command(options: &Options) -> Result<bool> {
+    if options.portable {
+        let mut cargo =
+            run::cargo(&["build", "--locked", "--workspace", "--bin=starling", "--bin=loadtest", "--examples"]);
+        run::check(cargo.args(["--features", "node/portable"]))?;
+        return Ok(dist::test_packages_of(&binaries::folder())?.success);
+    }
     let rustc =
         options.toolchain.as_ref().map_or(Ok("rustc".into()), |dir| std::path::absolute(dir.join("bin/rustc")))?;
     let libraries = run::output(run::command(&rustc).args(["--print", "target-libdir", "--target", TARGET]))?;
@@ -28,13 +37,13 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         "the standard library for {TARGET} is not installed: run `rustup target add {TARGET}`, or run \
          `micromamba create -p DIR -c conda-forge rust rust-std-{TARGET}` and pass `--toolchain DIR`"
     );
-    let mut cargo = run::cargo(&["check", "--locked", "-p", "node", "--target", TARGET]);
+    let mut cargo = run::cargo(&["check", "--locked", "-p", "node", "-p", "xtask", "--target", TARGET]);
     for library in NATIVE_LIBRARIES {
         cargo.arg("--config").arg(format!("target.{TARGET}.{library}.rustc-link-lib=[]"));
     }
     // A separate directory keeps another compiler from invalidating the usual build.
     cargo.arg("--target-dir").arg(run::target().join("macos"));
     run::check(cargo.env("RUSTC", &rustc).env("RUSTFLAGS", "-D warnings"))?;
-    println!("check-macos: starling type-checks for {TARGET}");
+    println!("check-macos: starling and xtask type-check for {TARGET}");
     Ok(true)
 }

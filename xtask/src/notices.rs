@@ -45,12 +45,17 @@ struct Package {
 
 /// The notices for the programs of these packages, built for this machine.
 pub(crate) fn of(packages: &[&str]) -> Result<String> {
+    for_target(packages, "host-tuple")
+}
+
+/// The same for another Rust target, whose programs may link other crates.
+pub(crate) fn for_target(packages: &[&str], target: &str) -> Result<String> {
     let mut notices = HEAD.to_owned();
     let mut texts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (name, file) in OWN {
         texts.entry(read(&run::root().join(file))?).or_default().insert(name.to_owned());
     }
-    for Package { name, version, license, manifest_path, .. } in linked(packages)? {
+    for Package { name, version, license, manifest_path, .. } in linked(packages, target)? {
         let license = license.with_context(|| format!("{name} names no licence"))?;
         notices += &format!("{name} {version}: {license}, https://crates.io/crates/{name}/{version}\n");
         // Subfolders hold the licences of code that a crate bundles, such as C sources.
@@ -65,12 +70,13 @@ pub(crate) fn of(packages: &[&str]) -> Result<String> {
 }
 
 /// The third-party crates that are linked into the binaries. Build and test dependencies are excluded.
-fn linked(packages: &[&str]) -> Result<Vec<Package>> {
+fn linked(packages: &[&str], target: &str) -> Result<Vec<Package>> {
     let mut tree = run::cargo(&["tree", "--locked", "--edges", "normal,no-proc-macro", "--prefix", "none"]);
+    tree.args(["--target", target]);
     let tree = run::output(tree.args(packages.iter().flat_map(|package| ["-p", package])))?;
     let linked: BTreeSet<&str> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
     let metadata =
-        run::output(&mut run::cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform=host-tuple"]))?;
+        run::output(&mut run::cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform", target]))?;
     let Metadata { mut packages } =
         serde_json::from_str(&metadata).context("cannot parse the output of `cargo metadata`")?;
     packages.retain(|it| it.source.is_some() && linked.contains(format!("{} v{}", it.name, it.version).as_str()));

@@ -1,34 +1,13 @@
-//! The programs of a release for one architecture: how they are built, and what they need to run.
+//! The Linux programs of a release for one architecture: how they are built, and what they need to run.
 //!
 //! Invariant: the requirements are read from the files, so no package claims a system on which they cannot start.
 
+use super::platform::{Architecture, Platform, System};
 use crate::{archive, install, run};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 
 const NAMES: [&str; 2] = ["starling", "loadtest"];
-
-/// A processor architecture for which Starling is released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Architecture {
-    /// Its name in Rust, in wheels and in `uname`.
-    pub(super) name: &'static str,
-    /// Its name in Node.js.
-    pub(super) npm: &'static str,
-    /// The base-2 logarithm of the largest page size that its kernels use. jemalloc aborts on a larger one.
-    page_bits: &'static str,
-}
-
-const ARCHITECTURES: [Architecture; 2] = [
-    Architecture { name: "x86_64", npm: "x64", page_bits: "12" },
-    Architecture { name: "aarch64", npm: "arm64", page_bits: "16" },
-];
-
-impl Architecture {
-    fn target(self) -> String {
-        format!("{}-unknown-linux-musl", self.name)
-    }
-}
 
 /// A folder with `starling` and `loadtest`, without symbols.
 pub(super) struct Programs {
@@ -50,19 +29,19 @@ impl Programs {
         }
         let build = |architecture: Architecture| {
             let mut cargo = run::cargo(&["zigbuild", "--profile", "dist", "--locked", "-p", "node", "-p", "loadtest"]);
-            cargo.args(["--bins", "--target", &architecture.target()]).env("PATH", std::env::join_paths(&path)?);
+            cargo.args(["--bins", "--target", &static_target(architecture)]).env("PATH", std::env::join_paths(&path)?);
             // Zig would link at a fixed address, which prevents address randomization.
             cargo.env("RUSTFLAGS", "-Clink-arg=-pie").env("JEMALLOC_SYS_WITH_LG_PAGE", architecture.page_bits);
             // For musl, jemalloc's crate leaves out the thread that releases memory while the node is idle.
             run::check(cargo.env("JEMALLOC_SYS_WITH_MALLOC_CONF", "background_thread:true"))?;
-            Programs::inspect(run::target().join(architecture.target()).join("dist"), architecture)
+            Programs::inspect(run::target().join(static_target(architecture)).join("dist"), architecture)
         };
-        ARCHITECTURES.into_iter().map(build).collect()
+        Architecture::ALL.into_iter().map(build).collect()
     }
 
     /// Copies programs that were built for this machine into the folder `to`, and strips them.
     pub(super) fn of_host(from: &Path, to: &Path) -> Result<Programs> {
-        let host = ARCHITECTURES.into_iter().find(|it| it.name == std::env::consts::ARCH);
+        let host = Architecture::ALL.into_iter().find(|it| it.name == std::env::consts::ARCH);
         let host = host.context("Starling is released only for x86-64 and arm64")?;
         for name in NAMES {
             run::check(run::command("strip").arg("-o").arg(to.join(name)).arg(from.join(name)))?;
@@ -94,15 +73,24 @@ impl Programs {
         self.glibc
     }
 
+    pub(super) fn platform(&self) -> Platform {
+        let system = self.glibc.map_or(System::StaticLinux, |(major, minor)| System::Glibc(major, minor));
+        Platform { system, architecture: self.architecture }
+    }
+
     pub(super) fn copy_to(&self, folder: &Path) -> Result<()> {
         NAMES.into_iter().try_for_each(|name| archive::copy(&self.folder.join(name), folder, name))
     }
 }
 
+fn static_target(architecture: Architecture) -> String {
+    Platform { system: System::StaticLinux, architecture }.rust_target()
+}
+
 /// Fails before the first build unless Rust's standard library is installed for every target.
 fn check_targets() -> Result<()> {
     let mut missing = Vec::new();
-    for target in ARCHITECTURES.map(Architecture::target) {
+    for target in Architecture::ALL.map(static_target) {
         let folder = run::output(run::command("rustc").args(["--print", "target-libdir", "--target", &target]))?;
         if !Path::new(folder.trim()).is_dir() {
             missing.push(target);

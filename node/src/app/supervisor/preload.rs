@@ -25,7 +25,9 @@ const REPLACED: &str =
 /// Adds the preload to the `existing` options of a command that runs in `directory`.
 pub(super) fn add(command: &mut Command, directory: &Path, existing: Option<OsString>) {
     let program = Path::new(command.as_std().get_program());
-    if let Some(preload) = find_preload(directory, &env::current_exe().unwrap_or_default()) {
+    // macOS returns the symbolic link through which the program was started. Linux may name a file that was replaced.
+    let own = env::current_exe().unwrap_or_default();
+    if let Some(preload) = find_preload(directory, &own.canonicalize().unwrap_or(own)) {
         command.env("NODE_OPTIONS", node_options(&preload, existing)).env(OWN_OPTIONS, node_options(&preload, None));
     } else if resolve(directory, ".pnp.cjs").is_some() {
         tracing::warn!(
