@@ -133,9 +133,9 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
     },
     Scenario {
-        name: "Equal guarantees",
-        shows: "the load of `Small rooms`; `starling` and `JetStream` store each message, and the other two do not",
-        peers: &[SOCKETIOXIDE, JETSTREAM, STARLING, VOLATILE],
+        name: "Volatile messages",
+        shows: "the load of `Small rooms` without its warm-up, on servers that store nothing",
+        peers: &[SOCKETIOXIDE, VOLATILE],
         sharing: Sharing::Cluster,
         wire: Wire::Plain,
         load: &small_rooms("30", ["--rate", "1000"], "5s"),
@@ -143,7 +143,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "Mesh thread",
-        shows: "the same load on nodes with four shards",
+        shows: "saturated small rooms on nodes with four shards",
         peers: &[FOUR_SHARDS],
         sharing: Sharing::Cluster,
         wire: Wire::Plain,

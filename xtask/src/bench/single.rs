@@ -100,20 +100,11 @@ const SCENARIOS: &[Scenario] = &[
         load: &["run", "broadcast", "--members", "3000", "--rate", "10", "--duration", "8s"],
         metrics: &[P50, P99, LAST, CPU, LOST],
     },
-    Scenario {
-        name: "Highest rate",
-        shows: "one room of 3,000 members: the highest rate with a p99 below 50 ms and nothing lost",
-        peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
-        sharing: Sharing::Alone,
-        wire: Wire::Plain,
-        load: &["find", "broadcast", "--members", "3000", "--rate", "40", "--each", "2s", "--within", "1.2"],
-        metrics: FOUND,
-    },
     // On a slow machine, some servers need more than 50 ms to deliver one message to 3,000 members, so no rate meets
-    // that limit.
+    // the default limit.
     Scenario {
         name: "Highest rate, 100 ms",
-        shows: "the same with a p99 below 100 ms",
+        shows: "one room of 3,000 members: the highest rate with a p99 below 100 ms and nothing lost",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
@@ -134,17 +125,8 @@ const SCENARIOS: &[Scenario] = &[
         metrics: FOUND,
     },
     Scenario {
-        name: "One in flight",
-        shows: "one room of 1,000 members, one message in flight",
-        peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
-        sharing: Sharing::Alone,
-        wire: Wire::Plain,
-        load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "4s"],
-        metrics: SATURATED,
-    },
-    Scenario {
         name: "One in flight, sliced",
-        shows: "the same, time-sliced; the second baseline shows the measurement error",
+        shows: "one room of 1,000 members, one message in flight, time-sliced; the second baseline shows the error",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, CONTROL, STARLING],
         sharing: Sharing::Sliced,
         wire: Wire::Plain,
