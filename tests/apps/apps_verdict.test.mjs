@@ -43,6 +43,6 @@ test("the table needs a reason for each no, and the manual has every application
   const suits = readSuitability("| Application | `recover` | `resume` |\n|---|---|---|\n| A | Yes | No. It forgets |\n| B | No | |\n");
   assert.deepEqual([suits("A", "default"), suits("A", "recover"), suits("A", "resume")], ["Yes", "Yes", "No"]);
   for (const [title, level] of [["B", "recover"], ["B", "resume"], ["C", "resume"]]) assert.throws(() => suits(title, level), /needs "Yes"/);
-  const manual = readSuitability(readFileSync(new URL("../../docs/testing/applications.md", import.meta.url), "utf8"));
+  const manual = readSuitability(readFileSync(new URL("../../docs/reference/applications.md", import.meta.url), "utf8"));
   for (const { title } of Object.values(APPLICATIONS)) for (const level of ["recover", "resume"]) manual(title, level);
 });

@@ -1,4 +1,4 @@
-// `cargo xtask trial apps`: reads the options, runs the trials and reports them. See docs/testing/applications.md.
+// `cargo xtask trial apps`: reads the options, runs the trials and reports them. See tests/docs/applications.md.
 
 import { fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
@@ -102,7 +102,7 @@ async function main() {
   const needs = [...new Set(trials.flatMap(({ application }) => APPLICATIONS[application].needs))];
   if (options.needs) return console.log(needs.join("\n"));
 
-  const suitability = readSuitability(readFileSync(pathOf("../../docs/testing/applications.md"), "utf8"));
+  const suitability = readSuitability(readFileSync(pathOf("../../docs/reference/applications.md"), "utf8"));
   const expected = trials.map(({ application, level }) => level && suitability(APPLICATIONS[application].title, level));
   for (const [kind, folder] of needs.map((need) => need.split(" "))) if (kind === "npm") installWorker(folder);
   const parent = resolve(options.dir ?? tmpdir());

@@ -1,4 +1,4 @@
-// `cargo xtask trial soak`, which describes the options and passes all of them. See docs/testing/soak.md.
+// `cargo xtask trial soak`, which describes the options and passes all of them. See tests/docs/soak.md.
 
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";

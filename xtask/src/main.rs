@@ -125,7 +125,7 @@ fn main() -> ExitCode {
         Command::Micro => instructions::time(),
         Command::Chaos(options) => chaos::command(&options),
         Command::K8s(options) => k8s::command(&options),
-        Command::Localset { .. } => Err(anyhow::anyhow!("use `cargo xtask k8s`: see docs/testing/kubernetes.md")),
+        Command::Localset { .. } => Err(anyhow::anyhow!("use `cargo xtask k8s`: see tests/docs/kubernetes.md")),
         Command::Model(options) => model::command(&options),
         Command::Sim(options) => sim::command(&options),
         Command::Plant(options) => inject::command(&options),

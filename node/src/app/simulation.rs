@@ -10,7 +10,7 @@
 //! | `worker`, `worker_keys`, `worker_link`, `frames` | A worker, as the protocol's reference specifies it |
 //! | `client`, `backend` | A polling client, and the callers of the emitters' route and of the HTTP API |
 //!
-//! `docs/testing/simulation.md` describes the faults and the limits of the model.
+//! `tests/docs/simulation.md` describes the faults and the limits of the model.
 
 mod backend;
 mod checks;

@@ -1,4 +1,4 @@
-// `cargo xtask chaos workers`: runs the trials that the options name, and reports them. See docs/testing/chaos.md.
+// `cargo xtask chaos workers`: runs the trials that the options name, and reports them. See tests/docs/chaos.md.
 
 import { fork } from "node:child_process";
 import { once } from "node:events";

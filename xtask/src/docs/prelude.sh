@@ -40,6 +40,14 @@ browser() {
   read -r -u "${TABS[0]}"
 }
 
+# Validates a unit file, if the machine has systemd. The exit code of systemd-analyze does not reflect its findings.
+verify_unit() {
+  command -v systemd-analyze > /dev/null || return 0
+  sed -i "s|/usr/local/bin/starling|$SERVER_BIN|; s|^User=.*|User=$(id -un)|" "$1"
+  systemd-analyze verify "./$1" 2> found || true
+  ! grep "$1" found
+}
+
 # The cargo commands of the pages use the binary under test, because an optimized build takes many minutes.
 cargo() {
   case "$*" in
