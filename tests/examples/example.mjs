@@ -90,6 +90,8 @@ export class Example {
       PYTHONDONTWRITEBYTECODE: "1",
       REDIS_URL: `redis://127.0.0.1:${spare.at(-1)}`,
       GUNICORN_CMD_ARGS: "--no-control-socket",
+      // Next.js would take the outermost folder with a lock file, which is `tests`, as its root.
+      NEXT_PRIVATE_OUTPUT_TRACE_ROOT: dirname(pathOf("package.json")),
       NEXT_TELEMETRY_DISABLED: "1",
       npm_config_update_notifier: "false",
     };
