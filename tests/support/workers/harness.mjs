@@ -13,6 +13,8 @@ import { until } from "../wait.mjs";
 import { useStarling } from "../../../worker/js/dist/index.js";
 
 const WAIT_MS = 20_000;
+/** A new process first loads its modules, which a busy machine delays far more than an event. */
+const START_MS = 90_000;
 const SETTINGS = `
 workers.enabled = true
 workers.history = ["chat:*"]
@@ -94,7 +96,8 @@ export async function startProcess(nodes, name, options = {}) {
   const worker = Object.assign(child, { output: "", exited: once(child, "exit") });
   for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (worker.output += text));
   defer(() => child.kill("SIGKILL") && worker.exited);
-  await eventually(() => worker.output.includes("linked"));
+  const hasStarted = () => worker.output.includes("linked") || child.exitCode !== null;
+  await until(hasStarted, START_MS, () => `the worker ${name} to link: ${worker.output}`);
   assert.equal(worker.output, `linked to ${nodes.length}\n`);
   return worker;
 }
