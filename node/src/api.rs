@@ -36,6 +36,7 @@ mod schemas;
 mod serve;
 mod sockets;
 mod tap;
+pub(crate) mod trace;
 mod users;
 pub(crate) mod workers;
 pub(crate) mod zones;

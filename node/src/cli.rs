@@ -30,6 +30,7 @@ mod status;
 mod tap;
 mod token;
 mod top;
+mod trace;
 mod workers;
 
 #[cfg(test)]
@@ -107,6 +108,8 @@ enum Command {
     Publish(publish::PublishArgs),
     /// Print a room's events as they are published.
     Tap(tap::TapArgs),
+    /// Print why clients were refused or disconnected, or follow their events.
+    Trace(trace::TraceArgs),
     /// List the rooms that have members.
     Rooms(rooms::RoomsArgs),
     /// List sockets.
@@ -343,6 +346,7 @@ pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Resul
         Command::Explain(arguments) => arguments.ask.exit_code(explain::run(&arguments)),
         Command::Publish(arguments) => arguments.ask.exit_code(publish::run(&arguments)),
         Command::Tap(arguments) => arguments.ask.exit_code(tap::run(&arguments)),
+        Command::Trace(arguments) => arguments.node.exit_code(trace::run(&arguments)),
         Command::Rooms(arguments) => arguments.ask.exit_code(rooms::run(&arguments)),
         Command::Sockets(arguments) => arguments.ask.exit_code(sockets::run(&arguments)),
         Command::Drain(arguments) => arguments.ask.exit_code(drain::run(&arguments)),

@@ -12,6 +12,7 @@
 //! | [`metrics`] | Prometheus metrics |
 //! | `runtime` | Clocks, rates, queues between threads, and memory pressure |
 //! | `logging` | The log queue, rate-limited warnings, and escaping of client text |
+//! | `trace` | The record of what has happened to connections, and its live viewers |
 //! | `formats` | Names, ids, event payloads and recovery tokens |
 //! | `files` | Reading and watching key and certificate files |
 //! | `net` | Listeners, URLs, HTTP syntax and the HTTP client |
@@ -63,6 +64,7 @@ mod runtime;
 mod server;
 mod shard;
 mod state;
+mod trace;
 mod worker;
 
 pub use crate::server::assets;

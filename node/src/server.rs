@@ -23,6 +23,7 @@ mod handover;
 mod home;
 mod own_port;
 mod raw_url;
+mod refusals;
 mod remote_addr;
 mod reserve;
 mod site;

@@ -47,6 +47,7 @@ pub(crate) mod room_users;
 pub(crate) mod socket_ref;
 pub(crate) mod stored_history;
 pub(crate) mod survey;
+pub(crate) mod trace;
 pub(crate) mod transport;
 pub(crate) mod workers;
 

@@ -30,7 +30,7 @@ use super::{
     response::{ApiResponse, ResponseBody},
     rights, rooms,
     schemas::Schemas,
-    sockets, tap, users, workers,
+    sockets, tap, trace, users, workers,
 };
 use crate::{
     config::{Role, nearest},
@@ -117,6 +117,8 @@ calls! {
     POST "/api/history/restore" "restore" Admin backup::restore: "Adds messages from a backup to a slot.";
     GET "/api/rooms/{room}/presence" "presence" Read rooms::presence: "Lists a room's presence entries.";
     GET "/api/rooms/{room}/tap" "tap" Read tap::tap: "Streams a room's events live, as one line of JSON per event.";
+    GET "/api/trace" "trace" Read trace::trace: "Lists the recent connects, refusals, upgrades, moves and closes on all nodes.";
+    GET "/api/trace/follow" "follow" Read trace::follow: "Streams what happens to connections live, as one line of JSON per entry.";
     GET "/api/cluster" "cluster" Read operations::cluster: "Reports the state of the cluster.";
     POST "/api/cluster/bootstrap" "bootstrap" Admin operations::bootstrap:
         "Makes a node that waits for its peers serve without them.";

@@ -7,6 +7,7 @@
 use futures_util::{Stream, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     access::Caller,
@@ -37,15 +38,19 @@ pub(super) struct Gap {
     offset: u64,
 }
 
+/// Counts a live stream against [`TAPS_MAX`].
+pub(super) fn permit(caller: &Caller) -> Result<OwnedSemaphorePermit, Refused> {
+    let permit = caller.state.taps.clone().try_acquire_owned();
+    permit.map_err(|_| Refused::new(Code::LimitReached, format!("the limit of {TAPS_MAX} concurrent taps is reached")))
+}
+
 /// `GET /api/rooms/{room}/tap`
 pub(super) async fn tap(
     caller: Caller,
     params: Room,
 ) -> Result<Lines<impl Stream<Item = Line> + Send + 'static>, ApiError> {
     let Room { room, namespace } = params;
-    let permit = caller.state.taps.clone().try_acquire_owned();
-    let permit = permit
-        .map_err(|_| Refused::new(Code::LimitReached, format!("the limit of {TAPS_MAX} concurrent taps is reached")))?;
+    let permit = permit(&caller)?;
     let listener = caller.emitter(&namespace)?.to(&room).listen().await?;
     // Events that cannot be represented as JSON are skipped, as in `history`.
     let lines = stream::unfold((listener, permit), async |(mut listener, permit)| {

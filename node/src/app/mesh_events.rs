@@ -25,6 +25,7 @@ use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
     api::{
+        trace,
         workers::{directory, presence_use::PresenceUse, vetting::Vetting},
         zones,
     },
@@ -149,6 +150,9 @@ impl Peers {
             }
             Ok(Request::Facts { kind: repair::KIND, said }) => repair::serve(&self.context.store, said, responder),
             Ok(Request::Facts { kind: room_users::KIND, said }) => room_users::serve(&self.context, said, responder),
+            Ok(Request::Facts { kind: trace::nodes::KIND, said }) => {
+                trace::nodes::serve(&self.context, said, responder);
+            }
             Ok(Request::Facts { kind: audit::KIND, said }) => audit::serve(&self.context, said, responder),
             Ok(Request::Facts { kind: emitted::KIND, said }) => {
                 self.context.workers.emitted().send(emitted::Input::Peer(body.slice_ref(said), responder));

@@ -40,6 +40,7 @@ mod returns;
 mod signals;
 mod slot;
 mod stragglers;
+mod summary;
 mod vitals;
 mod workers;
 

@@ -102,6 +102,15 @@ fn follow(node: &AdminArgs, mut report: ReloadReport, verb: &str) -> Result<Exit
             last_progress = now;
         }
     }
+    while report.summary.is_some_and(|summary| !summary.settled) {
+        sleep(POLL_INTERVAL);
+        // The result stands even if the node stops now.
+        let Ok(next) = admin_client::get(node, &format!("/api/reload?id={}", report.id)) else { break };
+        report = next;
+    }
+    if let Some(summary) = report.summary.filter(|_| !node.json) {
+        print_line(summary);
+    }
     if node.json {
         print_line(json!(report));
     } else if !report.output.is_empty() {

@@ -8,6 +8,8 @@
 //! Invariant: only a [`CredentialsHash`] is stored. It is keyed with the session's private id, so a reader of the store
 //! cannot test guessed passwords against it.
 
+mod sketch;
+
 use std::{collections::BTreeMap, fmt, num::NonZeroU64, time::SystemTime};
 
 use http::{HeaderMap, Request, header};
@@ -15,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
+use self::sketch::Sketch;
 use crate::{
     config::pattern::Pattern,
     metrics::Credential,
@@ -33,19 +36,50 @@ const COOKIES: usize = 2;
 /// The digests of a handshake's query, cookies and `Authorization` header, and of the cookies after its response.
 /// Allocates nothing if it has none of them.
 #[derive(Default)]
-pub(crate) struct HandshakeCredentials(Option<Box<[u64; 4]>>);
+pub(crate) struct HandshakeCredentials(Option<Box<Digests>>);
+
+#[derive(Default)]
+struct Digests {
+    parts: [u64; 4],
+    /// Of the cookies after the response.
+    sketch: Sketch,
+    /// Kept only until the client has connected.
+    sent: Option<Box<SentCookies>>,
+}
+
+struct SentCookies {
+    /// Separated by semicolons.
+    names: Vec<u8>,
+    sketch: Sketch,
+}
 
 impl HandshakeCredentials {
     pub(crate) fn of<T>(request: &Request<T>, ignored_cookies: &[Pattern]) -> HandshakeCredentials {
         let query = request.uri().query().unwrap_or_default().as_bytes().split(|byte| *byte == b'&');
-        let cookies = digest_cookies(cookies::sent(request), ignored_cookies);
-        let digests = [
-            digest_pairs(query, |name| ENGINE_PARAMETERS.contains(&name)),
+        let pairs = counted_cookies(cookies::sent(request), ignored_cookies);
+        let (cookies, sketch) = (digest(pairs.iter().copied()), Sketch::of(&pairs));
+        let names = Vec::from_iter(pairs.iter().filter(|pair| pair.contains(&b'=')).map(|pair| name(pair))).join(&b';');
+        let sent = (!names.is_empty()).then(|| Box::new(SentCookies { names, sketch }));
+        let parts = [
+            digest(counted(query, |name| ENGINE_PARAMETERS.contains(&name))),
             cookies,
             digest(request.headers().get_all(header::AUTHORIZATION).into_iter().map(|line| line.as_bytes())),
             cookies,
         ];
-        HandshakeCredentials((digests != [0; 4]).then(|| Box::new(digests)))
+        HandshakeCredentials((parts != [0; 4]).then(|| Box::new(Digests { parts, sketch, sent })))
+    }
+
+    pub(crate) fn forget_cookie_names(&mut self) {
+        self.0.iter_mut().for_each(|digests| digests.sent = None);
+    }
+
+    /// The names of the one or two cookies in which this handshake differs from the session `pid`, if that is all.
+    pub(crate) fn changed_cookies(&self, session: &CredentialsHash, pid: &str) -> Option<Vec<String>> {
+        let SentCookies { names, sketch } = self.0.as_ref()?.sent.as_deref()?;
+        let had_none = session.sent[COOKIES] == keyed(pid, COOKIES, 0) && session.next_cookies.is_none();
+        let before = session.cookie_sketch.or_else(|| had_none.then(|| masked(pid, Sketch::default())))?;
+        let names = Vec::from_iter(names.split(|byte| *byte == b';').take(sketch::NAMES_MAX));
+        Some(before.changed(masked(pid, *sketch), &names).iter().map(|it| it.escape_ascii().to_string()).collect())
     }
 
     /// Records the cookies that the client has after the response to its handshake.
@@ -57,8 +91,9 @@ impl HandshakeCredentials {
         now: SystemTime,
     ) {
         if response.contains_key(header::SET_COOKIE) {
-            let [.., next_cookies] = &mut **self.0.get_or_insert_default();
-            *next_cookies = digest_cookies(cookies::after(request, response, now).into_iter(), ignored_cookies);
+            let Digests { parts: [.., next_cookies], sketch, .. } = &mut **self.0.get_or_insert_default();
+            let pairs = counted_cookies(cookies::after(request, response, now).into_iter(), ignored_cookies);
+            (*sketch, *next_cookies) = (Sketch::of(&pairs), digest(pairs));
         }
     }
 
@@ -72,8 +107,9 @@ impl HandshakeCredentials {
             }
             Err(_) => digest([auth.as_bytes()]),
         };
-        let [query, cookies, authorization, next_cookies] = self.0.as_deref().copied().unwrap_or_default();
-        Credentials { sent: [auth, query, cookies, authorization], next_cookies }
+        let ([query, cookies, authorization, next_cookies], sketch) =
+            self.0.as_ref().map(|it| (it.parts, it.sketch)).unwrap_or_default();
+        Credentials { sent: [auth, query, cookies, authorization], next_cookies, sketch }
     }
 }
 
@@ -82,16 +118,17 @@ impl HandshakeCredentials {
 pub(crate) struct Credentials {
     sent: [u64; 4],
     next_cookies: u64,
+    sketch: Sketch,
 }
 
 impl Credentials {
     /// The form in which the record of the session `pid` holds these credentials.
     pub(crate) fn hash_for(&self, pid: &str) -> CredentialsHash {
-        let keyed = |at: usize, part: u64| digest([pid.as_bytes(), &at.to_be_bytes()[7..], &part.to_be_bytes()]);
         let changed = Some(self.next_cookies).filter(|next| *next != self.sent[COOKIES]);
         CredentialsHash {
-            sent: std::array::from_fn(|at| keyed(at, self.sent[at])),
-            next_cookies: changed.and_then(|next| NonZeroU64::new(keyed(COOKIES, next))),
+            sent: std::array::from_fn(|at| keyed(pid, at, self.sent[at])),
+            next_cookies: changed.and_then(|next| NonZeroU64::new(keyed(pid, COOKIES, next))),
+            cookie_sketch: (self.next_cookies != 0).then(|| masked(pid, self.sketch)),
         }
     }
 }
@@ -111,6 +148,9 @@ pub(crate) struct CredentialsHash {
     /// Present if the response to the handshake has changed the cookies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     next_cookies: Option<NonZeroU64>,
+    /// Present if the client has cookies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cookie_sketch: Option<Sketch>,
 }
 
 impl CredentialsHash {
@@ -121,16 +161,24 @@ impl CredentialsHash {
     }
 }
 
-fn digest_cookies<'a>(pairs: impl Iterator<Item = &'a [u8]>, ignored: &[Pattern]) -> u64 {
-    digest_pairs(pairs, |name| ignored.iter().any(|pattern| pattern.matches_shape(name)))
+fn keyed(pid: &str, at: usize, part: u64) -> u64 {
+    digest([pid.as_bytes(), &at.to_be_bytes()[7..], &part.to_be_bytes()])
 }
 
-/// The digest of `name=value` pairs. The order of different names does not matter.
-fn digest_pairs<'a>(pairs: impl Iterator<Item = &'a [u8]>, is_ignored: impl Fn(&str) -> bool) -> u64 {
+fn masked(pid: &str, sketch: Sketch) -> Sketch {
+    sketch.masked(keyed(pid, PARTS.len(), 0))
+}
+
+fn counted_cookies<'a>(pairs: impl Iterator<Item = &'a [u8]>, ignored: &[Pattern]) -> Vec<&'a [u8]> {
+    counted(pairs, |name| ignored.iter().any(|pattern| pattern.matches_shape(name)))
+}
+
+/// The `name=value` pairs that count as credentials, sorted by name.
+fn counted<'a>(pairs: impl Iterator<Item = &'a [u8]>, is_ignored: impl Fn(&str) -> bool) -> Vec<&'a [u8]> {
     let counts = |pair: &&'a [u8]| !pair.is_empty() && !str::from_utf8(name(pair)).is_ok_and(&is_ignored);
     let mut pairs: Vec<&[u8]> = pairs.map(<[u8]>::trim_ascii).filter(counts).collect();
     pairs.sort_by_key(|pair| name(pair));
-    digest(pairs)
+    pairs
 }
 
 /// The first 64 bits of the SHA-256 hash of a list, or 0 if the list is empty.

@@ -30,6 +30,7 @@ use super::{
     ClientPort, RETRY_AFTER,
     connection::{Site, serve},
     own_port::OwnListener,
+    refusals::note_limit,
     remote_addr::RemoteAddr,
     reserve::{Reserve, Verdict},
     tls::Tls,
@@ -129,7 +130,7 @@ fn handle_accepted(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, p
     let (at, acceptor) = (shard.clone(), acceptor.clone());
     let verdict = acceptor.reserve.verdict(tcp.as_raw_fd().unsigned_abs().into());
     if verdict != Verdict::Serve {
-        shard.context().metrics.rejected.of(RejectReason::Descriptors).inc();
+        note_limit(shard.context(), peer, RejectReason::Descriptors);
         acceptor.warn_exhausted("the remaining descriptors are reserved for the node", clock::now());
         if verdict == Verdict::Refuse {
             shard.spawn(async move { refuse(&acceptor, tcp, AdmissionError::Descriptors).await });
@@ -164,7 +165,7 @@ fn acquire_permit(
     match shard.context().permits.admit_socket(address, clock::now()) {
         Ok(permit) => Some((tcp, permit)),
         Err(why) => {
-            shard.context().metrics.rejected.of(why.reason()).inc();
+            note_limit(shard.context(), address, why.reason());
             let acceptor = acceptor.clone();
             shard.spawn(async move { refuse(&acceptor, tcp, why).await });
             None
@@ -188,7 +189,7 @@ async fn read_proxy_header(
         Err(proxy_protocol::ProxyError::Closed) => return None,
         Err(why) => why,
     };
-    shard.context().metrics.rejected.of(RejectReason::ProxyProtocol).inc();
+    note_limit(shard.context(), peer, RejectReason::ProxyProtocol);
     tracing::debug!(%why, "a connection was refused");
     if acceptor.tls().is_none() {
         send_refusal(acceptor, tcp, (400, &format!("{why}\n"))).await;
@@ -208,7 +209,7 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
     }
     shard.spawn(async move {
         let Some(tls) = acceptor.tls() else { return };
-        if let Some(stream) = tls_handshake(&at, &acceptor, tls, tcp).await {
+        if let Some(stream) = tls_handshake(&at, &acceptor, tls, tcp, address).await {
             serve(at.clone(), acceptor.site(), stream, RemoteAddr { address, secure: true }, Duration::ZERO).await;
         }
         drop(permit);
@@ -238,8 +239,14 @@ fn set_socket_options(tcp: &TcpStream, user_timeout: Duration) {
 }
 
 /// Performs the TLS handshake. `None` if it fails, times out or exceeds the concurrency limit.
-async fn tls_handshake(shard: &Shard, acceptor: &Acceptor, tls: &Tls, tcp: TcpStream) -> Option<TlsStream<TcpStream>> {
-    let reject = || shard.context().metrics.rejected.of(RejectReason::Tls).inc();
+async fn tls_handshake(
+    shard: &Shard,
+    acceptor: &Acceptor,
+    tls: &Tls,
+    tcp: TcpStream,
+    address: IpAddr,
+) -> Option<TlsStream<TcpStream>> {
+    let reject = || note_limit(shard.context(), address, RejectReason::Tls);
     let Ok(_permit) = acceptor.handshakes.try_acquire() else {
         reject();
         return None;

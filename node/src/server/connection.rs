@@ -14,7 +14,8 @@ use super::{
     delegation::Delegation,
     engine_io, malformed, plain,
     raw_url::Escaping,
-    remote_addr::RemoteAddr,
+    refusals::{self, Stray},
+    remote_addr::{ClientInfo, RemoteAddr},
     site,
     transport::Body,
     upstream::{Tunnel, Upstream, header_timeout},
@@ -87,7 +88,7 @@ pub(super) async fn serve(
     if let Err(error) = result {
         // Closing an idle keep-alive connection does not count as a rejection.
         if error.is_parse() || (error.is_timeout() && !served.get()) {
-            shard.context().metrics.rejected.of(RejectReason::Headers).inc();
+            refusals::note_limit(shard.context(), remote.address, RejectReason::Headers);
         }
         tracing::debug!(%error, "a client's HTTP connection ended");
     }
@@ -126,19 +127,29 @@ async fn handle_request(
             Err(page) => request = *page,
         }
     }
-    let Some(upstream) = site.upstream else {
-        return own(plain(StatusCode::NOT_FOUND, "nothing is served at this path\n"));
+    let trusted = &settings.config.server.trusted_proxies;
+    let stray = Stray::of(&request, || ClientInfo::of(remote, request.headers(), trusted).address);
+    let forwarded = match site.upstream {
+        Some(upstream) => Box::pin(upstream.forward(context, remote, request)).await,
+        None => Err((StatusCode::NOT_FOUND, "nothing is served at this path\n")),
     };
-    match Box::pin(upstream.forward(context, remote, request)).await {
+    let response = match forwarded {
         Ok((response, upgraded)) => {
             tunnel.set(upgraded);
-            Some(response.map(Either::Right))
+            response.map(Either::Right)
         }
         Err((StatusCode::BAD_GATEWAY, _)) if settings.config.launch.is_some() && !context.shutdown.is_accepting() => {
-            None
+            return None;
         }
-        Err((status, text)) => own(plain(status, text)),
+        Err((status, text)) => own(plain(status, text))?,
+    };
+    if response.status().is_server_error() {
+        context.reloads.note_failed_request();
     }
+    if let Some(stray) = stray {
+        stray.check(context, &response);
+    }
+    Some(response)
 }
 
 fn asks_to_close(headers: &HeaderMap) -> bool {

@@ -28,7 +28,7 @@ use super::{
     forwarding_headers,
     handover::{LocalSession, hand_over},
     home::{self, SessionLocation},
-    malformed, plain,
+    malformed, plain, refusals,
     remote_addr::{ClientInfo, RemoteAddr},
     transport::Body,
     websocket::{self, Invalid, is_upgrade},
@@ -100,16 +100,23 @@ pub(super) async fn handle(
                         delegation = Delegation::default();
                         continue;
                     }
-                    (Some(Outcome::Decided), _) if delegation.cors => return Ok(response),
+                    (Some(Outcome::Decided), _) if delegation.cors => {
+                        refusals::check_cors(shard.context(), &client, &request, &response);
+                        return Ok(response);
+                    }
                     (Some(Outcome::Decided) | None, _) => response,
                 }
             }
             Err(_) if delegation.other_path => return Err(Box::new(request)),
-            Err(refusal) if is_upgrade(request.headers()) => {
+            Err(refusal) => {
                 count_handshake_error(shard, refusal.code);
-                text_refusal(refusal)
+                refusals::note_invalid(shard.context(), &client, &mut request, refusal);
+                if is_upgrade(request.headers()) {
+                    text_refusal(refusal)
+                } else {
+                    PollReply::from(refusal).into_response()
+                }
             }
-            Err(refusal) => finish(shard, refusal.into()),
         };
     };
     if delegation.cors {
@@ -231,7 +238,7 @@ async fn open_polling(
 ) -> Response<Body> {
     let mut new_session = match shard.context().admit(client.address, request, clock::now()) {
         Ok(new_session) => new_session,
-        Err(why) => return refusal_response(shard, why),
+        Err(why) => return refusal_response(shard, client, why),
     };
     let (_offer, headers) = match worker_handshake::offer(shard, client, delegation, request, &mut new_session).await {
         Ok(accepted) => accepted.unzip(),
@@ -245,8 +252,8 @@ async fn open_polling(
     response
 }
 
-fn refusal_response(shard: &Rc<Shard>, why: AdmissionError) -> Response<Body> {
-    shard.context().metrics.rejected.of(why.reason()).inc();
+fn refusal_response(shard: &Rc<Shard>, client: &ClientInfo, why: AdmissionError) -> Response<Body> {
+    refusals::note_limit(shard.context(), client.address, why.reason());
     let (status, text) = why.response();
     let mut response = plain(StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE), text);
     let retry_after = if why == AdmissionError::Stopping { RETRY_ELSEWHERE } else { RETRY_AFTER };
@@ -284,7 +291,7 @@ async fn upgrade(
         },
         None => match shard.context().admit(client.address, request, clock::now()) {
             Ok(new_session) => UpgradeTarget::Local(LocalSession::New(new_session)),
-            Err(why) => return refusal_response(shard, why),
+            Err(why) => return refusal_response(shard, client, why),
         },
     };
     let mut offer = None;

@@ -18,10 +18,11 @@ use tokio::{
 use super::{delegation::Delegation, plain, remote_addr::ClientInfo, transport::Body, websocket::is_upgrade};
 use crate::{
     logging::log_limit::warn_limited,
-    metrics::WorkerHandshake,
+    metrics::{Label as _, WorkerHandshake},
     runtime::clock,
     shard::{Shard, workers::host::Host as _},
     state::admission::NewSession,
+    trace::{Actor, Cause},
     worker::{ConnId, command::Verdict, route::RouteKey},
 };
 
@@ -84,6 +85,11 @@ pub(super) async fn offer<B>(
         return Ok(None);
     }
     let count = |result| _ = shard.context().metrics.worker_handshakes.of(result).inc();
+    let refuse = |result: WorkerHandshake, by, text: String| {
+        count(result);
+        shard.context().trace.add_refusal(client.address, &Cause::new(by, result.as_str(), text));
+    };
+    let give_up = |result: WorkerHandshake| refuse(result, Actor::Node, result.description().to_owned());
     if !is_upgrade(request.headers())
         && let Some(until) = shard.context().workers.reconnects().delayed_until(client.address, clock::now())
     {
@@ -94,7 +100,7 @@ pub(super) async fn offer<B>(
     let deadline = Instant::now() + settings.config.socketio.connect_timeout;
     for _ in 0..OFFERS_MAX {
         let begun = begin(shard, || describe(client, delegation, request, is_old), route, deadline).await;
-        let (offer, verdict) = begun.inspect_err(|_| count(WorkerHandshake::NoWorker))?;
+        let (offer, verdict) = begun.inspect_err(|_| give_up(WorkerHandshake::NoWorker))?;
         match timeout_at(deadline, verdict).await {
             Ok(Ok(_)) if !delegation.still_holds(shard.context()) => return Err(undecided()),
             Ok(Ok(Verdict::Refuse { status: StatusCode::MISDIRECTED_REQUEST, .. })) if delegation.other_path => {
@@ -107,7 +113,11 @@ pub(super) async fn offer<B>(
                 return Ok(Some((offer, headers)));
             }
             Ok(Ok(Verdict::Refuse { status, headers, body })) => {
-                count(WorkerHandshake::Refused);
+                refuse(
+                    WorkerHandshake::Refused,
+                    Actor::Application,
+                    format!("it responded to the handshake with {status}"),
+                );
                 let mut response = Response::new(Full::new(Bytes::from(body)));
                 *response.status_mut() = status;
                 add_headers(&mut response, headers);
@@ -118,7 +128,7 @@ pub(super) async fn offer<B>(
             Err(_) => break,
         }
     }
-    count(WorkerHandshake::Unanswered);
+    give_up(WorkerHandshake::Unanswered);
     warn_limited!("refusing a client with 503: its worker did not reply to the handshake");
     Err(unavailable("the worker did not reply\n"))
 }
@@ -184,7 +194,7 @@ pub(super) fn add_headers(response: &mut Response<Body>, mut headers: HeaderMap)
 }
 
 /// The JSON of an `OPEN` frame.
-fn describe<B>(client: &ClientInfo, delegation: Delegation, request: &Request<B>, is_old: bool) -> Value {
+pub(super) fn describe<B>(client: &ClientInfo, delegation: Delegation, request: &Request<B>, is_old: bool) -> Value {
     // Node.js and WSGI both read the bytes of a header as Latin-1.
     let text = |value: &HeaderValue| value.as_bytes().iter().copied().map(char::from).collect::<String>();
     let headers: Vec<Value> =

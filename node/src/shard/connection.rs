@@ -11,7 +11,9 @@ pub(crate) mod input_limits;
 mod labels;
 pub(crate) mod lifecycle;
 pub(crate) mod outbox;
+mod probe;
 pub(crate) mod socket_id;
+pub(crate) mod traced;
 pub(crate) mod ws_writer;
 
 use std::{net::IpAddr, time::Instant};
@@ -39,6 +41,7 @@ use crate::{
         transport::{deflate::Window, poll_reply::PollReply},
     },
     state::admission::SessionPermit,
+    trace::{ConnectionId, Subject},
 };
 
 /// A socket: one connection's state in one namespace.
@@ -107,7 +110,19 @@ impl Connection {
     /// opened.
     pub(crate) fn mark_connected(&mut self) -> Option<Instant> {
         self.limiter.set_connected();
+        self.permit.forget_cookie_names();
         self.connecting_since.take().map(|since| *since)
+    }
+
+    /// The connection, or one of its sockets, as the trace names it.
+    pub(crate) fn subject<'a>(&self, socket: Option<&'a Socket>) -> Subject<'a> {
+        Subject {
+            connection: Some(ConnectionId::of(&self.sid)),
+            address: Some(self.address),
+            namespace: socket.map(|socket| &*socket.namespace),
+            socket: socket.map(|socket| &*socket.id),
+            user: socket.and_then(|socket| socket.identity.as_ref()?.name()),
+        }
     }
 
     /// Whether the transport is HTTP long-polling.

@@ -74,6 +74,7 @@ use crate::{
         online::{self, Online},
         recovery::RecordSchedule,
         room::Rooms,
+        trace::Tracer,
         transport::deflate::Deflater,
         workers::{continuity, driver::Driver, state::Workers},
     },
@@ -171,6 +172,7 @@ impl Gateway {
 
     /// Prepares for an input. Clients have sent `received` bytes since the last turn.
     pub(crate) fn begin_input(&mut self, received: usize) {
+        self.clients.refresh_probes(&self.env);
         self.quota.note_input(clock::now);
         self.slots.check_store(received);
     }
@@ -181,6 +183,7 @@ impl Gateway {
             self.rooms.set_log_bytes_max(behind_max(self.env.burst_bytes()));
             self.rooms.deflater().set_threshold(self.env.compression_threshold());
         }
+        self.clients.refresh_probes(&self.env);
         self.handle_timeouts(now);
         self.start_list_requests(now);
         let mut allowance = self.quota.take(now);
@@ -394,6 +397,10 @@ impl Gateway {
 
     fn members(&self) -> Members<'_> {
         Members::new(&self.clients, &self.rooms)
+    }
+
+    fn tracer(&mut self) -> Tracer<'_> {
+        Tracer::new(&self.env, &mut self.clients)
     }
 
     fn unicast(&mut self) -> Unicast<'_> {

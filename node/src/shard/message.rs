@@ -26,7 +26,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::broadcast_ack::{AckReport, BroadcastAck};
 use crate::{
-    metrics::RejectReason,
     runtime::mailbox::Weigh,
     shard::{
         commands::Command,
@@ -35,6 +34,7 @@ use crate::{
         survey::Survey,
         transport::{deflate::Window, forwarded::Forwarded, poll_reply::PollReply, tcp::Tcp},
     },
+    trace::Cause,
     worker::batch::WorkerMessage,
 };
 
@@ -68,7 +68,7 @@ pub(crate) enum HttpMessage {
     /// More of a slow POST body has arrived.
     PostProgress { sid: Sid },
     /// The body of the POST never arrived or was too large.
-    PostAborted { sid: Sid, why: Option<RejectReason> },
+    PostAborted { sid: Sid, why: Option<Cause> },
     /// Checks whether the session exists on this shard.
     Find { sid: Sid, reply: oneshot::Sender<bool> },
     /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.

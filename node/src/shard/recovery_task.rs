@@ -70,6 +70,7 @@ async fn prepare(shard: &Shard, claimant: &Claimant, target: &impl Target) -> Re
     let (records, record) = in_time(Records::find(shard, claimant, target)).await??;
     let proof = in_time(check(claimant, &record, target)).await?.map_err(|credential| {
         shard.context().metrics.recovery_mismatches.of(credential).inc();
+        records.note_request(&record, Some(credential));
         warn_limited!(
             credential = credential.as_str(),
             "refusing to recover a session: a credential of the client differs from that of the session"

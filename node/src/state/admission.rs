@@ -211,6 +211,10 @@ impl SessionPermit {
         &self.credentials
     }
 
+    pub(crate) fn forget_cookie_names(&mut self) {
+        self.credentials.forget_cookie_names();
+    }
+
     /// Records the headers of the response to the session's first request, which may set cookies.
     pub(crate) fn note_response<T>(&mut self, request: &Request<T>, response: &HeaderMap) {
         let now = UNIX_EPOCH + Duration::from_micros(clock::wall_us());

@@ -32,6 +32,7 @@ use crate::{
     formats::{names::Names, sid_keys::SidKeys},
     metrics::Metrics,
     runtime::pressure::{Level, Pressure},
+    trace::Trace,
     worker::registry::Registry,
 };
 
@@ -66,6 +67,7 @@ pub(crate) struct NodeState {
     // Monitoring.
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) health: Arc<Health>,
+    pub(crate) trace: Arc<Trace>,
     pub(crate) threads: Threads,
 }
 

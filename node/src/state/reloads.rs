@@ -5,9 +5,13 @@
 use std::{
     collections::VecDeque,
     ffi::OsString,
+    fmt,
     net::SocketAddr,
     path::PathBuf,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -65,6 +69,43 @@ pub(crate) struct ReloadReport {
     pub(crate) progress: String,
     /// What the operator should know about a new process that was accepted.
     pub(crate) warning: Option<String>,
+    /// What the reload has done to the clients. Null while it is running.
+    pub(crate) summary: Option<DeploySummary>,
+}
+
+/// What has happened on this node since a deploy began.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DeploySummary {
+    /// Whether the figures are final. Until then, the node waits for clients to return.
+    pub(crate) settled: bool,
+    /// The connected sockets at the start.
+    pub(crate) clients_before: u64,
+    /// The connected sockets at the end.
+    pub(crate) clients_after: u64,
+    /// The moves of connections to another process.
+    pub(crate) resumed: u64,
+    /// The sessions that were recovered.
+    pub(crate) recovered: u64,
+    /// The sessions that were requested, but not recovered.
+    pub(crate) not_recovered: u64,
+    /// The attempts to connect that were refused.
+    pub(crate) refused: u64,
+    /// The HTTP requests that received a status of 500 or above.
+    pub(crate) failed_requests: u64,
+}
+
+impl fmt::Display for DeploySummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "clients: {} before, {} after; ", self.clients_before, self.clients_after)?;
+        if self.resumed > 0 {
+            write!(f, "{} resumed, ", self.resumed)?;
+        }
+        write!(f, "{} recovered, ", self.recovered)?;
+        if self.not_recovered > 0 {
+            write!(f, "{} not recovered, ", self.not_recovered)?;
+        }
+        write!(f, "{} refused; failed requests: {}", self.refused, self.failed_requests)
+    }
 }
 
 /// What a supervisor sends to the deploy commands of its machine.
@@ -106,9 +147,28 @@ pub(crate) struct Reloads {
     recent: watch::Sender<VecDeque<(ReloadOptions, ReloadReport)>>,
     /// The updates that no reload has used yet, with their tickets.
     offers: Mutex<VecDeque<(u64, Update)>>,
+    failed_requests: AtomicU64,
 }
 
 impl Reloads {
+    pub(crate) fn note_failed_request(&self) {
+        self.failed_requests.fetch_add(1, Relaxed);
+    }
+
+    /// The requests for the application that have received a server error since the node started.
+    pub(crate) fn failed_requests(&self) -> u64 {
+        self.failed_requests.load(Relaxed)
+    }
+
+    /// Sets the final summary of the reload that ended last.
+    pub(crate) fn settle(&self, summary: DeploySummary) {
+        self.recent.send_modify(|reloads| {
+            if let Some((_, report)) = reloads.iter_mut().rfind(|(_, report)| !report.running) {
+                report.summary = Some(summary);
+            }
+        });
+    }
+
     /// Keeps an update for the reload that presents its ticket.
     pub(crate) fn offer(&self, ticket: u64, update: Update) {
         let mut offers = self.offers();

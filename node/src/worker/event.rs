@@ -33,6 +33,7 @@ pub(crate) enum Event<'a> {
     Drained(ConnId),
     Interest { added: &'a [u32], removed: &'a [u32] },
     Cause(ConnId, &'a str),
+    ConnectionError(&'a Value),
     Error(&'a str),
     Restore(ConnId, &'a Restore<'a>),
     Release { conn: ConnId, timeout: Duration, optional: bool },
@@ -100,6 +101,7 @@ impl Event<'_> {
             Event::Drained(conn) => frame.kind(30).u64(conn.0),
             Event::Cause(conn, cause) => frame.kind(31).u64(conn.0).str(cause),
             Event::Interest { added, removed } => frame.kind(32).numbers(added).numbers(removed),
+            Event::ConnectionError(json) => frame.kind(40).json(json),
             Event::Ping => frame.kind(17),
             Event::Error(message) => frame.kind(18).str(message),
             Event::Restore(conn, Restore { namespace, socket, claim, rooms, state, connect }) => frame

@@ -344,6 +344,10 @@ impl Link {
         self.end.get().is_some()
     }
 
+    pub(crate) fn end_message(&self) -> Option<&str> {
+        self.end.get().map(|(_, message)| &**message)
+    }
+
     /// Completes with the reason and the message when the link has ended. Cancel safe.
     pub(crate) async fn ended(&self) -> (WorkerLinkEnd, &str) {
         self.ended.cancelled().await;

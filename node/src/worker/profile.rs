@@ -35,6 +35,8 @@ pub(crate) struct Profile {
     presence: bool,
     /// It runs under `starling run`, and passes handshakes through the application's HTTP server.
     replays: bool,
+    /// It has a listener for `connection_error`.
+    connection_errors: bool,
     peer_token: Option<PeerToken>,
 }
 
@@ -65,6 +67,10 @@ impl fmt::Debug for PeerToken {
 }
 
 impl Profile {
+    pub(crate) fn wants_connection_errors(&self) -> bool {
+        self.connection_errors
+    }
+
     pub(crate) fn replays(&self) -> bool {
         self.replays
     }

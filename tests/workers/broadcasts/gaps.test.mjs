@@ -33,7 +33,7 @@ describe("a node that its peers have given up for a while", () => {
 
     const thaw = harness.freeze(nodes[2]);
     for (const node of nodes.slice(0, 2))
-      await eventually(async () => (await node.metric("starling_mesh_links", { state: "up" })) === 1);
+      await eventually(async () => (await node.metric("starling_cluster_members", { state: "down" })) === 1);
     for (const n of range(2 * KEPT)) {
       io.to("chat:1").emit("n", n);
       await Promise.all(targets.slice(n < 3 ? 0 : 1).map((target) => publish(target, "n", n)));

@@ -55,6 +55,7 @@ export class Profiler {
       replays: this.#hosting?.server && true,
       peer_token: this.#httpPort ? undefined : this.#hosting?.router.token,
       presence: this.#presence,
+      connection_errors: this.#engine.listenerCount("connection_error") > 0 || undefined,
     };
   }
 

@@ -290,6 +290,7 @@ export class Worker implements Starling {
       connectionFrame: (link, frame) => this.#route(link, frame),
       evict: (link, eviction) => this.#endings.evict(link, eviction),
       keyFrame: (link, frame) => this.#keys.receive(link, frame),
+      connectionError: (error) => this.#engine.reportRefusal(error),
       status: (link, frame) => this.#statuses.receive(link, frame),
       relayed: (sender, bytes) => this.#scopes.create().runInAsyncScope(() => this.#peers.receive(sender, bytes)),
       workersChanged: () => {

@@ -5,11 +5,12 @@ use super::{File, Finding, imports};
 const ROOT: &str = "node/src/";
 
 /// The layers, lowest first. `node/src/lib.rs` describes them.
-const LAYERS: [&str; 20] = [
+const LAYERS: [&str; 21] = [
     "platform",
     "metrics",
     "runtime",
     "logging",
+    "trace",
     "formats",
     "files",
     "net",

@@ -27,6 +27,7 @@ use crate::{
     },
     shard::{context::Context, handler::Node},
     state::shutdown::Urgency,
+    trace::{Kind, Note},
     worker::{batch::WorkerMessage, command::Hello, event::Event, link::Link},
 };
 
@@ -74,6 +75,7 @@ fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Resul
     context.send_to_shards(|| WorkerMessage::Linked(link.clone()));
     Vetting(context).review();
     context.metrics.workers.inc();
+    note_change(context, &link, "has linked");
     Ok(link)
 }
 
@@ -115,6 +117,14 @@ fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
     context.send_to_shards(|| WorkerMessage::Unlinked(link.id()));
     Vetting(context).review();
     context.metrics.workers.dec();
+    note_change(context, link, if link.is_stopping() { "has stopped" } else { "has lost its link" });
+}
+
+/// Records a change of the workers, unless the supervisor records it as part of a deploy.
+fn note_change(context: &Context, link: &Link, change: &str) {
+    if link.is_serving() && !context.reloads.report(None).is_some_and(|reload| reload.running) {
+        context.trace.add(Note::general(Kind::Deploy, &format!("the worker {} {change}", link.hello().name)));
+    }
 }
 
 /// Reports why a link has ended, and closes its connection.

@@ -18,6 +18,7 @@ use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
     runtime::time::{sleep, timeout},
     shard::context::Context,
+    trace::{Kind, Note},
     worker::{
         ProtocolError,
         command::Hello,
@@ -161,7 +162,7 @@ impl Reader {
                 since_yield = 0;
                 yield_now().await;
             }
-            match self.read(context, input, |silent| link.set_silent(silent)).await {
+            match self.read(context, input, |silent| note_silence(context, link, silent)).await {
                 Ok(bytes) => since_yield += bytes,
                 Err(end) => return end,
             }
@@ -207,6 +208,18 @@ impl Reader {
             Err(_) => Err((WorkerLinkEnd::Timeout, format!("the worker sent nothing for {limit:?} (workers.timeout)"))),
         }
     }
+}
+
+fn note_silence(context: &Context, link: &Link, silent: bool) {
+    if silent != link.is_silent() {
+        let what = if silent {
+            "has stopped replying: its event loop is blocked, or it is unreachable"
+        } else {
+            "replies again"
+        };
+        context.trace.add(Note::general(Kind::Stall, &format!("the worker {} {what}", link.hello().name)));
+    }
+    link.set_silent(silent);
 }
 
 #[derive(Default)]

@@ -10,8 +10,11 @@ use anyhow::Context as _;
 use tracing_subscriber::{
     EnvFilter,
     field::RecordFields,
+    filter::filter_fn,
     fmt::format::{DefaultFields, FormatFields, Writer},
+    layer::SubscriberExt as _,
     reload::Handle,
+    util::SubscriberInitExt as _,
 };
 
 use self::targets::with_current_paths;
@@ -43,18 +46,24 @@ pub(in crate::app) fn log(log: &Log) -> anyhow::Result<(SetFilter, FlushGuard)> 
         LogFormat::Json => {
             let builder = builder.json().with_filter_reloading();
             let handle = builder.reload_handle();
-            (builder.try_init(), filter_setter(handle))
+            (builder.finish().with(filter_fn(has_no_raw_data)).try_init(), filter_setter(handle))
         }
         LogFormat::Text => {
             let builder =
                 builder.with_ansi(std::io::stderr().is_terminal()).fmt_fields(EscapedFields).with_filter_reloading();
             let handle = builder.reload_handle();
-            (builder.try_init(), filter_setter(handle))
+            (builder.finish().with(filter_fn(has_no_raw_data)).try_init(), filter_setter(handle))
         }
     };
     started.map_err(|error| anyhow::anyhow!("logging could not be set up: {error}"))?;
     thread::Builder::new().name("log".to_owned()).spawn(|| log_queue::STDERR.write_forever(std::io::stderr()))?;
     Ok((set_filter, FlushGuard))
+}
+
+/// At the level `trace`, these libraries print clients' messages, TLS secrets and stored keys.
+fn has_no_raw_data(line: &tracing::Metadata<'_>) -> bool {
+    let libraries = ["tungstenite", "tokio_tungstenite", "rustls", "sled"];
+    *line.level() != tracing::Level::TRACE || !libraries.iter().any(|name| line.target().starts_with(name))
 }
 
 fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {

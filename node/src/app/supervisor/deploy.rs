@@ -16,11 +16,16 @@ use super::{
     replacement::{Failure, Replacement, STOPPING},
     slot::Slot,
     stragglers::Stragglers,
+    summary::Count,
+    workers::until,
 };
-use crate::state::{
-    NodeState,
-    reloads::{ReloadOptions, Strategy},
-    shutdown::Urgency,
+use crate::{
+    state::{
+        NodeState,
+        reloads::{ReloadOptions, Strategy},
+        shutdown::Urgency,
+    },
+    trace::{Kind, Note},
 };
 
 /// A request to replace a slot's process.
@@ -69,8 +74,11 @@ pub(super) async fn serve(node: &NodeState, environment: &Environment, slots: &[
         let before = environment.update(update);
         let directory = environment.folders().running;
         node.reloads.update(|report| report.directory = directory.display().to_string());
-        let failure = replace_all(node, options, slots).await.err();
         let command = if options.strategy == Strategy::Restart { "restart" } else { "reload" };
+        node.trace.add(Note::general(Kind::Deploy, &format!("a {command} has begun")));
+        let count = Count::begin(node);
+        let failure = replace_all(node, options, slots).await.err();
+        let result = if failure.is_some() { "has failed" } else { "is complete" };
         match &failure {
             Some(failure) => tracing::error!(reason = failure.reason, "the {command} failed"),
             None => tracing::info!(directory = %directory.display(), "the {command} is complete"),
@@ -79,11 +87,18 @@ pub(super) async fn serve(node: &NodeState, environment: &Environment, slots: &[
             environment.restore(before);
         }
         node.reloads.update(|report| {
-            (report.running, report.progress) = (false, String::new());
+            (report.running, report.progress, report.summary) = (false, String::new(), Some(count.summary(false)));
             if let Some(Failure { reason, output }) = failure {
                 (report.error, report.output) = (Some(reason), output);
             }
         });
+        tokio::select! {
+            () = count.settled() => {}
+            () = until(|| node.reloads.report(None).is_some_and(|next| next.running)) => {}
+        }
+        let summary = count.summary(true);
+        node.reloads.settle(summary);
+        node.trace.add(Note::general(Kind::Deploy, &format!("the {command} {result}; {summary}")));
     }
 }
 

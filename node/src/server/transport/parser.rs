@@ -41,8 +41,8 @@ pub(super) enum ParseError {
     Closed { clean: bool },
     /// The client violated the protocol. Holds the close code (RFC 6455, 7.4.1).
     Violation(u16),
-    /// A message exceeds the size limit.
-    TooLarge,
+    /// A message exceeds the size limit. Holds its size, if a frame has declared that.
+    TooLarge(Option<u64>),
 }
 
 impl From<tungstenite::Error> for ParseError {
@@ -51,7 +51,10 @@ impl From<tungstenite::Error> for ParseError {
             tungstenite::Error::ConnectionClosed | tungstenite::Error::AlreadyClosed => {
                 ParseError::Closed { clean: true }
             }
-            tungstenite::Error::Capacity(_) => ParseError::TooLarge,
+            tungstenite::Error::Capacity(tungstenite::error::CapacityError::MessageTooLong { size, .. }) => {
+                ParseError::TooLarge(Some(size as u64))
+            }
+            tungstenite::Error::Capacity(_) => ParseError::TooLarge(None),
             tungstenite::Error::Protocol(ProtocolError::ResetWithoutClosingHandshake)
             | tungstenite::Error::Io(_)
             | tungstenite::Error::WriteBufferFull(_)
@@ -69,7 +72,7 @@ impl From<tungstenite::Error> for ParseError {
 impl From<InflateError> for ParseError {
     fn from(error: InflateError) -> ParseError {
         match error {
-            InflateError::TooLarge => ParseError::TooLarge,
+            InflateError::TooLarge => ParseError::TooLarge(None),
             InflateError::Corrupt => {
                 warn_limited!("closing a WebSocket whose client sent a compressed message that is not valid DEFLATE");
                 ParseError::Violation(1007)

@@ -24,8 +24,10 @@ use crate::{
         Shard,
         context::Context,
         message::{HttpMessage, Message},
+        trace::causes,
         transport::poll_reply::PollReply,
     },
+    trace::Cause,
 };
 
 /// The initial time allowance for a request body. Every `RATE_MIN` bytes received add one second.
@@ -54,7 +56,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl BodySou
     let body = match read_body(body, max, context, on_progress).await {
         Ok(body) => body,
         Err(error) => {
-            open.why = error.reason(context);
+            open.why = error.cause(context);
             return error.into_reply(context);
         }
     };
@@ -110,13 +112,16 @@ struct OpenPost<'a> {
     at: u8,
     sid: Sid,
     finished: bool,
-    why: Option<RejectReason>,
+    why: Option<Cause>,
 }
 
 impl Drop for OpenPost<'_> {
     fn drop(&mut self) {
         if !self.finished {
-            self.shard.send_to_shard(self.at, Message::Http(HttpMessage::PostAborted { sid: self.sid, why: self.why }));
+            self.shard.send_to_shard(
+                self.at,
+                Message::Http(HttpMessage::PostAborted { sid: self.sid, why: self.why.take() }),
+            );
         }
     }
 }
@@ -144,8 +149,11 @@ impl BodySource for Incoming {
 
 pub(crate) enum BodyError {
     Broken,
-    /// The body exceeds this limit in bytes.
-    TooLarge(usize),
+    /// The body exceeds the limit `max`. Its size is known if the request declares it.
+    TooLarge {
+        size: Option<u64>,
+        max: usize,
+    },
     TimedOut,
     /// The body is large and the node is under memory pressure.
     Memory,
@@ -155,10 +163,19 @@ impl BodyError {
     fn reason(&self, context: &Context) -> Option<RejectReason> {
         match self {
             BodyError::Broken => None,
-            BodyError::TooLarge(max) => Some(size_limit_reason(*max, context)),
+            BodyError::TooLarge { max, .. } => Some(size_limit_reason(*max, context)),
             BodyError::TimedOut => Some(RejectReason::Body),
             BodyError::Memory => Some(RejectReason::Memory),
         }
+    }
+
+    fn cause(&self, context: &Context) -> Option<Cause> {
+        let reason = self.reason(context)?;
+        Some(if let BodyError::TooLarge { size, max } = *self {
+            causes::too_large(reason, size, max)
+        } else {
+            reason.into()
+        })
     }
 
     /// Counts the rejection and builds the reply for the client.
@@ -168,7 +185,7 @@ impl BodyError {
         }
         match self {
             BodyError::Broken => Refusal::EMPTY.into(),
-            BodyError::TooLarge(_) => Refusal::TOO_LARGE.into(),
+            BodyError::TooLarge { .. } => Refusal::TOO_LARGE.into(),
             BodyError::TimedOut => PollReply::timed_out(),
             BodyError::Memory => PollReply::busy("this node is short of memory\n"),
         }
@@ -191,7 +208,7 @@ impl<S: BodySource> LimitedBody<S> {
     /// The body's declared size exceeds `max`.
     pub(crate) fn new(source: S, max: usize, idle_timeout: Duration) -> Result<LimitedBody<S>, BodyError> {
         if source.min_size() > max as u64 {
-            return Err(BodyError::TooLarge(max));
+            return Err(BodyError::TooLarge { size: Some(source.min_size()), max });
         }
         Ok(LimitedBody { source, max, idle_timeout, start: Instant::from_std(clock::now()), received: 0 })
     }
@@ -202,7 +219,7 @@ impl<S: BodySource> LimitedBody<S> {
         let by = (self.start + earned).min(Instant::from_std(clock::now()) + self.idle_timeout);
         let chunk = timeout_at(by, self.source.next()).await.map_err(|_| BodyError::TimedOut)??;
         self.received += chunk.as_ref().map_or(0, Bytes::len);
-        if self.received > self.max { Err(BodyError::TooLarge(self.max)) } else { Ok(chunk) }
+        if self.received > self.max { Err(BodyError::TooLarge { size: None, max: self.max }) } else { Ok(chunk) }
     }
 }
 

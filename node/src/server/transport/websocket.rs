@@ -30,7 +30,8 @@ use crate::{
     formats::conn_key::ConnKey,
     metrics::{Direction, RejectReason},
     runtime::clock,
-    shard::{Shard, connection::ws_writer::WireHandle},
+    shard::{Shard, connection::ws_writer::WireHandle, trace::causes},
+    trace::Cause,
 };
 
 /// How long a client has to close its side after the node has closed its own. Closing the socket at once, with input
@@ -234,8 +235,9 @@ impl Reader {
                 }
                 Err(ParseError::Closed { clean }) => return ControlFlow::Break(Some((clean, None))),
                 Err(ParseError::Violation(code)) => return ControlFlow::Break(Some((false, Some(code)))),
-                Err(ParseError::TooLarge) => {
-                    return reject(shard, *key, size_limit_reason(max, shard.context()), 1009);
+                Err(ParseError::TooLarge(size)) => {
+                    let why = size_limit_reason(max, shard.context());
+                    return reject_for(shard, *key, why, causes::too_large(why, size, max), 1009);
                 }
             }
         }
@@ -253,8 +255,17 @@ fn contain_panic<T>(read: impl FnOnce() -> ReadFlow<T>) -> ReadFlow<T> {
 
 /// Counts the rejection and closes the connection with `code`.
 fn reject(shard: &Shard, key: ConnKey, why: RejectReason, code: u16) -> ReadFlow {
+    reject_for(shard, key, why, why.into(), code)
+}
+
+fn reject_for(shard: &Shard, key: ConnKey, why: RejectReason, cause: Cause, code: u16) -> ReadFlow {
     shard.context().metrics.rejected.of(why).inc();
-    shard.with(|gateway| gateway.explain_close(key, why));
+    shard.with(|gateway| {
+        // A session that still polls only loses its upgrade.
+        if gateway.clients().get(key).is_some_and(|connection| !connection.polls()) {
+            gateway.explain_close(key, cause);
+        }
+    });
     ControlFlow::Break(Some((false, Some(code))))
 }
 

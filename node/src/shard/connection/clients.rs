@@ -17,18 +17,21 @@ use smallvec::SmallVec;
 use self::index::Index;
 use super::{
     Connection, Socket,
+    traced::{Requested, Traced},
     ws_writer::{Next, WireHandle},
 };
 use crate::{
     auth::identity::Identity,
     formats::conn_key::ConnKey,
     policy::credentials::Credentials,
+    runtime::clock,
     shard::{
         counters::Tally,
         env::Env,
         recovery::{Phase, RecoveryAttempt, Session},
         socket_ref::SocketRef,
     },
+    trace::Cause,
 };
 
 mod index;
@@ -47,6 +50,7 @@ pub(crate) struct Clients {
     dirty: Vec<ConnKey>,
     /// Connections to close in this turn.
     broken: Vec<(ConnKey, CloseReason)>,
+    traced: Traced,
 }
 
 /// Adding, removing and finding connections.
@@ -64,6 +68,7 @@ impl Clients {
         self.get(key)?;
         let (_, connection) = self.connections.try_remove(key.index as usize)?;
         self.by_sid.remove(&connection.sid, key.index);
+        self.traced.remove(key);
         Some(*connection)
     }
 
@@ -222,6 +227,46 @@ impl Clients {
     #[cfg(test)]
     pub(crate) fn socket_count(&self) -> usize {
         self.by_socket_id.len()
+    }
+}
+
+/// What the trace keeps for connections.
+impl Clients {
+    pub(crate) fn traced(&self) -> &Traced {
+        &self.traced
+    }
+
+    /// Records why a connection is about to be closed.
+    pub(crate) fn explain(&mut self, key: ConnKey, cause: Cause) {
+        if self.get(key).is_some() {
+            self.traced.explain(key, cause);
+        }
+    }
+
+    pub(crate) fn note_request(&mut self, key: ConnKey, request: Requested) {
+        if self.get(key).is_some() {
+            self.traced.note_request(key, request);
+        }
+    }
+
+    pub(crate) fn take_request(&mut self, socket: &SocketRef) -> Option<Requested> {
+        self.traced.take_request(socket.key, &socket.namespace)
+    }
+
+    /// Applies the live traces to a connection that has a new socket, user or WebSocket.
+    pub(crate) fn review_probe(&mut self, key: ConnKey) {
+        if let Some((_, connection)) = self.connections.get_mut(key.index as usize).filter(|it| it.0 == key.serial) {
+            self.traced.review(key, connection);
+        }
+    }
+
+    /// Applies the live traces to all connections, if one has started or ended.
+    pub(crate) fn refresh_probes(&mut self, env: &Env) {
+        if self.traced.refresh(env.context.trace.viewers(), clock::now) {
+            for (index, (serial, connection)) in &mut self.connections {
+                self.traced.review(key(index, *serial), connection);
+            }
+        }
     }
 }
 

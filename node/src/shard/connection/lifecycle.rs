@@ -15,12 +15,13 @@ use smallvec::SmallVec;
 
 use super::{Connection, client_limiter::ClientLimiter, ws_writer::Wire};
 use crate::{
-    metrics::{RejectReason, UpgradeResult},
+    metrics::{Label as _, RejectReason, UpgradeResult},
     shard::{
         context::low_generation, counters::Tally, env::Env, handler::Layer, room::Rooms,
         transport::poll_reply::PollReply,
     },
     state::admission::NewSession,
+    trace::{Actor, Cause, Kind, Note},
 };
 
 /// Creates a connection. An Engine.IO 3 client implies a CONNECT by its handshake; that packet is returned too.
@@ -82,17 +83,26 @@ pub(crate) fn open(
 }
 
 /// Responds to the open poll. If its client has disconnected, the packets are lost, and so the session is closed.
-pub(crate) fn complete_poll(connection: &mut Connection, body: ByteString, env: &Env, tally: &mut Tally, now: Instant) {
+/// Returns whether the poll has taken the response.
+pub(crate) fn complete_poll(
+    connection: &mut Connection,
+    body: ByteString,
+    env: &Env,
+    tally: &mut Tally,
+    now: Instant,
+) -> bool {
     if let Some(deadline) = connection.session.last_post_deadline() {
         env.context.workers.reconnects().delay(connection.address, deadline);
     }
-    let Some(poll) = connection.polling.as_mut().and_then(|polling| polling.poll.take()) else { return };
+    let Some(poll) = connection.polling.as_mut().and_then(|polling| polling.poll.take()) else { return false };
     let bytes = body.len() as u64;
-    match poll.send(PollReply::packets(body)) {
+    let sent = poll.send(PollReply::packets(body));
+    match &sent {
         Ok(()) => tally.bytes_sent += bytes,
         Err(lost) if lost.has_data() => connection.session.close(CloseReason::TransportError, now),
         Err(_) => {}
     }
+    sent.is_ok()
 }
 
 /// Makes the candidate WebSocket the connection's transport.
@@ -105,7 +115,17 @@ pub(crate) fn upgrade(connection: &mut Connection, env: &Env) {
     let metrics = &env.context.metrics;
     metrics.connections.of(Transport::Polling.into()).dec();
     metrics.connections.of(Transport::WebSocket.into()).inc();
-    metrics.upgrades.of(UpgradeResult::Upgraded).inc();
+    note_upgrade(connection, UpgradeResult::Upgraded, env);
+}
+
+fn note_upgrade(connection: &Connection, result: UpgradeResult, env: &Env) {
+    env.context.metrics.upgrades.of(result).inc();
+    let (trace, subject) = (&env.context.trace, connection.subject(connection.sockets.first()));
+    if result == UpgradeResult::Upgraded {
+        return trace.add(Note::new(Kind::Upgrade, subject, "to WebSocket"));
+    }
+    let text = format!("{} The client stays on polling.", result.description());
+    trace.add(Note::caused(Kind::Upgrade, subject, &Cause::new(Actor::Network, result.as_str(), text)));
 }
 
 /// Closes the connection's WebSocket from the server's side.
@@ -126,7 +146,7 @@ pub(crate) fn close_websocket(
     if connection.polls() {
         let late = connection.polling.as_ref().and_then(|polling| polling.upgrade_by).is_some_and(|by| by <= now);
         let result = if late { UpgradeResult::TimedOut } else { UpgradeResult::Abandoned };
-        env.context.metrics.upgrades.of(result).inc();
+        note_upgrade(connection, result, env);
     }
 }
 
@@ -142,7 +162,7 @@ pub(crate) fn lose_websocket(
     let Some(wire) = connection.wire.take() else { return false };
     wire.end(rooms, tally);
     if connection.polls() {
-        env.context.metrics.upgrades.of(UpgradeResult::Abandoned).inc();
+        note_upgrade(connection, UpgradeResult::Abandoned, env);
     }
     connection.session.handle_websocket_closed(clean, now);
     true

@@ -8,7 +8,7 @@
 //!   reader, which holds the same `WireHandle`.
 
 use std::{
-    cell::{Cell, OnceCell},
+    cell::{Cell, OnceCell, RefCell},
     fmt,
     hint::black_box,
     rc::Rc,
@@ -17,7 +17,10 @@ use std::{
 use bytes::Bytes;
 use protocol::engine::{frame, session::CloseReason};
 
-use super::outbox::{Outbox, Progress};
+use super::{
+    outbox::{Outbox, Progress},
+    probe::Probe,
+};
 use crate::shard::{
     counters::Tally,
     room::{Rooms, StreamId},
@@ -45,6 +48,8 @@ pub(crate) struct WireHandle {
     paused: Cell<bool>,
     /// Wakes the reader when the pause ends or the `Wire` is dropped.
     reader: OnceCell<ReaderWaker>,
+    /// Present while a live trace follows the connection.
+    probe: RefCell<Option<Rc<Probe>>>,
 }
 
 impl fmt::Debug for WireHandle {
@@ -132,6 +137,7 @@ impl Wire {
             lags: Cell::new(false),
             paused: Cell::new(false),
             reader: OnceCell::new(),
+            probe: RefCell::default(),
         });
         Wire { handle, outbox: Outbox::default() }
     }
@@ -157,6 +163,46 @@ impl Wire {
     /// Whether the wire has a backlog that the kernel has not accepted.
     pub(crate) fn lags(&self) -> bool {
         self.handle.lags()
+    }
+
+    pub(super) fn set_probe(&mut self, probe: Option<&Rc<Probe>>) {
+        if self.handle.probe.replace(probe.cloned()).is_none() {
+            probe.inspect(|probe| probe.start_after(self.backlog_bytes()));
+        }
+    }
+
+    /// Passes the connection's own frames and then `frames` to the probe, just before the outbox takes both.
+    #[inline(always)]
+    fn show_offer(&mut self, frames: &[u8]) {
+        if let Some(probe) = &*self.handle.probe.borrow() {
+            probe.note_offered(self.outbox.own());
+            probe.note_offered(frames);
+        }
+    }
+
+    #[inline(always)]
+    fn count_sent(&mut self, tally: &mut Tally) {
+        let sent = self.outbox.take_sent();
+        tally.bytes_sent += sent;
+        self.handle.probe.borrow().as_ref().inspect(|probe| probe.note_written(sent));
+    }
+
+    /// Moves the connection's own frames to the end of the backlog, if there is one.
+    fn queue_own(&mut self) {
+        if self.outbox.is_lagging() {
+            self.show_offer(&[]);
+            self.outbox.flush(&self.handle.tcp);
+        }
+    }
+
+    /// As [`Outbox::discard_backlog`].
+    fn discard_backlog(&mut self, rooms: &mut Rooms) -> bool {
+        self.queue_own();
+        let (lagged, is_whole) = (self.outbox.is_lagging(), self.outbox.discard_backlog(&self.handle.tcp, rooms));
+        if lagged && let Some(probe) = &*self.handle.probe.borrow() {
+            probe.note_cut(self.outbox.own().len());
+        }
+        is_whole
     }
 
     /// Prefetches the fields that a write reads into the CPU cache.
@@ -201,6 +247,7 @@ impl Wire {
 
     /// Writes the connection's own frames.
     pub(crate) fn flush(&mut self, queue_bytes: usize, tally: &mut Tally) -> Next {
+        self.show_offer(&[]);
         let progress = self.outbox.flush(&self.handle.tcp);
         self.finish_write(progress, queue_bytes, tally)
     }
@@ -208,6 +255,7 @@ impl Wire {
     /// Writes frames shared with other connections, after the connection's own.
     pub(crate) fn write_shared(&mut self, frames: &Bytes, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.writes += u64::from(!self.lags());
+        self.show_offer(frames);
         let progress = self.outbox.write_shared(&self.handle.tcp, frames);
         self.finish_write(progress, queue_bytes, tally)
     }
@@ -224,6 +272,7 @@ impl Wire {
         tally: &mut Tally,
     ) -> (Next, bool) {
         tally.writes += u64::from(!self.lags());
+        self.show_offer(turn);
         let (progress, cursor) = self.outbox.write_turn(&self.handle.tcp, stream, start, turn);
         (self.finish_write(progress, queue_bytes, tally), cursor)
     }
@@ -231,6 +280,7 @@ impl Wire {
     /// Writes as much of the backlog as the kernel accepts.
     pub(crate) fn catch_up(&mut self, rooms: &mut Rooms, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.writes += 1;
+        self.queue_own();
         let progress = self.outbox.catch_up(&self.handle.tcp, rooms);
         self.finish_write(progress, queue_bytes, tally)
     }
@@ -254,7 +304,7 @@ impl Wire {
         tally: &mut Tally,
     ) {
         let reads = !matches!(reason, Some(CloseReason::SlowConsumer | CloseReason::PingTimeout));
-        if reads || self.outbox.discard_backlog(&self.handle.tcp, rooms) {
+        if reads || self.discard_backlog(rooms) {
             self.put_close(code, reason);
         }
         self.end(rooms, tally);
@@ -262,15 +312,17 @@ impl Wire {
 
     /// Ends the wire: writes what the kernel accepts now, discards the rest, and shuts down the write side.
     pub(crate) fn end(mut self, rooms: &mut Rooms, tally: &mut Tally) {
+        self.show_offer(&[]);
         self.outbox.finish(&self.handle.tcp, rooms);
-        tally.bytes_sent += self.outbox.take_sent();
+        self.count_sent(tally);
+        self.handle.probe.take().inspect(|probe| probe.note_cut(0));
         tally.lagging -= i64::from(self.handle.lags.take());
         self.handle.tcp.shut_down_write();
     }
 
     #[inline]
     fn finish_write(&mut self, progress: Progress, queue_bytes: usize, tally: &mut Tally) -> Next {
-        tally.bytes_sent += self.outbox.take_sent();
+        self.count_sent(tally);
         let lagged = self.handle.lags.replace(self.outbox.is_lagging());
         tally.lagging += i64::from(self.lags()) - i64::from(lagged);
         match progress {

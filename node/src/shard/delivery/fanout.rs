@@ -39,7 +39,7 @@ use crate::{
         counters::Tally,
         disconnect::DisconnectScope,
         env::Env,
-        room::{DeliveryOptions, Log, RecoverableMembers, Room, RoomId, Rooms, Skip, Stream, StreamId},
+        room::{DeliveryOptions, Log, RecoverableMembers, Room, RoomId, Rooms, Skip, Stream, StreamId, listeners},
         socket_ref::SocketRef,
     },
 };
@@ -102,6 +102,13 @@ impl Fanout<'_> {
     pub(crate) fn notify_listeners(&self, frame: &Arc<Frame>) {
         if let Some(id) = self.rooms.find(&frame.room) {
             self.send_to_listeners(id, frame);
+        }
+    }
+
+    /// Passes an event that is not stored to a room's listeners only.
+    pub(crate) fn notify_listeners_of(&self, room: RoomKey, payload: &Bytes) {
+        if let Some(listened) = self.rooms.find(&room).and_then(|id| self.rooms.get(id)) {
+            listeners::send_unstored(&listened.listeners, room, payload);
         }
     }
 
@@ -364,6 +371,13 @@ impl Fanout<'_> {
             && let Some(stream) = self.rooms.stream(serving.id)
         {
             let left_out = skipped.len();
+            if let Some(probe) = self.clients.traced().probe(member) {
+                let dropped =
+                    stream.volatile().iter().filter(is_due).filter(|bytes| !is_skipped(&skipped, bytes.start));
+                for frames in dropped.filter_map(|bytes| serving.log.get(bytes.clone())) {
+                    probe.show_skipped(frames, serving.id.encoding.parser);
+                }
+            }
             skipped.extend(stream.volatile().iter().filter(is_due).cloned());
             skipped.sort_by_key(|bytes| bytes.start);
             skipped.dedup();

@@ -174,6 +174,7 @@ impl SocketHost for Gateway {
     }
 
     fn add_listener(&mut self, room: &RoomKey, sender: ListenerTx) {
+        self.workers.note_listener(room);
         let id = self.rooms.find_or_create(room);
         if let Some(room) = self.rooms.get_mut(id) {
             room.listeners.push(sender);

@@ -36,6 +36,7 @@ use crate::{
         socket_ref::SocketRef,
         workers::tracker::Tracker,
     },
+    trace::Kind,
 };
 
 impl Gateway {
@@ -158,6 +159,7 @@ impl Gateway {
         if is_new && !room.is_namespace() {
             self.tally.memberships += 1;
             self.webhooks.membership(Webhook::Joined, &room.key, &socket_ref.socket);
+            self.clients.traced().probe(socket_ref.key).inspect(|probe| probe.show_membership(Kind::Join, &room.key));
         }
         if is_new && self.workers.is_enabled() {
             Tracker::new(self, clock::now()).note_join(socket_ref, id);
@@ -268,6 +270,7 @@ impl Gateway {
         if room.remove(&socket_ref.key) && !room.is_namespace() {
             self.tally.memberships -= 1;
             self.webhooks.membership(Webhook::Left, &room.key, &socket_ref.socket);
+            self.clients.traced().probe(socket_ref.key).inspect(|probe| probe.show_membership(Kind::Leave, &room.key));
         }
         self.release_room(id, now);
     }

@@ -160,7 +160,7 @@ impl<'a> Rejoiner<'a> {
         let Some(attempt) = session.take_attempt() else { return };
         session.recovered = true;
         let id = session.id.clone();
-        gateway.env.context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
+        gateway.tracer().recovery_ended(&socket, RecoveryResult::Recovered);
         tracing::debug!(socket = %socket.socket, rooms = attempt.rejoined_rooms(), "session recovered");
         let (connect, backlog) = attempt.finish();
         gateway.records().activate(&socket, now);
@@ -184,7 +184,7 @@ impl<'a> Rejoiner<'a> {
         let Some(state) = gateway.clients.socket_mut(&socket) else { return };
         state.identity = None;
         let Some(socket) = gateway.clients.rename_socket(&socket, fresh) else { return };
-        gateway.env.context.metrics.recoveries.of(why).inc();
+        gateway.tracer().recovery_ended(&socket, why);
         let why = why.as_str();
         tracing::info!(
             socket = %socket.socket,

@@ -36,6 +36,7 @@ use crate::{
         workers::{closing, mover},
     },
     state::admission::NewSession,
+    trace::{Actor, Cause},
     worker::ConnId,
 };
 
@@ -91,6 +92,7 @@ impl Gateway {
             let upgrade_by = now + self.env.settings.session.upgrade_timeout;
             connection.polling.get_or_insert_default().upgrade_by = Some(upgrade_by);
             connection.wire = Some(wire);
+            self.clients.review_probe(key);
             return self.drive(key, now);
         }
         self.env.context.metrics.upgrades.of(UpgradeResult::Refused).inc();
@@ -195,6 +197,10 @@ impl Gateway {
             wire.put_close(code, None);
         }
         if lifecycle::lose_websocket(connection, clean, &self.env, &mut self.rooms, &mut self.tally, now) {
+            if let Some(code) = code.filter(|_| !connection.polls()) {
+                let text = format!("the client broke the WebSocket protocol (close code {code})");
+                self.clients.explain(key, Cause::new(Actor::Node, "websocket_protocol", text));
+            }
             self.drive(key, now);
         }
     }
@@ -207,7 +213,11 @@ impl Gateway {
             let Some(output) = connection.session.poll_output() else { break };
             match output {
                 Output::Message(message) => self.handle_message(key, message, now),
-                Output::PollAnswer(body) => lifecycle::complete_poll(connection, body, &self.env, &mut self.tally, now),
+                Output::PollAnswer(body) => {
+                    let revision = connection.sid.revision();
+                    let is_sent = lifecycle::complete_poll(connection, body.clone(), &self.env, &mut self.tally, now);
+                    self.clients.traced().probe(key).inspect(|probe| probe.show_poll(&body, revision, is_sent));
+                }
                 Output::WebSocket(packet) => {
                     if let Some(wire) = &mut connection.wire {
                         wire.put_messages(|out| connection.sid.revision().put_packet(out, &packet));
@@ -246,7 +256,9 @@ impl Gateway {
             Ok(Some(input)) => input,
             Ok(None) => return,
             Err(reason) => {
-                self.tally.rejected[rejected..].iter().for_each(|why| self.explain_close(key, *why));
+                if let Some(&why) = self.tally.rejected.get(rejected) {
+                    self.explain_close(key, why.into());
+                }
                 return self.close(key, reason, now);
             }
         };
@@ -305,7 +317,10 @@ impl Gateway {
 
     fn dispatch(&mut self, key: ConnKey, input: Input, now: Instant) {
         match input {
-            Input::Packet(packet) => self.handle_packet(key, packet, now),
+            Input::Packet(packet) => {
+                self.clients.traced().probe(key).inspect(|probe| probe.show_received(&packet));
+                self.handle_packet(key, packet, now);
+            }
             Input::Raw(message) => {
                 let response = self.query_handler(key, now, |handler| handler.on_message(message)).flatten();
                 if let (Some(response), Some(connection)) = (response, self.clients.get_mut(key)) {
@@ -337,7 +352,7 @@ impl Gateway {
         let Some(connection) = self.clients.get_mut(key) else { return };
         if connection.limiter.assemble_by().is_some_and(|by| by <= now) {
             self.tally.rejected.push(RejectReason::Assembly);
-            self.explain_close(key, RejectReason::Assembly);
+            self.explain_close(key, RejectReason::Assembly.into());
             return self.close(key, CloseReason::ParseError, now);
         }
         let graceful = connection.session.graceful_close_reason();

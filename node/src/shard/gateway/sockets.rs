@@ -31,6 +31,7 @@ use crate::{
         recovery::{PendingConnect, RecoveryIntent},
         room::JoinParams,
         socket_ref::SocketRef,
+        trace::Tracer,
         workers::{tracker::Tracker, uplink::Uplink},
     },
     state::admission::BARRED,
@@ -213,6 +214,7 @@ impl Gateway {
             self.join(socket_ref, &RoomKey::new(&socket_ref.namespace, &socket_ref.socket), JoinParams::PLAIN, now);
         }
         self.set_identity(socket_ref, identity, now);
+        self.tracer().connected(socket_ref, None);
         self.webhooks.connected(&self.clients, socket_ref);
         self.call_handler(socket_ref.clone(), now, |handler, socket| {
             if let Some(greeting) = greeting {
@@ -237,6 +239,7 @@ impl Gateway {
             self.leave(socket_ref, &room, now);
         }
         self.join_user_room(socket_ref, now);
+        self.clients.review_probe(socket_ref.key);
     }
 
     /// Disconnects a socket from the server's side, after delivering the queued frames of its rooms.
@@ -283,6 +286,8 @@ impl Gateway {
                 context.handler.on_disconnect(&mut Socket::disconnecting(gateway, socket_ref.clone(), now), why);
             });
         }
+        let worker = self.workers.link_of(socket_ref.key);
+        Tracer::new(&self.env, &mut self.clients).socket_ended(socket_ref, why, worker, now);
         Tracker::new(self, now).note_end(socket_ref);
         let Some(socket) = self.clients.remove_socket(socket_ref) else { return };
         self.workers.connections.forget_socket(socket_ref);

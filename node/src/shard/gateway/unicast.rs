@@ -20,7 +20,9 @@ use crate::{
         message::{HandlerMessage, Message},
         room::Rooms,
         socket_ref::SocketRef,
+        trace::Tracer,
     },
+    trace::Actor,
 };
 
 impl Sent {
@@ -60,6 +62,7 @@ impl Unicast<'_> {
         let busy = self.clients.get_mut(socket_ref.key).is_none_or(|connection| connection.is_busy());
         if busy {
             self.tally.missed += 1;
+            self.clients.traced().probe(socket_ref.key).inspect(|probe| probe.show_skipped_packet(packet));
         } else {
             self.send(socket_ref, packet);
         }
@@ -129,7 +132,9 @@ impl Unicast<'_> {
 
     /// Refuses a CONNECT. The connection stays open.
     pub(super) fn refuse_connect(&mut self, key: ConnKey, namespace: ByteString, why: &Refused) {
-        self.send_to_connection(key, &Packet::ConnectError { nsp: namespace, data: Some(why.connect_error().into()) });
+        let error = why.connect_error();
+        Tracer::new(self.env, self.clients).refused(key, &namespace, Actor::Node, &error);
+        self.send_to_connection(key, &Packet::ConnectError { nsp: namespace, data: Some(error.into()) });
     }
 
     /// Sends a packet that need not belong to an existing socket.

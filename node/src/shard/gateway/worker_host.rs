@@ -30,6 +30,7 @@ use crate::{
         recovery::{Claimant, Record, SessionId, Timer},
         room::{JoinOptions, JoinParams, RoomId, Rooms},
         socket_ref::{Requester, SocketRef},
+        trace::Tracer,
         workers::{
             host::{Host, Parts},
             membership::Membership,
@@ -148,6 +149,7 @@ impl Host for Gateway {
 
     fn report_connected(&mut self, socket: &SocketRef) {
         self.webhooks.connected(&self.clients, socket);
+        Tracer::new(&self.env, &mut self.clients).connected(socket, self.workers.link_of(socket.key));
     }
 
     fn disconnect(&mut self, socket: &SocketRef, scope: DisconnectScope, now: Instant) {

@@ -8,11 +8,13 @@ use bytestring::ByteString;
 use mesh::slot::{Answer, History, Position};
 
 use crate::{
-    metrics::RecoveryResult,
+    metrics::{Credential, RecoveryResult},
     runtime::{clock, time::sleep},
     shard::{
         Shard,
+        connection::traced::Requested,
         recovery::{self, Claimant, Kind, Record, SessionId, StoredRecord},
+        trace::causes,
     },
 };
 
@@ -54,12 +56,28 @@ impl<'a> Records<'a> {
         for id in SessionId::candidates(&claimant.pid) {
             let records = Records { shard, claimant, id };
             let stored = StoredRecord::all(&records.read(target).await?);
+            if let Some(last) = stored.iter().rfind(|stored| !stored.record.socket.is_empty()) {
+                records.note_request(&last.record, None);
+            }
             match recovery::current(&stored, clock::wall_us() / 1_000, claimant.window) {
                 Err(RecoveryResult::Unknown) => {}
                 found => return Ok((records, found?)),
             }
         }
         Err(RecoveryResult::Unknown)
+    }
+
+    /// Keeps for the trace whose session the client has requested, and which of its credentials `differs`.
+    pub(super) fn note_request(&self, record: &Record, differs: Option<Credential>) {
+        let Claimant { socket, pid, .. } = self.claimant;
+        self.shard.with(|gateway| {
+            let cookies =
+                || gateway.clients().get(socket.key)?.permit.credentials().changed_cookies(&record.credentials?, pid);
+            let difference = differs.map(|credential| causes::difference(credential, &cookies().unwrap_or_default()));
+            let (namespace, user) = (socket.namespace.clone(), record.user.clone());
+            let request = Requested { namespace, socket: record.socket.clone(), user, difference };
+            gateway.clients_mut().note_request(socket.key, request);
+        });
     }
 
     pub(super) async fn write(&self, record: &Record, target: &impl Target) -> Result<Position> {

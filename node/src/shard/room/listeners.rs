@@ -10,8 +10,17 @@ use std::sync::{
     atomic::{AtomicU64, AtomicUsize, Ordering},
 };
 
-use mesh::{slot::Position, wire::message::Frame};
+use bytes::Bytes;
+use bytestring::ByteString;
+use mesh::{
+    NodeId,
+    room::RoomKey,
+    slot::Position,
+    wire::message::{FLAG_VOLATILE, Frame, Origin},
+};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::runtime::clock;
 
 /// Maximum bytes queued for one listener. A frame of any size is accepted while the queue is at most half full.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -54,6 +63,29 @@ pub(crate) fn listener_channel() -> (ListenerTx, ListenerRx) {
     let (to, from) = unbounded_channel();
     let backlog = Arc::new(Backlog::default());
     (ListenerTx { to, backlog: backlog.clone() }, ListenerRx { from, backlog })
+}
+
+/// Sends listeners an event that has not passed its room's owner. Like a volatile one, it has no position.
+pub(crate) fn send_unstored(listeners: &[ListenerTx], room: RoomKey, payload: &Bytes) {
+    if listeners.is_empty() {
+        return;
+    }
+    let frame = Arc::new(Frame {
+        slot: room.slot(),
+        room,
+        lineage: 0,
+        term: 0,
+        n: 0,
+        prev: 0,
+        origin: Origin { node: NodeId(0), generation: 0, shard: 0, oseq: 0 },
+        time_ms: clock::wall_ms(),
+        flags: FLAG_VOLATILE,
+        id: ByteString::new(),
+        from: ByteString::new(),
+        except: Vec::new(),
+        payload: payload.clone(),
+    });
+    listeners.iter().for_each(|listener| listener.send_frame(&frame));
 }
 
 impl ListenerTx {

@@ -9,7 +9,11 @@ use protocol::engine::session::CloseReason;
 
 use super::{closing, host::Host, tracker::Tracker};
 use crate::{
-    formats::conn_key::ConnKey, logging::log_limit::warn_limited, metrics::WorkerGap, shard::room::RoomId,
+    formats::conn_key::ConnKey,
+    logging::log_limit::warn_limited,
+    metrics::WorkerGap,
+    shard::room::RoomId,
+    trace::{Actor, Cause},
     worker::external::Addressees,
 };
 
@@ -52,6 +56,7 @@ pub(super) fn close(gateway: &mut impl Host, key: ConnKey, cause: WorkerGap, now
         gateway.env().context.metrics.worker_gap_closes.of(cause).inc();
         warn_limited!(cause = cause.description(), "closing a connection whose client may have missed events");
         gateway.workers().connections.notify_cause(key, cause.description());
+        gateway.clients_mut().explain(key, Cause::new(Actor::Node, "missed_events", cause.description()));
     }
     match cause {
         // Another node's journal may have the events. A socket that stayed would record a position beyond them.

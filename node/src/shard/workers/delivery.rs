@@ -139,6 +139,7 @@ impl<'a> Delivery<'a> {
             let Some(connection) = self.fanout.clients.get(key) else { continue };
             if message.volatile && connection.is_full(message.frames.len(), queue_bytes) {
                 self.fanout.tally.missed += 1;
+                self.fanout.clients.traced().probe(key).inspect(|it| it.show_skipped(message.frames, Parser::Json));
                 continue;
             }
             self.fanout.tally.deliveries += 1;

@@ -6,7 +6,10 @@ use std::{
 };
 
 use mesh::{room::RoomKey, wire::message::Frame};
-use protocol::{engine::session::CloseReason, socketio::OpenEvent};
+use protocol::{
+    engine::session::CloseReason,
+    socketio::{OpenEvent, Parser},
+};
 
 use super::{
     acks::Group,
@@ -36,6 +39,7 @@ use crate::{
         recovery::{missed::publisher_of, room_hash},
         socket_ref::SocketRef,
     },
+    trace::Actor,
     worker::{
         batch::{JointReply, Share, Shared},
         command::{Action, Broadcast, Bulk, BulkAction, Change, Publish},
@@ -55,8 +59,12 @@ impl<G: Host> Executor<'_, G> {
     pub(super) fn run(&mut self, step: Step) {
         match step {
             Step::Connection(key, action, share) => self.act(key, action, share),
-            Step::Shared(Shared::Broadcast(broadcast)) => self.broadcast(&broadcast, None, &[]),
+            Step::Shared(Shared::Broadcast(broadcast)) => {
+                self.notify_listeners(&broadcast, None);
+                self.broadcast(&broadcast, None, &[]);
+            }
             Step::Shared(Shared::BroadcastAck { broadcast, timeout, reply }) => {
+                self.notify_listeners(&broadcast, None);
                 self.broadcast_with_ack(&broadcast, timeout, &reply);
             }
             Step::Shared(Shared::Bulk(bulk)) => self.bulk(&bulk),
@@ -143,7 +151,11 @@ impl<G: Host> Executor<'_, G> {
         let Some(connection) = gateway.clients_mut().get_mut(key) else { return };
         if volatile && connection.is_busy() {
             gateway.tally().missed += 1;
+            gateway.clients().traced().probe(key).inspect(|probe| probe.show_skipped(packet.frames(), Parser::Json));
             return;
+        }
+        if packet.kind() == Kind::ConnectError {
+            gateway.tracer().refused(key, namespace, Actor::Application, packet.body());
         }
         // The client is connected, and would not reconnect with fresh credentials after an error packet.
         if packet.kind() == Kind::ConnectError && !gateway.workers().connections.is_at_worker(key, namespace) {
@@ -198,6 +210,15 @@ impl<G: Host> Executor<'_, G> {
         self.gateway.delivery().broadcast(target, link, message, &skip);
     }
 
+    /// Passes a broadcast to the listeners of its rooms. Those of the room `stored` receive it from the room's owner.
+    fn notify_listeners(&mut self, broadcast: &Broadcast, stored: Option<&RoomKey>) {
+        if self.gateway.workers().has_had_listeners() {
+            for room in audience(&broadcast.target).into_iter().filter(|room| Some(room) != stored) {
+                self.gateway.fanout().notify_listeners_of(room, broadcast.packet.frames());
+            }
+        }
+    }
+
     fn broadcast_with_ack(&mut self, broadcast: &Broadcast, timeout: Duration, reply: &JointReply) {
         let Broadcast { target, volatile, packet, .. } = broadcast;
         let recipients = self.gateway.selector().select(target, self.link.id());
@@ -231,6 +252,7 @@ impl<G: Host> Executor<'_, G> {
         if let Some(frame) = &frame {
             gateway.fanout().notify_listeners(frame);
         }
+        self.notify_listeners(&publish.broadcast, Some(&room));
         self.broadcast(&publish.broadcast, frame.as_deref(), &skip.unwrap_or_default());
         release_frames(self.gateway, &room, self.now);
         self.gateway.workers_mut().order.note_marker_delivered(&room);

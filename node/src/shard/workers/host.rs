@@ -32,6 +32,7 @@ use crate::{
         recovery::{Claimant, Record, SessionId},
         room::{JoinOptions, RoomId, Rooms},
         socket_ref::SocketRef,
+        trace::Tracer,
     },
 };
 
@@ -102,6 +103,11 @@ pub(crate) trait Host {
 
     fn fanout(&mut self) -> Fanout<'_> {
         self.parts().fanout
+    }
+
+    fn tracer(&mut self) -> Tracer<'_> {
+        let Fanout { env, clients, .. } = self.fanout();
+        Tracer::new(env, clients)
     }
 
     fn clients_mut(&mut self) -> &mut Clients {

@@ -31,6 +31,7 @@ pub(super) fn identify(gateway: &mut impl Host, socket: &SocketRef, user: Option
     // A worker repeats the identity after a move, which must not make its info the user's newest.
     if gateway.clients().identity(socket).map(shown) != identity.as_ref().map(shown) {
         gateway.replace_identity(socket, identity, now);
+        gateway.tracer().identified(socket);
     }
     Tracker::new(gateway, now).mark_changed(socket);
 }

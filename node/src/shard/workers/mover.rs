@@ -23,6 +23,7 @@ use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::WorkerMove,
+    trace::{Actor, Cause},
     worker::{
         ConnId,
         command::Verdict,
@@ -154,6 +155,7 @@ impl<'a, G: Host> Mover<'a, G> {
     pub(crate) fn fail(&mut self, key: ConnKey, result: WorkerMove) {
         self.gateway.env().context.metrics.worker_moves.of(result).inc();
         warn_limited!(reason = result.description(), "closing a connection that could not be resumed");
+        self.gateway.clients_mut().explain(key, Cause::new(Actor::Node, "move_failed", result.description()));
         let worker = self.gateway.workers().connections.get(key).map(|owned| owned.link.hello());
         if result == WorkerMove::Refused && !worker.is_some_and(|hello| hello.recover) {
             // Without `recover`, a recovered socket skips the middleware by default, so the client would be let in again.
@@ -316,7 +318,9 @@ impl<G: Host> Mover<'_, G> {
             };
         }
         let balanced_to = plan.balance.map(|(_, to)| to).filter(|to| *to == owned.link.id());
+        let link = owned.link.clone();
         connections.origins_mut().complete(key);
+        self.gateway.tracer().moved(key, &link.hello().name);
         if let Some(link) = balanced_to {
             self.gateway.workers_mut().balance.note_moved_to(link);
         }

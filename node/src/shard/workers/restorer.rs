@@ -36,6 +36,7 @@ use crate::{
             missed::{Entries, Replay},
         },
         socket_ref::SocketRef,
+        trace::causes,
     },
     worker::{
         command::Admit,
@@ -77,7 +78,7 @@ impl<'a, G: Host> Restorer<'a, G> {
                     return self.gateway.spawn_recovery(claimant);
                 }
                 Some(RecoveryIntent::Recover { .. }) => {
-                    self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Unknown).inc();
+                    self.gateway.tracer().recovery_ended(&socket, RecoveryResult::Unknown);
                     warn_limited!("not looking for a session: its client has requested too many that do not exist");
                 }
                 Some(RecoveryIntent::Begin) | None => {}
@@ -262,6 +263,7 @@ impl<G: Host> Restorer<'_, G> {
         (session.claim, session.recovered) = (claimed.claim(), true);
         let result = self.replay(attempt);
         if let Some(key) = self.holder_of(&socket.socket, session.claim) {
+            self.gateway.clients_mut().explain(key, causes::replaced());
             close(self.gateway, key, CloseReason::TransportClose, self.now);
         }
         let is_free = self.gateway.clients().connection_of_socket(&socket.socket).is_none();
@@ -275,7 +277,7 @@ impl<G: Host> Restorer<'_, G> {
                 if Admission::new(self.gateway, self.now).create(&socket, admit) {
                     self.restore(&socket, session, replay);
                     Admission::new(self.gateway, self.now).reconcile(&socket, &offered, &admit.rooms);
-                    self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
+                    self.gateway.tracer().recovery_ended(&socket, RecoveryResult::Recovered);
                     end_attempt(self.gateway, reserved, None, self.now);
                 }
             }
@@ -320,6 +322,7 @@ impl<G: Host> Restorer<'_, G> {
         if let Some(key) = self.holder_of(id, claim)
             && self.gateway.workers().connections.parks_after(key).is_none()
         {
+            self.gateway.clients_mut().explain(key, causes::replaced());
             close(self.gateway, key, CloseReason::TransportClose, self.now);
         }
     }
@@ -344,7 +347,7 @@ impl<G: Host> Restorer<'_, G> {
     /// Without its session, the client's next CONNECT is checked only once. Returns false for any other refusal.
     pub(super) fn abandon_verified(&mut self, key: ConnKey, namespace: &str) -> bool {
         if let Some((socket, true)) = self.offered(key, namespace) {
-            self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Ended).inc();
+            self.gateway.tracer().recovery_ended(&socket, RecoveryResult::Ended);
             end_attempt(self.gateway, &socket, Some(Kind::Ended), self.now);
         } else if !self.gateway.workers().sessions.connects.has_verified(key) {
             return false;
@@ -366,7 +369,7 @@ impl<G: Host> Restorer<'_, G> {
         }
         // The workers may still hold this session.
         if why != RecoveryResult::Unknown || !self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
-            self.gateway.env().context.metrics.recoveries.of(why).inc();
+            self.gateway.tracer().recovery_ended(socket, why);
             warn_limited!(why = why.as_str(), "a worker's session could not be recovered; its client gets a new one");
         }
         let is_verified = why != RecoveryResult::OtherUser

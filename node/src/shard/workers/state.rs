@@ -25,7 +25,7 @@ use crate::{
     formats::conn_key::ConnKey,
     runtime::clock,
     shard::{connection::clients::Clients, env::Env, room::Rooms},
-    worker::{PUBLISH_ID_PREFIX, rooms::unescape},
+    worker::{PUBLISH_ID_PREFIX, link::Link, rooms::unescape},
 };
 
 /// How often timeouts are checked while anything waits.
@@ -48,6 +48,7 @@ pub(crate) struct Workers {
     pub(super) sessions: Sessions,
     pub(super) doubts: Doubts,
     enabled: bool,
+    has_had_listeners: bool,
     /// This shard's part of the gauge of held connections.
     reported_held: i64,
     next_tick: Option<Instant>,
@@ -92,6 +93,22 @@ impl Workers {
             self.order.note_member(room, member);
             self.interest.add(unescape(room.room()));
         }
+    }
+
+    /// Has the workers' broadcasts to a room routed to this shard, although it may have no member here.
+    pub(crate) fn note_listener(&mut self, room: &RoomKey) {
+        if self.enabled {
+            self.has_had_listeners = true;
+            self.interest.add(unescape(room.room()));
+        }
+    }
+
+    pub(super) fn has_had_listeners(&self) -> bool {
+        self.has_had_listeners
+    }
+
+    pub(crate) fn link_of(&self, key: ConnKey) -> Option<&Link> {
+        self.connections.get(key).map(|owned| &*owned.link)
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {

@@ -6,10 +6,12 @@ import type { IncomingMessage } from "node:http";
 import type { ServerOptions } from "socket.io";
 import { type Link, rethrow } from "../link/link.js";
 import type { Scopes } from "../scopes.js";
-import type { Handshake } from "../wire/inbound.js";
+import { soon } from "../timers.js";
+import type { ConnectionError, Handshake } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { Connection } from "./connection.js";
 import { acceptsUnseen, decide, forNode, type Middleware, type Verdict } from "./handshake.js";
+import { RequestHead } from "./request.js";
 import { AFTER_END } from "./work.js";
 
 const randomId = () => randomBytes(15).toString("base64url");
@@ -117,6 +119,11 @@ export class Engine extends EventEmitter {
       rethrow(error);
     };
     connection.inScope(() => void this.#handshake(connection, handshake).catch(fail));
+  }
+
+  reportRefusal({ handshake, ...error }: ConnectionError): void {
+    const req = new RequestHead({ ...handshake, peer: this.#guards?.peerOf(handshake) }).toRequest();
+    this.#scopes.create().runInAsyncScope(() => soon(() => this.emit("connection_error", { req, ...error })));
   }
 
   remove(connection: Connection, reason: string): void {

@@ -9,6 +9,7 @@ import { clearInterval, performance, setInterval, sleep } from "../timers.js";
 import type { TlsOptions } from "../types.js";
 import { atMost, until } from "../wait.js";
 import type {
+  ConnectionError,
   ConnectionFrame,
   Eviction,
   KeyFrame,
@@ -50,6 +51,7 @@ export interface ClusterHandler {
   welcome(link: Link, settings: NodeSettings): void;
   evict(link: Link, eviction: Eviction): void;
   keyFrame(link: Link, frame: KeyFrame): void;
+  connectionError(error: ConnectionError): void;
   status(link: Link, frame: StatusFrame): void;
   /** Returns false to get the same frame again in the next turn of the event loop. */
   connectionFrame(link: Link, frame: ConnectionFrame): boolean;
@@ -388,6 +390,8 @@ export class Cluster {
       this.#handler.evict(link, frame);
     } else if (frame.kind === "vacate" || frame.kind === "locate" || frame.kind === "grant") {
       this.#handler.keyFrame(link, frame);
+    } else if (frame.kind === "connection_error") {
+      this.#handler.connectionError(frame.error);
     } else if (frame.kind === "status") {
       this.#handler.status(link, frame);
     } else if (frame.kind === "welcome") {

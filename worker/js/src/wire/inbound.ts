@@ -114,6 +114,14 @@ export type ResponseFrame =
   | { kind: "ack"; request: number; packet: Packet }
   | { kind: "history"; request: number; body: { epoch: string; more: boolean; gap: boolean }; events: StoredEvent[] };
 
+/** A request that a node has refused by the rules of Engine.IO. */
+export interface ConnectionError {
+  code: number;
+  message: string;
+  context: object;
+  handshake: Handshake;
+}
+
 export type NodeFrame =
   | ConnectionFrame
   | ResponseFrame
@@ -127,6 +135,7 @@ export type NodeFrame =
     }
   | { kind: "relayed"; sender: string; bytes: Buffer }
   | { kind: "interest"; added: number[]; removed: number[] }
+  | { kind: "connection_error"; error: ConnectionError }
   | { kind: "ping" }
   | { kind: "error"; message: string };
 
@@ -206,6 +215,8 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "drained", conn: r.u64() };
     case 31:
       return { kind: "cause", conn: r.u64(), cause: r.str() };
+    case 40:
+      return { kind: "connection_error", error: r.json() };
     case 32:
       return { kind: "interest", added: r.list(() => r.u32()), removed: r.list(() => r.u32()) };
     default:

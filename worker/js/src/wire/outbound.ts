@@ -43,6 +43,7 @@ export interface Profile {
   guarded: boolean;
   http_port: number | undefined;
   presence: true | undefined;
+  connection_errors: true | undefined;
   replays: true | undefined;
   peer_token: string | undefined;
 }

@@ -72,6 +72,7 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: tur
     // The cache of encoded events is keyed by encoding, by the first event, and by whether the member's queue is full.
     let (namespace, mut cache) = (room.key.namespace(), HashMap::<_, EncodedTurns>::new());
     for &(key, Recipient { encoding, next }) in members {
+        let probe = clients.traced().probe(key).cloned();
         let Some(connection) = clients.get_mut(key) else { continue };
         // An upgrade from polling changes the window.
         let encoding = Encoding { window: connection.window(), ..encoding };
@@ -88,7 +89,10 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: tur
             continue;
         }
         if is_full {
-            tally.missed += addressed.clone().filter(|event| event.message.volatile).count() as u64;
+            for event in addressed.clone().filter(|event| event.message.volatile) {
+                tally.missed += 1;
+                probe.as_ref().inspect(|probe| probe.show_skipped(&event.message.payload, Parser::Json));
+            }
         }
         let sent = addressed.filter(|event| !(is_full && event.message.volatile));
         let (frames, count) = if skipped.is_empty() {

@@ -10,18 +10,20 @@ use protocol::{engine::session::CloseReason, sid::Sid};
 use super::Gateway;
 use crate::{
     formats::conn_key::ConnKey,
-    metrics::RejectReason,
     shard::{
         connection::{input_limits, lifecycle},
         handler::DisconnectReason,
+        trace::{Tracer, causes},
         workers::closing,
     },
+    trace::Cause,
 };
 
 impl Gateway {
-    /// Reports to the connection's worker, if it has one, the limit for which the connection is about to be closed.
-    pub(crate) fn explain_close(&self, key: ConnKey, why: RejectReason) {
-        self.workers.connections.notify_cause(key, why.description());
+    /// Reports to the trace and to the connection's worker why the connection is about to be closed.
+    pub(crate) fn explain_close(&mut self, key: ConnKey, cause: Cause) {
+        self.workers.connections.notify_cause(key, &cause.text);
+        self.clients.explain(key, cause);
     }
 
     /// Ends a session from the server's side.
@@ -43,6 +45,7 @@ impl Gateway {
 
     /// Ends a session so that its client reconnects. A worker still receives what the client has written.
     pub(in crate::shard::gateway) fn shed(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        self.clients.explain(key, causes::by_node(reason));
         if self.workers.is_enabled() {
             closing::close_gracefully(self, key, reason, now);
         } else {
@@ -69,9 +72,12 @@ impl Gateway {
         let Some(connection) = self.clients.get_mut(key) else { return };
         input_limits::end_backlog(connection, &mut self.tally);
         self.remove_sockets(key, DisconnectReason::Closed(reason), now);
+        Tracer::new(&self.env, &mut self.clients).connection_ended(key, reason, self.workers.link_of(key), now);
+        let is_cut = reason == CloseReason::TransportError && self.clients.traced().cause(key).is_none();
         let Some(removed) = self.clients.remove(key) else { return };
         self.queues.remove_connection(key);
-        closing::detach(self, key, reason, now);
+        // For a stock server, a WebSocket that ends without a close frame has closed, and has not failed.
+        closing::detach(self, key, if is_cut && !removed.polls() { CloseReason::TransportClose } else { reason }, now);
         lifecycle::end(removed, reason, &self.env, &mut self.rooms, &mut self.tally);
     }
 }

@@ -1,0 +1,75 @@
+//! The requests by which one node reads the traces of all.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use mesh::{MemberState, Responder, wire::request};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+
+use crate::{
+    runtime::clock,
+    state::NodeState,
+    trace::{Entry, Search, Subscription, Trace},
+};
+
+/// The kind of the mesh request.
+pub(crate) const KIND: &str = "trace";
+/// Shorter than a viewer's lease, so that a silent node does not end a live trace on the others.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Searches take at most one core from the clients.
+static SEARCHES: Semaphore = Semaphore::const_new(1);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// The reply is an `Excerpt`.
+    Search(Search),
+    /// The reply is [`Polled`].
+    Poll(Subscription),
+}
+
+/// The result of `Viewers::poll`.
+pub(super) type Polled = Option<(bool, Vec<Entry>)>;
+
+/// Handles a peer's request. Dropping the responder refuses it.
+pub(crate) fn serve(node: &NodeState, body: &[u8], responder: Responder) {
+    let Ok(request) = serde_json::from_slice(body) else { return };
+    let trace = node.trace.clone();
+    node.workers.spawn(async move {
+        if let Some(reply) = reply(trace, request).await {
+            responder.answer(reply.into());
+        }
+    });
+}
+
+async fn reply(trace: Arc<Trace>, request: Request) -> Option<Vec<u8>> {
+    let permit = match request {
+        Request::Search(_) => Some(timeout(TIMEOUT, SEARCHES.acquire()).await.ok()?),
+        Request::Poll(_) => None,
+    };
+    let read = move || {
+        let _permit = permit;
+        match request {
+            Request::Search(search) => serde_json::to_vec(&trace.search(&search)),
+            Request::Poll(subscription) => serde_json::to_vec(&trace.viewers().poll(&subscription, clock::now())),
+        }
+    };
+    spawn_blocking(read).await.ok()?.ok()
+}
+
+/// Returns the name of every known node, with its reply if it has sent one.
+pub(super) async fn send<T: DeserializeOwned>(node: &NodeState, request: &Request) -> Vec<(String, Option<T>)> {
+    let mut peers = Vec::new();
+    if let Some(mesh) = &node.mesh {
+        let (view, json) = (mesh.view(), serde_json::to_vec(request).unwrap_or_default());
+        let body = request::Request::Facts { kind: KIND, said: &json }.encode();
+        for member in view.members.iter().chain(&view.outside).filter(|member| member.node != node.node) {
+            let (id, name, body, is_down) =
+                (member.node, member.name.clone(), body.clone(), member.state == MemberState::Down);
+            peers.push(async move { (name, if is_down { None } else { mesh.request(id, body, TIMEOUT).await.ok() }) });
+        }
+    }
+    let (own, mut replies) = tokio::join!(reply(node.trace.clone(), request.clone()), join_all(peers));
+    replies.push((node.settings().config.cluster.node.clone(), own.map(Into::into)));
+    replies.into_iter().map(|(name, body)| (name, body.and_then(|it| serde_json::from_slice(&it).ok()))).collect()
+}

@@ -1,0 +1,127 @@
+//! `starling trace`: prints what has happened to connections, and with `--follow` what happens to them now.
+
+use std::{
+    io::{self, Write},
+    net::IpAddr,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use clap::Args;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{
+    Exit,
+    admin_client::{self, AdminArgs, AdminError},
+    print_error,
+};
+use crate::{
+    api::trace::TraceReport,
+    logging::terminal::{printable, printable_json},
+    trace::Entry,
+};
+
+#[derive(Debug, Args)]
+pub(super) struct TraceArgs {
+    /// Only the connections of this user.
+    #[arg(long, value_name = "USER", allow_hyphen_values = true)]
+    user: Option<String>,
+    /// Only the connections that have had this socket id.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    socket: Option<String>,
+    /// Only the connections and requests from this IP address.
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<IpAddr>,
+    /// How far back to look, such as 10m [default: as far as the record reaches; with --follow, not at all].
+    #[arg(long, value_name = "TIME")]
+    since: Option<humantime::Duration>,
+    /// The most past entries. The newest are printed.
+    #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5000))]
+    limit: u16,
+    /// Keep printing, with the events, acks, joins and leaves of the selected connections.
+    #[arg(long)]
+    follow: bool,
+    /// Also print the arguments of events and acks. This needs a key with the role admin.
+    #[arg(long, requires = "follow")]
+    payloads: bool,
+    #[command(flatten)]
+    pub(super) node: AdminArgs,
+}
+
+pub(super) fn run(arguments: &TraceArgs) -> Result<Exit, AdminError> {
+    let TraceArgs { user, socket, address, since, limit, follow, payloads, node } = arguments;
+    let filter = query(&[("user", user), ("socket", socket), ("address", &address.map(|it| it.to_string()))]);
+    // The live trace starts first, so that nothing falls between the two.
+    let live = follow.then(|| admin_client::lines(node, &format!("/api/trace/follow?payloads={payloads}&{filter}")));
+    let (live, mut exit) = (live.transpose()?, Exit::Ok);
+    if !follow || since.is_some() {
+        let since = query(&[("since", &since.map(|since| since.to_string()))]);
+        exit = print_past(node, &admin_client::get(node, &format!("/api/trace?limit={limit}&{since}&{filter}"))?);
+    }
+    let Some(live) = live else { return Ok(exit) };
+    for line in live.map_while(Result::ok) {
+        let text = if node.json { printable_json(line) } else { format_entry(&serde_json::from_str(&line)?) };
+        if print(&text).is_err() {
+            return Ok(Exit::Ok);
+        }
+    }
+    print_error(format_args!("error: {}: the node ended", node.admin));
+    Ok(Exit::Unreachable)
+}
+
+fn query(pairs: &[(&str, &Option<String>)]) -> String {
+    serde_urlencoded::to_string(pairs).unwrap_or_default()
+}
+
+fn print(line: &str) -> io::Result<()> {
+    writeln!(io::stdout().lock(), "{line}")
+}
+
+fn print_past(node: &AdminArgs, report: &TraceReport) -> Exit {
+    // A closed output, as with `head`, is no error.
+    let _ = if node.json {
+        print(&printable_json(json!(report)))
+    } else {
+        report.entries.iter().map(format_entry).chain(remarks(report)).try_for_each(|line| print(&line))
+    };
+    if report.missing_nodes.is_empty() { Exit::Ok } else { Exit::Unhealthy }
+}
+
+fn remarks(report: &TraceReport) -> impl Iterator<Item = String> {
+    let TraceReport { entries, truncated, complete_since, closes_since, missing_nodes } = report;
+    let closes = (closes_since < complete_since).then(|| format!(", and for closes to {}", time(*closes_since)));
+    let remarks = [
+        entries.is_empty().then(|| "nothing matches; a user is known only from `identify` or a token".to_owned()),
+        truncated.then(|| "older entries match too: raise --limit, or select fewer connections".to_owned()),
+        Some(format!("the record reaches back to {}{}", time(*complete_since), closes.unwrap_or_default())),
+        (!missing_nodes.is_empty()).then(|| format!("missing nodes: {}", missing_nodes.join(", "))),
+    ];
+    remarks.into_iter().flatten().map(|remark| printable(format_args!("-- {remark}")))
+}
+
+fn format_entry(entry: &Entry) -> String {
+    let Entry { node, kind, connection, address, namespace, socket, user, by, text, payload, .. } = entry;
+    let names = [
+        user.as_ref().map(|user| format!("user {user}")),
+        socket.as_ref().map(|socket| format!("socket {socket}")),
+        namespace.clone().filter(|namespace| namespace != "/"),
+        address.filter(|_| socket.is_some() || by.is_some()).map(|address| address.to_string()),
+    ];
+    let names = Vec::from_iter(names.into_iter().flatten()).join(", ");
+    let columns = [
+        Some(format!("{}  {node}  {:12}  {:10}", time(entry.time), word(connection), word(kind))),
+        Some(by.map_or_else(|| text.clone(), |by| format!("by the {}: {text}", word(&by)))),
+        (!names.is_empty()).then(|| format!("[{names}]")),
+        payload.clone(),
+    ];
+    printable(Vec::from_iter(columns.into_iter().flatten()).join("  "))
+}
+
+/// A value as the HTTP API spells it.
+fn word(value: &impl Serialize) -> String {
+    json!(value).as_str().unwrap_or("-").to_owned()
+}
+
+fn time(unix_ms: u64) -> humantime::Rfc3339Timestamp {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(unix_ms))
+}

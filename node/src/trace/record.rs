@@ -1,0 +1,202 @@
+//! The newest notes of a node, in a fixed amount of memory.
+//!
+//! Invariant: each class of notes has its own ring, so clients that are never admitted displace no socket's close.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use bincode::config::standard;
+use serde::{Deserialize, Serialize};
+
+use super::entry::{ConnectionId, Entry, Filter, Kind, Note};
+
+const CHUNK_BYTES: usize = 32 * 1024;
+/// A shortened note is smaller than this.
+const NOTE_BYTES_MAX: usize = 2 * 1024;
+
+#[derive(Clone, Copy)]
+enum Class {
+    Progress,
+    Endings,
+    Refusals,
+    General,
+}
+
+/// The size of the ring of each [`Class`].
+const RING_BYTES: [usize; 4] = [4 << 20, 6 << 20, 2 << 20, 128 << 10];
+
+impl Class {
+    fn of(note: &Note<'_>) -> Class {
+        if !note.has_client() {
+            Class::General
+        } else if note.subject.socket.is_none() && (note.cause.is_some() || note.kind != Kind::Upgrade) {
+            Class::Refusals
+        } else if note.cause.is_some() {
+            Class::Endings
+        } else {
+            Class::Progress
+        }
+    }
+}
+
+/// What to read from the record.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Search {
+    pub(crate) filter: Filter,
+    /// These connections match in any case, and so do the stalls of workers since `stalls_since`.
+    pub(crate) connections: BTreeSet<ConnectionId>,
+    pub(crate) stalls_since: Option<u64>,
+    pub(crate) kind: Option<Kind>,
+    /// In Unix milliseconds.
+    pub(crate) since: u64,
+    pub(crate) limit: usize,
+}
+
+impl Search {
+    fn matches(&self, time: u64, note: &Note<'_>) -> bool {
+        time >= self.since
+            && self.kind.is_none_or(|kind| kind == note.kind)
+            && (self.filter.matches(&note.subject)
+                || note.subject.connection.is_some_and(|id| self.connections.contains(&id))
+                || (note.kind == Kind::Stall && self.stalls_since.is_some_and(|since| time >= since)))
+    }
+}
+
+/// The newest entries that match a search, oldest first.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Excerpt {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) truncated: bool,
+    /// The record has all notes after this time, in Unix milliseconds.
+    pub(crate) complete_since: u64,
+    /// The same for the ends of sockets.
+    pub(crate) closes_since: u64,
+}
+
+/// A clone shares the chunks.
+#[derive(Clone)]
+pub(super) struct Record {
+    rings: [Ring; 4],
+    /// Each note gets a later time than the one before, which orders the notes of different rings.
+    last_us: u64,
+}
+
+#[derive(Clone)]
+struct Ring {
+    /// Encoded notes, each chunk with the time of its last one.
+    chunks: VecDeque<(u64, Arc<Vec<u8>>)>,
+    chunks_max: usize,
+    complete_since_us: u64,
+}
+
+impl Record {
+    pub(super) fn new(now_us: u64) -> Record {
+        let ring = |bytes| Ring { chunks: VecDeque::new(), chunks_max: bytes / CHUNK_BYTES, complete_since_us: now_us };
+        Record { rings: RING_BYTES.map(ring), last_us: now_us }
+    }
+
+    pub(super) fn append(&mut self, time_us: u64, note: &Note<'_>) {
+        self.last_us = time_us.max(self.last_us + 1);
+        self.rings[Class::of(note) as usize].append(self.last_us, note);
+    }
+
+    pub(super) fn search(&self, search: &Search) -> Excerpt {
+        let rings = match search.kind {
+            Some(Kind::Deploy | Kind::Stall) => &self.rings[Class::General as usize..],
+            _ => &self.rings,
+        };
+        let mut found: Vec<_> = rings.iter().flat_map(|ring| ring.newest(search)).collect();
+        found.sort_unstable_by_key(|(time_us, _)| *time_us);
+        let excess = found.len().saturating_sub(search.limit);
+        Excerpt {
+            entries: found[excess..].iter().map(|(time_us, note)| note.to_entry(*time_us)).collect(),
+            truncated: excess > 0,
+            complete_since: rings.iter().map(|ring| ring.complete_since_us / 1_000).max().unwrap_or_default(),
+            closes_since: self.rings[Class::Endings as usize].complete_since_us / 1_000,
+        }
+    }
+}
+
+impl Ring {
+    fn append(&mut self, time_us: u64, note: &Note<'_>) {
+        if self.chunks.back().is_none_or(|(_, chunk)| chunk.len() + NOTE_BYTES_MAX > CHUNK_BYTES) {
+            if self.chunks.len() == self.chunks_max
+                && let Some((last_us, _)) = self.chunks.pop_front()
+            {
+                self.complete_since_us = last_us;
+            }
+            self.chunks.push_back((time_us, Arc::default()));
+        }
+        let Some((last_us, chunk)) = self.chunks.back_mut() else { return };
+        let chunk = Arc::make_mut(chunk);
+        chunk.reserve_exact(CHUNK_BYTES - chunk.len());
+        // Writing to a vector cannot fail.
+        let _ = bincode::encode_into_std_write((time_us, note), chunk, standard());
+        *last_us = time_us;
+    }
+
+    /// The newest matches in any order. They are more than the limit if that many exist.
+    fn newest(&self, search: &Search) -> Vec<(u64, Note<'_>)> {
+        let mut found = Vec::new();
+        for (last_us, chunk) in self.chunks.iter().rev() {
+            if found.len() > search.limit || last_us / 1_000 < search.since {
+                break;
+            }
+            found.extend(decode(chunk).filter(|(time_us, note)| search.matches(time_us / 1_000, note)));
+        }
+        found
+    }
+}
+
+fn decode(mut chunk: &[u8]) -> impl Iterator<Item = (u64, Note<'_>)> {
+    std::iter::from_fn(move || {
+        let (note, length) = bincode::borrow_decode_from_slice(chunk, standard()).ok()?;
+        chunk = &chunk[length..];
+        Some(note)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::trace::{Actor, Cause, Subject};
+
+    fn stranger() -> Subject<'static> {
+        Subject { address: Some([192, 0, 2, 1].into()), ..Subject::default() }
+    }
+
+    fn ann() -> Subject<'static> {
+        Subject { socket: Some("s"), user: Some("ann"), ..stranger() }
+    }
+
+    #[test]
+    fn a_flood_of_strangers_stays_in_its_ring_and_displaces_no_close() {
+        let (mut record, long) = (Record::new(0), "ä".repeat(5_000));
+        let cause = Cause::new(Actor::Node, "test", long.clone());
+        record.append(1_000, &Note::caused(Kind::Close, ann(), &cause).shortened());
+        for (time, kind) in (2..20_000).zip([Kind::Refuse, Kind::Close, Kind::RecoveryFailed].into_iter().cycle()) {
+            let subject = Subject { namespace: Some(&long), ..stranger() };
+            record.append(time * 1_000, &Note::caused(kind, subject, &cause).shortened());
+        }
+        let filter = Filter { name: Some("ann".into()), ..Filter::default() };
+        let found = record.search(&Search { filter, limit: 10, ..Search::default() });
+        assert_eq!((found.entries.len(), found.closes_since), (1, 0));
+        assert!(found.complete_since > 15_000);
+        let bytes: usize = record.rings.iter().flat_map(|ring| &ring.chunks).map(|(_, it)| it.capacity()).sum();
+        assert_eq!(bytes, RING_BYTES[Class::Refusals as usize] + CHUNK_BYTES);
+    }
+
+    #[test]
+    fn a_search_returns_the_newest_notes_of_all_rings_in_order() {
+        let mut record = Record::new(0);
+        for (n, subject) in (0..5_000).zip([ann(), stranger()].into_iter().cycle()) {
+            record.append(7, &Note::new(Kind::Connect, subject, &n.to_string()));
+        }
+        let found = record.search(&Search { limit: 3, ..Search::default() });
+        assert_eq!(Vec::from_iter(found.entries.iter().map(|entry| &entry.text)), ["4997", "4998", "4999"]);
+        assert!(found.truncated);
+        assert!(record.search(&Search { since: 6, limit: 3, ..Search::default() }).entries.is_empty());
+    }
+}
