@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { after, before, test } from "node:test";
 import { promisify } from "node:util";
 import { closeAll, connect, done, freshRoom, join, MODES, PARSERS, publish } from "../support/client.mjs";
@@ -12,7 +13,7 @@ import { saved } from "../support/scratch.mjs";
 import { follow, has, traced } from "../support/trace.mjs";
 import { until } from "../support/wait.mjs";
 
-const [READER, ADMIN] = ["r", "a"].map((letter) => letter.repeat(32));
+const [READER, ADMIN] = [randomUUID(), randomUUID()];
 const KEY = ["--key-file", saved(ADMIN)];
 let cluster, node;
 
@@ -20,7 +21,7 @@ before(async () => {
   const config = saved(`
     admin.keys = [{ key_file = "${saved(READER)}", role = "read" }, { key_file = "${KEY[1]}", role = "admin" }]
     compression.enabled = true
-    namespace = [{ name = "/", allow_join = "any", allow_publish = "any" }]
+    namespace = [{ name = "/", allow_join = "anonymous", allow_publish = "anonymous" }]
     socketio.allow_eio3 = true`);
   cluster = await startCluster(1, ["--config", config], {}, undefined, undefined, READER);
   [node] = cluster.nodes;
@@ -62,9 +63,9 @@ test("the keys apply, and a wrong parameter is named", async () => {
 });
 
 test("a client's text cannot control the terminal", async () => {
-  await assert.rejects(connect(node.url, {}, "/\x1b[2J"));
+  await assert.rejects(connect(node.url, {}, "/\u202eabc"));
   const { stdout } = await promisify(execFile)(starling(), ["trace", "--admin", node.admin, ...KEY]);
-  assert.ok(stdout.includes("\\u001b[2J") && !stdout.includes("\x1b"), stdout);
+  assert.ok(stdout.includes("\\u202eabc") && !stdout.includes("\u202e"), stdout);
 });
 
 test("the most detailed log has no credentials, payloads or session ids", async (t) => {

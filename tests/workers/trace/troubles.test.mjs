@@ -33,9 +33,8 @@ before(async () => {
   const [key, mesh] = [saved(randomBytes(32).toString("hex")), ({ port }) => `127.0.0.1:${port + 2}`];
   for (const [index, site] of sites.entries()) {
     const config = saved(`
-      cluster = { node = "gw-${index}", key_file = "${key}", seeds = ${JSON.stringify(sites.map(mesh))} }
+      cluster = { node = "gw-${index}", key_file = "${key}", mesh_listen = "${mesh(site)}", seeds = ${JSON.stringify(sites.map(mesh))} }
       socketio = { ping_interval = "8s", ping_timeout = "6s" }
-      server.mesh_listen = "${mesh(site)}"
       store.dir = "${site.folder}/data"`);
     site.write("server.js", SERVER);
     site.start(["--config", config, "--recover", "--", "node", "server.js"]);
