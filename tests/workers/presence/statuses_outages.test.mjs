@@ -1,7 +1,7 @@
 // The events `online` and `offline` when nodes are cut off, frozen or down. The last event of each user must be true.
 
 import assert from "node:assert/strict";
-import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { startCluster } from "../../support/cluster.mjs";
@@ -45,6 +45,19 @@ describe("online and offline on a single node", () => {
       await eventually(() => online(statuses) === users[0]);
     });
   }
+
+  test("offline comes for a user in the files of release 0.3.0", async () => {
+    const [statuses, [node]] = [[], nodes];
+    await node.stop("SIGTERM");
+    rmSync(inDataDir(node, ""), { recursive: true });
+    mkdirSync(inDataDir(node, "online"), { recursive: true, mode: 0o700 });
+    const files = { "application.json": '["handlers",{"path":"socket.io"}]', "presence.json": "[true]", "online/200.json": '["ann"]' };
+    for (const [name, text] of Object.entries(files)) writeFileSync(inDataDir(node, name), text);
+    await node.start();
+    await startOffice(nodes, { statuses });
+    await eventually(() => statuses.includes("ann offline"));
+    assert.doesNotMatch(node.log.join("\n"), /cannot read the replicated set/);
+  });
 
   test("offline comes for a user whose record has expired, although later records are left", async () => {
     const [statuses, [node]] = [[], nodes];

@@ -91,6 +91,18 @@ fn a_complete_file_is_counted() {
 }
 
 #[test]
+fn an_export_and_a_backup_from_release_0_3_0_are_read_whole() {
+    let fields = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap();
+    for file in [include_str!("tests/export-0.3.0.jsonl"), include_str!("tests/backup-0.3.0.jsonl")] {
+        let mut validator = FileValidator::default();
+        for line in file.lines() {
+            assert_eq!(fields(&text(&validator.handle_line(line).unwrap())), fields(line));
+        }
+        assert_eq!(validator.finish().unwrap().1.messages, 4);
+    }
+}
+
+#[test]
 fn an_invalid_file_is_refused_with_its_line_and_reason() {
     let broken = |line: &Line, from: &str, to: &str| text(line).replacen(from, to, 1);
     let cases: Vec<(Vec<String>, usize, &str)> = vec![

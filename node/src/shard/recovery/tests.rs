@@ -221,3 +221,17 @@ fn the_record_of_a_workers_session_from_release_0_2_0_is_read_whole() {
     assert!(record.credentials.is_none() && !record.trail.as_ref().unwrap().state().is_empty());
     assert_eq!(record.encode(), stored);
 }
+
+#[test]
+fn a_session_from_release_0_3_0_is_read_whole_and_accepts_only_its_own_client() {
+    let stored = include_str!("tests/worker-record-0.3.0.json").trim_end();
+    let record = Record::decode(stored.as_bytes()).unwrap();
+    assert_eq!(record.encode(), stored);
+    let difference = |cookie: &str| {
+        let request = http::Request::get("/socket.io/?EIO=4&transport=websocket&team=7");
+        let request = request.header("cookie", cookie).header("authorization", "Bearer b").body(()).unwrap();
+        let client = HandshakeCredentials::of(&request, &[]).with_auth(Some(r#"{"token":"t"}"#));
+        record.credentials.unwrap().difference(&client.hash_for("qCX99_awNP3EIJmvnpCnUA"))
+    };
+    assert_eq!(["session=s", "session=other"].map(difference), [None, Some(Credential::Cookie)]);
+}
