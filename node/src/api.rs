@@ -37,6 +37,7 @@ mod serve;
 mod sockets;
 mod tap;
 pub(crate) mod trace;
+pub(crate) mod usage;
 mod users;
 pub(crate) mod workers;
 pub(crate) mod zones;

@@ -154,6 +154,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &presence_use) => Ok(()),
         () = api::workers::emitters::hub::run(&context) => Ok(()),
+        () = api::usage::watch(&context) => Ok(()),
         () = audit::run(&context) => Ok(()),
         () = journals::expire(&context) => Ok(()),
         () = context.old_peers.watch(context.mesh.as_ref(), context.node) => Ok(()),

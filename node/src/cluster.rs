@@ -231,6 +231,12 @@ impl Sampler {
         metrics.worker_queue_bytes.set(bytes(queued as u64));
         let refusing = context.workers.links().iter().filter_map(|link| context.workers.refusals_of(link)).count();
         metrics.workers_refusing.set(bytes(refusing as u64));
+        metrics.worker_blocked_seconds.clear();
+        for link in context.workers.links().iter() {
+            let Some(ms) = link.blocked_ms() else { continue };
+            let labels = [("worker", link.hello().id.clone()), ("name", link.hello().name.clone())];
+            metrics.worker_blocked_seconds.get_or_create(&labels).inc_by(Duration::from_millis(ms).as_secs_f64());
+        }
         metrics.slots_owned.set(bytes(node_stats(context).slots));
         self.threads.sample(&context.threads, &metrics.runtime_busy_ratio, clock::now());
         let census = Census::of(context);

@@ -1,28 +1,34 @@
 //! The node's Prometheus metrics.
 //!
 //! [`Metrics`] lists them all. `label` defines the label values, `by` keeps one series per value, `histogram` defines
-//! the buckets, and `process` reads what the kernel and the allocator report.
+//! the buckets, and `process` reads what the kernel and the allocator report. `events` has the metrics by event name,
+//! and `recent` keeps earlier values.
 //!
 //! Invariants:
 //! - The metrics are built once, before any thread starts. Handles are shared by `Arc` and updated without a lock.
-//! - Every series exists from the start, so that rates are correct from the first event.
-//! - Label values are fixed sets. A room, user, session or address is never a label value.
+//! - Except for event names and workers, label values are fixed sets, and every series exists from the start, so that
+//!   rates are correct from the first event.
+//! - A room, user, session or address is never a label value.
 //! - Units are seconds and bytes. A name is `starling_` plus the field name, and counters end in `_total`.
 //!   `process_*` metrics follow the Prometheus conventions.
 
 mod by;
+pub(crate) mod events;
 mod histogram;
 mod label;
 mod process;
+pub(crate) mod recent;
 
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::{prometheus_text, text};
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
@@ -36,10 +42,14 @@ pub use label::{
     WorkerMove, WorkerWait,
 };
 
+pub(crate) use histogram::Durations;
 pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
 
 /// A gauge of seconds.
 pub type SecondsGauge = Gauge<f64, AtomicU64>;
+
+/// Seconds by the id and the name of a worker.
+type ByWorker = Family<[(&'static str, String); 2], Counter<f64, AtomicU64>>;
 
 /// The exposition format of the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +87,12 @@ macro_rules! metrics {
             pub runtime_busy_ratio: ByThread<Gauge<f64, AtomicU64>>,
             /// How long the oldest unreplicated message has waited for its replica, in seconds.
             pub history_replication_lag_seconds: Highest,
+            pub(crate) events: Arc<events::EventNames>,
+            pub(crate) recent: recent::Recent,
+            /// Filled before each scrape, so that it has only the linked workers.
+            pub(crate) worker_blocked_seconds: ByWorker,
+            /// The blocked time of all workers, including former ones. It is not exported.
+            pub(crate) blocked_ms: Counter,
         }
 
         impl Metrics {
@@ -84,6 +100,8 @@ macro_rules! metrics {
             pub fn new(threads: &[String]) -> Metrics {
                 let mut registry = Registry::default();
                 registry.register_collector(Box::new(process::Process));
+                let events = Arc::<events::EventNames>::default();
+                registry.register_collector(Box::new(events::Exporter(events.clone())));
                 let starling = registry.sub_registry_with_prefix("starling");
                 let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
                 starling.register("build", "Version of this program", build);
@@ -102,8 +120,15 @@ macro_rules! metrics {
                 let history_replication_lag_seconds = Highest::new(threads.len());
                 let help = "How long the oldest unreplicated message has waited for its replica";
                 starling.register("history_replication_lag_seconds", help, history_replication_lag_seconds.clone());
+                let worker_blocked_seconds = ByWorker::default();
+                let help = "How long each linked worker's event loop has been blocked";
+                starling.register("worker_blocked_seconds", help, worker_blocked_seconds.clone());
                 Metrics {
                     registry,
+                    events,
+                    recent: recent::Recent::default(),
+                    worker_blocked_seconds,
+                    blocked_ms: Counter::default(),
                     $($field,)*
                     event_loop_lag_seconds,
                     runtime_busy_ratio,
@@ -144,6 +169,7 @@ metrics! {
     compressed_bytes: By<Direction, Counter> = "Bytes of client messages after compression or before decompression";
     compression_skipped_bytes: Counter = "Bytes sent uncompressed because an event loop turn had compressed its maximum";
     events_published: By<Source, Counter> = "Events published";
+    event_acks_untimed: Counter = "Events whose ack was not timed because too many others were waiting for theirs";
     deliveries: Counter = "Events delivered to clients, one per recipient";
     publish_seconds: Times = "Time from a publish on this node to its ack; the slowest of each event loop turn";
     delivery_seconds: By<Path, Times> = "Time from ordering an event to writing it to local members; the slowest of each event loop turn";

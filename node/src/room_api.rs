@@ -41,6 +41,15 @@ enum RoomAction {
     Presence,
 }
 
+/// The built-in events, without `socketio.builtin_prefix`.
+const ACTIONS: [(&str, RoomAction); 5] = [
+    ("publish", RoomAction::Publish),
+    ("join", RoomAction::Join),
+    ("leave", RoomAction::Leave),
+    ("history", RoomAction::History),
+    ("presence", RoomAction::Presence),
+];
+
 /// The handler that processes the built-in events, and passes everything else to the application's handler.
 #[derive(Clone)]
 pub(crate) struct Builtin {
@@ -55,14 +64,8 @@ impl Builtin {
     }
 
     fn room_action(&self, event: &str) -> Option<RoomAction> {
-        match event.strip_prefix(self.names.builtin_prefix())? {
-            "join" => Some(RoomAction::Join),
-            "leave" => Some(RoomAction::Leave),
-            "publish" => Some(RoomAction::Publish),
-            "history" => Some(RoomAction::History),
-            "presence" => Some(RoomAction::Presence),
-            _ => None,
-        }
+        let event = event.strip_prefix(self.names.builtin_prefix())?;
+        ACTIONS.iter().find(|(name, _)| *name == event).map(|(_, action)| *action)
     }
 
     /// Handles a built-in room event. `decided` is the application's decision, if a deferred one has just completed.
@@ -169,6 +172,7 @@ impl Builtin {
         let publish = Publish { room: room.as_deref(), event: &name, args: &args, volatile };
         let decision = decided.unwrap_or_else(|| self.program.on_publish(socket, &publish));
         self.may_publish(socket, decision, publish.room)?;
+        socket.note_chosen_name(&name);
         let mut broadcast = socket.broadcast().id(&id).numeric_event(name.is_numeric());
         if let Some(room) = &room {
             broadcast = broadcast.to(room);
@@ -262,6 +266,10 @@ impl Handler for Builtin {
     }
 
     fn on_start(&self, node: &Node) {
+        if !self.live.load().config.workers.enabled {
+            let names = ACTIONS.iter().map(|(name, _)| format!("{}{name}", self.names.builtin_prefix()));
+            names.chain([REFRESH.to_owned()]).for_each(|name| drop(node.context().metrics.events.declare(&name)));
+        }
         self.program.on_start(node);
     }
 

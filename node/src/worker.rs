@@ -49,6 +49,7 @@ pub(crate) mod registry;
 pub(crate) mod room_index;
 pub(crate) mod rooms;
 pub(crate) mod route;
+pub(crate) mod timings;
 pub(crate) mod user;
 
 /// The value of the `Upgrade` header.

@@ -30,7 +30,7 @@ use super::{
     response::{ApiResponse, ResponseBody},
     rights, rooms,
     schemas::Schemas,
-    sockets, tap, trace, users, workers,
+    sockets, tap, trace, usage, users, workers,
 };
 use crate::{
     config::{Role, nearest},
@@ -124,6 +124,9 @@ calls! {
         "Makes a node that waits for its peers serve without them.";
     GET "/api/workers" "workers" Read workers::list:
         "Lists the workers that are linked to each node.";
+    GET "/api/events" "events" Read usage::events::events: "Reports counts, bytes and times by event name.";
+    GET "/api/activity" "activity" Read usage::activity::activity:
+        "Reports connections, events and closes over the last hour.";
     GET "/api/drain" "draining" Read operations::draining: "Reports the progress of this node's graceful shutdown.";
     POST "/api/drain" "drain" Admin operations::drain: "Starts a graceful shutdown of this node, as SIGTERM does.";
     GET "/api/reload" "reloading" Admin reload::reloading: "Reports the progress of a reload of the application.";

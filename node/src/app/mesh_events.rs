@@ -25,7 +25,7 @@ use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
     api::{
-        trace,
+        trace, usage,
         workers::{directory, presence_use::PresenceUse, vetting::Vetting},
         zones,
     },
@@ -162,6 +162,7 @@ impl Peers {
                     directory::KIND => directory::reply(&self.context),
                     Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
                     PresenceUse::KIND => replicated_set::handle(&PresenceUse(&self.context), update),
+                    usage::KIND => usage::reply(&self.context, update),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     crate::state::old_peers::KIND => Some(Vec::new()),

@@ -81,6 +81,7 @@ impl Supervisor {
     pub(crate) fn start(context: &Arc<Context>) -> Supervisor {
         let (mut task, shared) = (JoinSet::new(), Arc::<Shared>::default());
         if let Some(launch) = context.settings().config.launch.clone() {
+            tracing::info!("the console is at http://{}/", environment::admin_address(&context.settings().config));
             let (context, shared, troubles) = (context.clone(), shared.clone(), Troubles::new(context));
             task.spawn(async move {
                 let _ended = shared.ended.drop_guard_ref();

@@ -3,6 +3,7 @@
 //! Invariants: the displayed values derive from the last two samples alone, and rendering is a pure function of those
 //! values. Without a terminal, the same screen is printed once as text. A failed request is displayed and retried.
 
+mod events;
 mod render;
 mod snapshot;
 
@@ -86,7 +87,7 @@ fn print(arguments: &TopArgs, first: &Sample) -> Result<Exit, AdminError> {
         print_line(serde_json::json!(dashboard));
         return Ok(Exit::Ok);
     }
-    let rows = dashboard.nodes.len() + dashboard.worker_lines().len();
+    let rows = dashboard.nodes.len() + dashboard.worker_lines().len() + dashboard.events.len() + 2;
     let height = PRINTED.1.max(u16::try_from(rows).unwrap_or(u16::MAX).saturating_add(12));
     let mut buffer = Buffer::empty(Rect::new(0, 0, PRINTED.0, height));
     Screen { dashboard: &dashboard, keys: None }.render(buffer.area, &mut buffer);
@@ -169,7 +170,8 @@ fn fetch_sample(arguments: &TopArgs, last: Option<&Sample>) -> Result<Sample, Ad
         None => (rooms(arguments)?, at),
     };
     let workers = super::workers::fetch(&arguments.ask);
-    Ok(Sample { at, ready, report, namespace: arguments.namespace.clone(), rooms, rooms_at, workers })
+    let events = admin_client::get(&arguments.ask, "/api/events").ok();
+    Ok(Sample { at, ready, report, namespace: arguments.namespace.clone(), rooms, rooms_at, events, workers })
 }
 
 /// Fetches the first thousand rooms by name, with their member counts.

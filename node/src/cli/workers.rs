@@ -34,6 +34,9 @@ struct Worker {
     /// The nodes that it is linked to.
     links: usize,
     connections: usize,
+    /// How long its event loop has been blocked, at the node that it has been linked to for longest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blocked_ms: Option<u64>,
     /// The new clients that it has refused in a row, if it evidently refuses all.
     #[serde(skip_serializing_if = "Option::is_none")]
     refusing: Option<u64>,
@@ -68,6 +71,7 @@ impl Summary {
                 }
                 (worker.id, worker.name) = (link.id, link.name);
                 worker.links += 1;
+                worker.blocked_ms = worker.blocked_ms.max(link.blocked_ms);
                 worker.connections += link.connections;
                 if let Some(refused) = link.refusing {
                     *worker.refusing.get_or_insert(0) += u64::from(refused);
@@ -98,12 +102,13 @@ impl Summary {
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.workers.is_empty() {
-            lines.push("WORKER    STATE     NODES  CONNECTIONS  NAME".to_owned());
+            lines.push("WORKER    STATE     NODES  CONNECTIONS  BLOCKED  NAME".to_owned());
         }
-        for Worker { id, name, state, links, connections, refusing } in &self.workers {
+        for Worker { id, name, state, links, connections, blocked_ms, refusing } in &self.workers {
             let state = if refusing.is_some() { "refusing" } else { state };
             let nodes = format!("{links}/{}", self.nodes);
-            lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {name}"));
+            let blocked = blocked_ms.map_or_else(|| "-".to_owned(), |ms| format!("{}.{}s", ms / 1_000, ms / 100 % 10));
+            lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {blocked:>7}  {name}"));
         }
         if self.held + self.moved > 0 {
             lines.push(format!("connections: {} held for a worker, {} moved between workers", self.held, self.moved));
@@ -129,8 +134,8 @@ mod tests {
         let nodes = [node("a", vec![link("slow", 2)]), node("b", vec![link("active", 3)]), node("c", vec![])];
         let report = serde_json::from_value(json!({"enabled": true, "nodes": nodes})).unwrap();
         let expected = [
-            "WORKER    STATE     NODES  CONNECTIONS  NAME",
-            "w         slow        2/3            5  chat",
+            "WORKER    STATE     NODES  CONNECTIONS  BLOCKED  NAME",
+            "w         slow        2/3            5        -  chat",
             "no worker at c: clients wait, then receive 503",
         ];
         assert_eq!(Summary::of(report).lines(), expected);

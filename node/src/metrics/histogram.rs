@@ -13,6 +13,8 @@ use std::time::Duration;
 use persistence::COMMIT_BOUNDS_MS;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::process::float;
 
@@ -32,6 +34,27 @@ pub struct Times(Arc<Buckets>);
 /// A histogram of bytes, with bounds from 1 to 2,048 KiB.
 #[derive(Clone, Debug, Default)]
 pub struct Sizes(Arc<Buckets>);
+
+/// A histogram of durations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Durations {
+    /// The number of durations of up to 1, 2, 4 … 2048 milliseconds, and of longer ones. Each is in one bucket.
+    pub(crate) buckets: Counts,
+    /// Their sum in microseconds.
+    pub(crate) micros: u64,
+}
+
+impl Durations {
+    pub(crate) fn count(&self) -> u64 {
+        self.buckets.into_iter().fold(0, u64::saturating_add)
+    }
+
+    /// Applies `operation` to each pair of counters.
+    pub(super) fn combine(&self, other: &Durations, operation: fn(u64, u64) -> u64) -> Durations {
+        let buckets = std::array::from_fn(|index| operation(self.buckets[index], other.buckets[index]));
+        Durations { buckets, micros: operation(self.micros, other.micros) }
+    }
+}
 
 #[derive(Debug, Default)]
 struct Buckets {
@@ -60,7 +83,7 @@ impl Buckets {
     ) -> Result<(), std::fmt::Error> {
         let bounds = BOUNDS_MS.iter().map(|bound| written(bound * unit)).chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip(self.read()).collect();
-        let count = buckets.iter().map(|(_, count)| count).sum();
+        let count = buckets.iter().map(|(_, count)| *count).fold(0, u64::saturating_add);
         encoder.encode_histogram::<NoLabelSet>(written(self.sum.load(Ordering::Relaxed)), count, &buckets, None)
     }
 }
@@ -77,6 +100,20 @@ impl Times {
             own.fetch_add(*more, Ordering::Relaxed);
         });
         self.0.sum.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(crate) fn merge(&self, durations: &Durations) {
+        self.add(&durations.buckets, Duration::from_micros(durations.micros));
+    }
+
+    pub(super) fn read(&self) -> Durations {
+        Durations { buckets: self.0.read(), micros: self.0.sum.load(Ordering::Relaxed) }
+    }
+
+    /// Empties a histogram that is not exported.
+    pub(super) fn take(&self) -> Durations {
+        let take = |count: &AtomicU64| count.swap(0, Ordering::Relaxed);
+        Durations { buckets: self.0.counts.each_ref().map(take), micros: take(&self.0.sum) }
     }
 
     /// The current bucket counts.

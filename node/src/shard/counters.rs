@@ -1,14 +1,16 @@
 //! The counters of one turn, which are added to the shared metrics once at its end.
 //!
 //! Invariants:
-//! - Hot paths touch only these plain integers.
+//! - Hot paths touch only these plain integers, and `by_name`, which adds to its metrics at once.
 //! - `flush` resets all of them, except for skipped deliveries that would make a counter decrease.
 
+mod ack_timer;
+mod by_name;
 mod log;
 
 use std::time::{Duration, Instant};
 
-pub(crate) use self::log::log_refusals;
+pub(crate) use self::{by_name::ByName, log::log_refusals};
 use crate::{
     metrics::{DropReason, Label as _, Metrics, PacketType, Path, RejectReason, Sent, Source},
     runtime::clock,
@@ -48,6 +50,7 @@ pub(crate) struct Tally {
     pub(crate) unreached: u64,
     /// Volatile events that were dropped instead of sent to a client.
     pub(crate) missed: u64,
+    pub(crate) by_name: ByName,
 }
 
 impl Tally {
@@ -74,6 +77,7 @@ impl Tally {
     /// Adds the counters to the metrics and resets them.
     pub(crate) fn flush(&mut self, metrics: &Metrics) {
         let mut turn = std::mem::take(self);
+        self.by_name = turn.by_name;
         self.skipped = turn.skipped.saturating_sub(turn.deliveries);
         turn.deliveries = turn.deliveries.saturating_sub(turn.skipped);
         metrics.deliveries.inc_by(turn.deliveries);

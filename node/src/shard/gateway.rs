@@ -65,7 +65,7 @@ use crate::{
         audience::EVERYONE,
         connection::{clients::Clients, outbox::behind_max},
         context::Context,
-        counters::Tally,
+        counters::{ByName, Tally},
         delivery::{epochs, fanout::Fanout, members::Members, quota::Quota},
         disconnect::DisconnectScope,
         env::Env,
@@ -165,7 +165,7 @@ impl Gateway {
             online: Online::default(),
             overload: Overload::default(),
             quota: Quota::default(),
-            tally: Tally::default(),
+            tally: Tally { by_name: ByName::new(&env.context.metrics, shard), ..Tally::default() },
             env,
         }
     }

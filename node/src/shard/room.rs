@@ -101,6 +101,11 @@ impl Room {
         self.streams().flat_map(Stream::members).chain(self.recoverable())
     }
 
+    pub(crate) fn member_count(&self) -> usize {
+        let recoverable = self.recoverable.as_ref().map_or(0, |recoverable| recoverable.keys().len());
+        self.streams().map(|stream| stream.members().len()).sum::<usize>() + recoverable
+    }
+
     /// The summary of the members, which `compute` is called for only after a change.
     pub(crate) fn user_summary(&mut self, compute: impl FnOnce(&Room) -> UserSummary) -> &UserSummary {
         let summary = self.users.take().unwrap_or_else(|| Box::new(compute(self)));

@@ -14,6 +14,7 @@ use super::{
     packet::Packet,
     profile::Profile,
     route::RouteKey,
+    timings::Timings,
     user::User,
 };
 
@@ -71,6 +72,7 @@ pub(crate) enum Command {
     Handover(HandoverReply),
     Query(Query),
     Handled(Handled),
+    Timings(Timings),
 }
 
 /// `COUNT` or `LIST`.

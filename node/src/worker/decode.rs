@@ -149,6 +149,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         }
         105 => Command::Resent(fields.u64()?),
         106 => Command::SyncConnection { request: fields.u32()?, conn: fields.conn()? },
+        107 => Command::Timings(fields.json()?),
         111 => Command::Profile(fields.json()?),
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),

@@ -50,6 +50,8 @@ pub(crate) struct Link {
     /// The positions of the last operation that has been passed on, and of the last one that any client could miss.
     last: AtomicU64,
     visible: AtomicU64,
+    /// Set by the first `TIMINGS`.
+    blocked_ms: OnceLock<AtomicU64>,
     page_requests: Gauge,
     pages_cut: CancellationToken,
     silent: AtomicBool,
@@ -84,6 +86,15 @@ impl Link {
 
     pub(crate) fn id(&self) -> LinkId {
         self.id
+    }
+
+    /// How long the worker's event loop has been blocked since it linked, if it measures that.
+    pub(crate) fn blocked_ms(&self) -> Option<u64> {
+        self.blocked_ms.get().map(|ms| ms.load(Relaxed))
+    }
+
+    pub(crate) fn add_blocked_ms(&self, ms: u64) {
+        self.blocked_ms.get_or_init(AtomicU64::default).fetch_add(ms, Relaxed);
     }
 
     pub(crate) fn hello(&self) -> &Hello {

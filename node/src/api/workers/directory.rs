@@ -76,6 +76,9 @@ pub(crate) struct WorkerReport {
     /// The number of its last broadcast or bulk operation on this link. Absent while it misses its pings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) position: Option<u64>,
+    /// How long its event loop has been blocked since it linked, in milliseconds. Absent for an older worker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) blocked_ms: Option<u64>,
 }
 
 impl WorkerReport {
@@ -93,6 +96,7 @@ impl WorkerReport {
             state: states.iter().find(|(applies, _)| *applies).map_or("active", |(_, state)| state).to_owned(),
             connections: link.connections(),
             queued_bytes: link.queued_bytes(),
+            blocked_ms: link.blocked_ms(),
             refusing: node.workers.refusals_of(link),
             position: (!link.is_silent()).then(|| link.visible()),
         }

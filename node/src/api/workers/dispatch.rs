@@ -146,6 +146,7 @@ impl<'a> Dispatcher<'a> {
             Command::Evicted { request } => link.confirm_eviction(request),
             Command::Hello(_) => return Err(ProtocolError::Hello),
             Command::Ping => {}
+            Command::Timings(timings) => link.add_blocked_ms(timings.add_to(&context.metrics)),
             Command::Credit(bytes) => link.add_credit(bytes),
             Command::Relay { receiver, message } => {
                 // The receiver may react at once, and its commands must follow those that came before the message.

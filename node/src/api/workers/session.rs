@@ -172,6 +172,7 @@ fn welcome(context: &Context) -> Value {
             "parser": "default",
             "recovery_window_ms": settings.config.workers.recovery_window.as_millis(),
             "redis": context.outbound.is_some(),
+            "timings": true,
             "history": settings.config.workers.history,
         },
     })

@@ -11,8 +11,11 @@ use ratatui::{
     widgets::{Paragraph, Row as Cells, Table, Widget},
 };
 
-use super::snapshot::{Dashboard, Row, SortOrder, rounded};
-use crate::api::LinkState;
+use super::{
+    events::{EventRow, Timing},
+    snapshot::{Dashboard, Row, SortOrder, rounded},
+};
+use crate::{api::LinkState, logging::terminal::printable};
 
 /// The widget that draws the whole screen.
 #[derive(Clone, Copy)]
@@ -30,6 +33,8 @@ const BAD: Style = Style::new().fg(Color::Red).add_modifier(Modifier::BOLD);
 const PROBLEMS_MAX: usize = 4;
 /// Maximum width of the room table, which keeps counts close to their names in a wide window.
 const ROOMS_MAX: u16 = 56;
+/// The lines that the event table leaves for the rooms and slots.
+const ROOMS_LINES: u16 = 4;
 
 impl Widget for Screen<'_> {
     fn render(self, area: Rect, buffer: &mut Buffer) {
@@ -51,6 +56,11 @@ impl Widget for Screen<'_> {
         Paragraph::new(verdict).render(state, buffer);
         node_table(&self.dashboard.nodes, area.width).render(nodes, buffer);
         Paragraph::new(worker_lines.join("\n")).render(workers, buffer);
+        let wanted = if self.dashboard.events.is_empty() { 0 } else { height(self.dashboard.events.len() + 1) };
+        let lines = wanted.min(rest.height.saturating_sub(ROOMS_LINES + 1));
+        let parts = [Constraint::Length(lines), Constraint::Length(lines.min(1)), Constraint::Min(0)];
+        let [events, _, rest] = Layout::vertical(parts).areas(rest);
+        event_table(&self.dashboard.events).render(events, buffer);
         let [rooms, _, slots] =
             Layout::horizontal([Constraint::Max(ROOMS_MAX), Constraint::Length(2), Constraint::Length(42)]).areas(rest);
         room_table(self.dashboard).render(rooms, buffer);
@@ -150,6 +160,22 @@ fn cells(row: &Row) -> Vec<Line<'static>> {
         Line::from(link).right_aligned(),
         Line::from(row.uptime_s.map_or_else(unknown, uptime)).right_aligned(),
     ]
+}
+
+fn event_table(events: &[EventRow]) -> Table<'static> {
+    let line = |name: String, values: [String; 7]| {
+        Cells::new([Line::from(name)].into_iter().chain(values.map(|value| Line::from(value).right_aligned())))
+    };
+    let mean = |timing: Option<Timing>| timing.map_or_else(|| "-".to_owned(), |timing| micros(timing.mean_us));
+    let p99 = |timing: Option<Timing>| time(timing.map(|timing| timing.p99_ms));
+    let rows = events.iter().map(|row| {
+        let [received, sent, bytes] = [row.received, row.sent, row.bytes].map(short);
+        let values = [received, sent, bytes, mean(row.ack), p99(row.ack), mean(row.handler), p99(row.handler)];
+        line(printable(&row.event), values)
+    });
+    let titles = ["IN", "OUT", "BYTES", "ACK", "P99", "HANDLER", "P99"].map(str::to_owned);
+    let widths = [Constraint::Max(30)].into_iter().chain([6, 6, 6, 7, 5, 8, 5].map(Constraint::Length));
+    Table::new(rows, widths).header(line("EVENTS OF THE LAST MINUTE".to_owned(), titles).style(TITLE))
 }
 
 fn room_table(dashboard: &Dashboard) -> Table<'static> {

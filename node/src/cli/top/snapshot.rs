@@ -7,8 +7,9 @@ use std::time::Instant;
 
 use serde::Serialize;
 
+use super::events::{self, EventRow, p99_bound};
 use crate::{
-    api::{ClusterReport, LinkState, LoadReport, MemberReport, OpenReport},
+    api::{ClusterReport, LinkState, LoadReport, MemberReport, OpenReport, usage::events::EventsReport},
     cli::{status, workers::Summary},
     metrics::BOUNDS_MS,
 };
@@ -24,6 +25,8 @@ pub(super) struct Sample {
     /// The namespace's rooms with their member counts, as fetched at `rooms_at`.
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) rooms_at: Instant,
+    /// Absent if the node is an older release.
+    pub(super) events: Option<EventsReport>,
     /// Present in worker mode.
     pub(super) workers: Option<Summary>,
 }
@@ -45,6 +48,7 @@ pub(super) enum SortOrder {
 pub(super) struct Dashboard {
     pub(super) nodes: Vec<Row>,
     pub(super) total: Total,
+    pub(super) events: Vec<EventRow>,
     /// Rooms with their member counts, largest first.
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) namespace: String,
@@ -149,6 +153,7 @@ impl Dashboard {
         Dashboard {
             nodes,
             total,
+            events: now.events.as_ref().map(events::rows).unwrap_or_default(),
             rooms,
             namespace: now.namespace.clone(),
             safe_to_lose_one: report.safe_to_lose_one,
@@ -201,17 +206,6 @@ fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Delta>) ->
         link: link.map(|link| Link { state: link.state, rtt_us: link.rtt_us }),
         slots: member.open,
     }
-}
-
-/// The bucket bound of the 99th percentile; `u64::MAX` beyond the last bound, and `None` without observations.
-fn p99_bound(counts: &[u64]) -> Option<u64> {
-    let all: u64 = counts.iter().sum();
-    let mut seen = 0;
-    let bucket = counts.iter().position(|count| {
-        seen += count;
-        seen > 0 && seen * 100 >= all * 99
-    })?;
-    Some(BOUNDS_MS.get(bucket).copied().unwrap_or(u64::MAX))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts per second are far below 2^53")]
@@ -272,6 +266,7 @@ pub(super) mod tests {
             rooms,
             rooms_at: at,
             workers: None,
+            events: None,
         }
     }
 

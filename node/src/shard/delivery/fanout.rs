@@ -138,6 +138,11 @@ impl Fanout<'_> {
 
     /// Queues a payload for the members of a room.
     pub(crate) fn append(&mut self, id: RoomId, payload: &Bytes, delivery: DeliveryOptions<'_>) {
+        if let Some(room) = self.rooms.get(id) {
+            let excepted = delivery.except.iter().filter_map(|socket| self.clients.connection_of_socket(socket));
+            let excepted = excepted.filter(|key| room.contains(key)).count();
+            self.tally.by_name.note_broadcast(payload, room.member_count().saturating_sub(excepted));
+        }
         let position = |room: &RoomKey| epochs::position_notice(self.env, room, delivery.at);
         if let Err(error) = self.rooms.append(id, payload, delivery, position) {
             tracing::warn!(%error, "skipped a message that cannot be encoded for msgpack members");

@@ -118,6 +118,7 @@ impl ClientAcks {
         let recipients = Members::new(clients, rooms).select(&survey.audience);
         let shards = u8::try_from(self.shards).unwrap_or(u8::MAX);
         survey.reply_to.send_ack_report(AckReport::Sent { clients: recipients.len(), shards }, env, outgoing);
+        tally.by_name.note_broadcast(&survey.payload, recipients.len());
         for key in recipients {
             let socket = clients.socket_in(key, &survey.audience.namespace);
             let expected = socket.is_some_and(|socket| {

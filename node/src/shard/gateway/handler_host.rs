@@ -99,6 +99,10 @@ impl SocketHost for Gateway {
         self.unicast().send_volatile(socket, packet)
     }
 
+    fn note_chosen_name(&mut self, socket: &SocketRef, event: &str) {
+        self.tally.by_name.note_chosen(socket.key, event);
+    }
+
     fn flush_rooms(&mut self, socket: &SocketRef) {
         self.fanout().deliver_socket(socket, DisconnectScope::Namespace);
     }

@@ -22,7 +22,7 @@ use crate::{
     config::Recovery,
     formats::conn_key::ConnKey,
     logging::log_limit::{excerpt, warn_limited},
-    metrics::{PacketType, RejectReason},
+    metrics::{Direction, PacketType, RejectReason},
     shard::{
         audience::EVERYONE,
         connection::socket_id::{detach, new_socket_id},
@@ -39,6 +39,7 @@ use crate::{
 
 impl Gateway {
     pub(super) fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant) {
+        self.tally.by_name.note_packet(Direction::In, key, &packet);
         let packet = if self.workers.is_enabled() { Uplink::new(self, key, now).handle(packet) } else { Some(packet) };
         let Some(packet) = packet else { return };
         let counter = &self.env.context.metrics.packets_received;

@@ -54,6 +54,8 @@ pub(crate) trait SocketHost {
     fn send(&mut self, socket: &SocketRef, packet: &Packet);
     /// Sends a packet unless the connection has queued output. Returns whether it was sent.
     fn send_volatile(&mut self, socket: &SocketRef, packet: &Packet) -> bool;
+    /// Records for the metrics that a client has chosen the name of an event.
+    fn note_chosen_name(&mut self, socket: &SocketRef, event: &str);
     /// Delivers the messages that are pending in a socket's rooms.
     fn flush_rooms(&mut self, socket: &SocketRef);
     fn ack(&mut self, ack: Ack, args: Args);

@@ -104,6 +104,11 @@ impl<'a> Socket<'a> {
         Ok(())
     }
 
+    /// Records for the metrics that the client, and not the application, has chosen the name of an event.
+    pub(crate) fn note_chosen_name(&mut self, event: &str) {
+        self.gateway.note_chosen_name(&self.socket_ref, event);
+    }
+
     /// The authenticator that checks clients' tokens.
     pub(crate) fn authenticator(&self) -> &Authenticator {
         &self.gateway.state().authenticator

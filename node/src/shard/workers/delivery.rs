@@ -134,7 +134,7 @@ impl<'a> Delivery<'a> {
 
     /// Sends the same frames to the sockets that these connections have in a namespace.
     pub(super) fn multicast(&mut self, keys: impl Iterator<Item = ConnKey>, namespace: &str, message: Message<'_>) {
-        let queue_bytes = self.fanout.env.queue_bytes();
+        let (queue_bytes, mut recipients) = (self.fanout.env.queue_bytes(), 0);
         for key in keys {
             let Some(connection) = self.fanout.clients.get(key) else { continue };
             if message.volatile && connection.is_full(message.frames.len(), queue_bytes) {
@@ -142,9 +142,11 @@ impl<'a> Delivery<'a> {
                 self.fanout.clients.traced().probe(key).inspect(|it| it.show_skipped(message.frames, Parser::Json));
                 continue;
             }
-            self.fanout.tally.deliveries += 1;
+            recipients += 1;
             self.deliver(key, namespace, message, Delivery::write_shared);
         }
+        self.fanout.tally.deliveries += recipients as u64;
+        self.fanout.tally.by_name.note_broadcast(message.frames, recipients);
     }
 
     /// Sends a message to a connection's socket in `namespace`.
@@ -157,6 +159,7 @@ impl<'a> Delivery<'a> {
         let is_old = self.fanout.clients.get(key).is_some_and(|connection| connection.parser() == Parser::Old);
         let converted = is_old.then(|| for_old_client(packet)).flatten();
         self.send(key, packet.namespace(), converted.as_ref().map_or(message, Message::of));
+        self.fanout.tally.by_name.note_frames(key, message.frames);
         self.fanout.tally.note_sent(match packet.kind() {
             Kind::Connect => Sent::Connect,
             Kind::Disconnect => Sent::Disconnect,

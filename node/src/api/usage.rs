@@ -1,0 +1,84 @@
+//! What the application is doing, over all nodes: `GET /api/events` and `GET /api/activity`, and the task that keeps
+//! their data.
+//!
+//! Invariants: no shard takes part in a request; a node that does not reply, such as an older release, is named.
+
+pub(crate) mod activity;
+pub(crate) mod events;
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mesh::{MemberState, wire::request::Request};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    runtime::{clock, time::sleep},
+    state::NodeState,
+};
+
+/// The kind of the mesh request.
+pub(crate) const KIND: &str = "usage";
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum PeerRequest {
+    Events {
+        total: bool,
+    },
+    Activity(activity::Steps),
+    /// Which of these event names the peer's clients have chosen.
+    FromClients(Vec<String>),
+}
+
+/// The reply to a peer's request, if that is valid.
+pub(crate) fn reply(node: &NodeState, request: &[u8]) -> Option<Vec<u8>> {
+    match serde_json::from_slice(request).ok()? {
+        PeerRequest::Events { total } => serde_json::to_vec(&events::own(node, total)).ok(),
+        PeerRequest::Activity(steps) => serde_json::to_vec(&activity::own(&node.metrics, steps)).ok(),
+        PeerRequest::FromClients(mut names) => {
+            names.retain(|name| node.metrics.events.is_from_client(name));
+            serde_json::to_vec(&names).ok()
+        }
+    }
+}
+
+/// Returns the replies of the other nodes, and the names of those without one.
+async fn request_all<T: DeserializeOwned>(node: &NodeState, request: &PeerRequest) -> (Vec<T>, Vec<String>) {
+    let (mut replies, mut missing) = (Vec::new(), Vec::new());
+    let Some(mesh) = &node.mesh else { return (replies, missing) };
+    let (view, said) = (mesh.view(), &serde_json::to_vec(request).unwrap_or_default());
+    let (mut names, mut requests) = (Vec::new(), Vec::new());
+    for peer in view.members.iter().chain(&view.outside).filter(|member| member.node != node.node && !member.left) {
+        if peer.state == MemberState::Down {
+            missing.push(peer.name.clone());
+        } else {
+            names.push(peer.name.clone());
+            requests.push(mesh.request(peer.node, Request::Facts { kind: KIND, said }.encode(), REQUEST_TIMEOUT));
+        }
+    }
+    for (body, name) in join_all(requests).await.into_iter().zip(names) {
+        match body.ok().and_then(|body| serde_json::from_slice(&body).ok()) {
+            Some(reply) => replies.push(reply),
+            None => missing.push(name),
+        }
+    }
+    (replies, missing)
+}
+
+/// Samples the metrics and reviews the event names at the start of each second. Never returns.
+pub(crate) async fn watch(node: &NodeState) {
+    let metrics = &*node.metrics;
+    loop {
+        metrics.recent.record(activity::sample(metrics, clock::wall_ms() / 1_000), || events::by_name(metrics));
+        let names = metrics.events.review();
+        if !names.is_empty() {
+            // The application may have broadcast a name that it has received from a client of another node.
+            let (chosen, _) = request_all::<Vec<String>>(node, &PeerRequest::FromClients(names.clone())).await;
+            let chosen = chosen.concat();
+            names.iter().for_each(|name| metrics.events.decide(name, chosen.contains(name)));
+        }
+        sleep(Duration::from_millis(1_000 - clock::wall_ms() % 1_000)).await;
+    }
+}

@@ -1,0 +1,123 @@
+//! Measures the time from an event to its ack.
+//!
+//! Invariants:
+//! - The table has a fixed size, and is allocated for the first event that requests an ack.
+//! - An event whose place is taken is not timed. Replacing the older event instead would hide the slow acks.
+//! - A connection can take only [`WINDOW`] places in each direction, so it cannot stop the timing of others.
+
+use std::{
+    hash::BuildHasher,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use foldhash::quality::FixedState;
+
+use crate::{
+    formats::conn_key::ConnKey,
+    metrics::{Direction, events::Row},
+};
+
+const PLACES: usize = 8_192;
+const WINDOW: usize = 127;
+/// The places of the latest broadcasts follow the others. Each serves all recipients.
+const BROADCASTS: usize = 256;
+/// An event that has waited for this long gives up its place.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Identifies an event that requests an ack.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct AckKey<'a> {
+    /// `None` for a broadcast.
+    pub(super) connection: Option<ConnKey>,
+    pub(super) namespace: &'a [u8],
+    pub(super) id: u64,
+    /// That of the event.
+    pub(super) direction: Direction,
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "only the low bits are needed")]
+impl AckKey<'_> {
+    fn place(&self) -> usize {
+        let Some(connection) = self.connection else { return PLACES + self.id as usize % BROADCASTS };
+        let window = connection.index as usize * WINDOW + self.direction as usize * PLACES / 2;
+        (window + self.id as usize % WINDOW) % PLACES
+    }
+
+    fn tag(&self) -> u32 {
+        FixedState::default().hash_one(self) as u32
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Waiting {
+    tag: u32,
+    since: u32,
+    row: Arc<Row>,
+}
+
+impl Waiting {
+    fn age(&self, now: u32) -> Duration {
+        Duration::from_micros(now.wrapping_sub(self.since).into())
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct AckTimer {
+    places: Vec<Option<Waiting>>,
+    origin: Option<Instant>,
+}
+
+impl AckTimer {
+    /// Returns whether the event is timed.
+    pub(super) fn start(&mut self, key: AckKey<'_>, row: &Arc<Row>, now: Instant) -> bool {
+        if self.places.is_empty() {
+            self.places = vec![None; PLACES + BROADCASTS];
+        }
+        let now = self.micros(now);
+        let place = &mut self.places[key.place()];
+        let is_free = key.connection.is_none() || place.as_ref().is_none_or(|waiting| waiting.age(now) >= TIMEOUT);
+        if is_free {
+            *place = Some(Waiting { tag: key.tag(), since: now, row: row.clone() });
+        }
+        is_free
+    }
+
+    /// Records the time of an ack, and returns whether its event was timed.
+    pub(super) fn stop(&mut self, key: AckKey<'_>, now: Instant) -> bool {
+        let now = self.micros(now);
+        let Some(place) = self.places.get_mut(key.place()) else { return false };
+        let Some(waiting) = place.as_ref().filter(|waiting| waiting.tag == key.tag()) else { return false };
+        waiting.row.flow(key.direction).acks().observe(waiting.age(now));
+        if key.connection.is_some() {
+            *place = None;
+        }
+        true
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "differences are correct for 71 minutes")]
+    fn micros(&mut self, now: Instant) -> u32 {
+        now.saturating_duration_since(*self.origin.get_or_insert(now)).as_micros() as u32
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock;
+
+    #[test]
+    fn a_flood_hides_neither_a_slow_ack_nor_those_of_other_connections() {
+        let key = |index, id| {
+            let connection = Some(ConnKey { index, serial: 0 });
+            AckKey { connection, namespace: b"/", id, direction: Direction::In }
+        };
+        let (mut timer, row, now) = (AckTimer::default(), Arc::<Row>::default(), clock::now());
+        assert_eq!((0..20_000).filter(|id| timer.start(key(0, *id), &row, now)).count(), WINDOW);
+        assert!(timer.start(key(1, 0), &row, now));
+        assert!(!timer.stop(AckKey { namespace: b"/admin", ..key(0, 0) }, now));
+        assert_eq!([0; 2].map(|_| timer.stop(key(0, 0), now + Duration::from_secs(5))), [true, false]);
+        assert_eq!(row.read().received.acks.micros, 5_000_000);
+        assert!(timer.start(key(0, 20_000), &row, now + TIMEOUT));
+    }
+}
