@@ -37,6 +37,9 @@ export interface SocketInternals {
   /** The middleware of `socket.use`. */
   fns: unknown[];
   ack(id: number): (...args: unknown[]) => void;
+  /** The listeners of `socket.onAny`, which `onevent` calls. */
+  _anyListeners?: unknown[];
+  onevent(packet: object): void;
   dispatch(event: unknown[]): void;
   run(event: unknown[], done: (error?: Error) => void): void;
   emitReserved(event: string, ...args: unknown[]): boolean;

@@ -282,6 +282,7 @@ export class Worker implements Starling {
       welcome: (link, settings) => {
         if (link.revised && this.#engine.started && !this.#closer.isClosing) link.send(frames.ready());
         this.#checkRevision(link);
+        if (settings.timings) link.startTimings();
         this.#settings = settings;
         this.#broadcaster.historyRooms = settings.history;
         this.#migration.active = Boolean(settings.redis);

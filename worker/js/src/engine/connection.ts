@@ -55,7 +55,7 @@ export class Connection extends EventEmitter {
   released = false;
   /** Whether another worker has the client, and only this one's middleware is tried. */
   readonly isTrial: boolean;
-  readonly work = new Work();
+  readonly work: Work;
   readonly #scope: AsyncResource;
   readonly #head: RequestHead;
   #request: EngineRequest | undefined;
@@ -76,6 +76,7 @@ export class Connection extends EventEmitter {
     scope: AsyncResource,
   ) {
     super();
+    this.work = new Work(link.timings);
     this.#head = new RequestHead(handshake);
     this.#scope = scope;
     this.isTrial = Boolean(handshake.trial);

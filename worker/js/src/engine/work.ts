@@ -2,6 +2,7 @@
 
 import { EventEmitter } from "node:events";
 import { isAsyncFunction, isPromise } from "node:util/types";
+import type { Durations, Timings } from "../link/timings.js";
 import { clearTimeout, performance, setTimeout } from "../timers.js";
 import { watchPromise } from "./promises.js";
 
@@ -37,10 +38,19 @@ type Listener = (...args: unknown[]) => unknown;
 
 const NO_GROUPS: readonly Group[] = [];
 
+/** Where the listener that is running now is timed, until a promise takes that over, and when it started. */
+let running: Durations | undefined;
+let runningSince = 0;
+
 export class Work {
+  readonly #timings: Timings | undefined;
   /** The groups with unfinished work, newest first. */
   #groups = NO_GROUPS;
   #waiters: Set<() => void> | undefined;
+
+  constructor(timings?: Timings) {
+    this.#timings = timings;
+  }
 
   has(ages: Ages, begunBy = Infinity): boolean {
     return this.#remaining(ages, begunBy) > 0;
@@ -86,29 +96,50 @@ export class Work {
     if (EventEmitter.captureRejections) return void EventEmitter.prototype.emit.call(emitter, event, ...args);
     // `rawListeners` copies the list, even if it has one listener.
     const only = (emitter as { _events?: Record<string, unknown> })._events?.[event];
-    if (typeof only === "function") return this.#call(only as Listener, emitter, args);
-    for (const listener of emitter.rawListeners(event)) this.#call(listener as Listener, emitter, args);
+    if (typeof only === "function") return this.#call(only as Listener, emitter, event, args);
+    for (const listener of emitter.rawListeners(event)) this.#call(listener as Listener, emitter, event, args);
   }
 
   /** Counts a result that only the caller has, if it is a promise. Returns what takes its place, and rejects like it. */
   track(result: unknown): unknown {
     if (!isPromise(result)) return result;
-    const group = this.begin("handler");
-    return result.finally(() => this.end(group));
+    return result.finally(this.#beginHandler());
   }
 
   /** Counts a result that other code may have too, without a change to whether its rejection is handled. */
   watch(result: unknown): void {
     if (!isPromise(result)) return;
-    const group = this.begin("handler");
-    watchPromise(result, HANDLER_MS + GROUP_MS, () => this.end(group));
+    watchPromise(result, HANDLER_MS + GROUP_MS, this.#beginHandler());
   }
 
-  #call(listener: Listener, emitter: EventEmitter, args: unknown[]): void {
-    const result = listener.apply(emitter, args);
-    if (result === undefined) return;
-    if (isAsyncFunction(listener)) this.track(result);
-    else this.watch(result);
+  /** Counts a promise, and extends the time of the running listener to it. Returns the function that ends both. */
+  #beginHandler(): () => void {
+    const group = this.begin("handler");
+    const durations = running;
+    const start = runningSince;
+    running = undefined;
+    return () => {
+      durations?.add(start);
+      this.end(group);
+    };
+  }
+
+  #call(listener: Listener, emitter: EventEmitter, event: string, args: unknown[]): void {
+    // A listener that disconnects a socket runs that socket's listeners.
+    const outer = running;
+    const outerSince = runningSince;
+    running = this.#timings?.of(event, listener);
+    runningSince = performance.now();
+    try {
+      const result = listener.apply(emitter, args);
+      if (result === undefined) return;
+      if (isAsyncFunction(listener)) this.track(result);
+      else this.watch(result);
+    } finally {
+      running?.add(runningSince);
+      running = outer;
+      runningSince = outerSince;
+    }
   }
 
   #remaining(ages: Ages, begunBy = Infinity): number {

@@ -15,6 +15,7 @@ import { frames, POSITION_BYTES } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
 import type { Gate } from "./gate.js";
 import { Interest } from "./interest.js";
+import { Timings } from "./timings.js";
 
 /** The credit that a node gets for client packets, in bytes. */
 export const WINDOW = 1024 * 1024;
@@ -25,6 +26,7 @@ const LAZY_MS = 20;
 /** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
 export const TICK_MS = 250;
 const PING_TICKS = 8;
+const TIMINGS_TICKS = 4;
 /** A node that has been silent for this long is avoided. With revision 1 it pings only every 2 s. */
 const SUSPECT_TICKS = { revised: 6, unrevised: 12 };
 const SILENT_TICKS_MAX = 40;
@@ -86,6 +88,7 @@ export class Link {
   readonly #requests = new Map<number, Responder>();
   readonly #onSilent = new Set<() => void>();
   readonly #heartbeat = setInterval(() => this.#tick(), TICK_MS);
+  #timings: Timings | undefined;
   #batch: Buffer[] = [];
   #batchBytes = 0;
   #earlyWrites = 0;
@@ -147,6 +150,11 @@ export class Link {
     return this.revision >= 5;
   }
 
+  /** Present if the node takes them. */
+  get timings(): Timings | undefined {
+    return this.#timings;
+  }
+
   /** Rises with each frame that changes which sockets or users a room has. */
   get changes(): number {
     return this.#changes;
@@ -177,6 +185,10 @@ export class Link {
   /** Sends a result of `frames.at`, which all links can share. A node with revision 1 gets it without the position. */
   sendNumbered(numbered: Buffer, lazy = false): void {
     this.send(this.revised ? numbered : numbered.subarray(POSITION_BYTES), false, lazy);
+  }
+
+  startTimings(): void {
+    this.#timings = new Timings((frame) => this.send(frame));
   }
 
   noteChange(): void {
@@ -389,7 +401,8 @@ export class Link {
       return this.fail("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * TICK_MS} ms`);
     }
     if (this.#silentTicks >= SUSPECT_TICKS[this.revised ? "revised" : "unrevised"]) this.#setResponsive(false);
-    if (++this.#ticks % PING_TICKS !== 0) return;
+    if (++this.#ticks % TIMINGS_TICKS === 0) this.#timings?.report();
+    if (this.#ticks % PING_TICKS !== 0) return;
     this.send(frames.ping());
     this.#reportDropped();
   }

@@ -4,6 +4,7 @@ import type { Socket } from "socket.io";
 import { connectionOf } from "../engine/connection.js";
 import type { Group, Work } from "../engine/work.js";
 import type { SocketInternals } from "../internals.js";
+import { performance } from "../timers.js";
 
 /** For a socket that is resumable or recoverable. */
 export interface SessionHooks {
@@ -13,9 +14,11 @@ export interface SessionHooks {
   close(socket: Socket, reason: string, proceed: () => void): void;
 }
 
-type Hooked = SocketInternals & Pick<Socket, "connected" | "emit">;
+type Hooked = SocketInternals &
+  Pick<Socket, "connected" | "emit"> & { on(event: unknown, listener: object): unknown };
 
 const outer = (socket: Hooked) => socket as unknown as Socket;
+const timingsOf = (socket: Hooked) => connectionOf(outer(socket)).link.timings;
 const workOf = (socket: Hooked): Work => connectionOf(outer(socket)).work;
 
 /** Returns the function that makes a socket's handlers and acks count as work of its connection, and adds `hooks`. */
@@ -41,6 +44,17 @@ function lifecycle(base: Hooked, hooks: SessionHooks): Partial<Hooked> & ThisTyp
 
 function tracking(base: Hooked): Partial<Hooked> & ThisType<Hooked> {
   return {
+    on(event, listener) {
+      const result = base.on.call(this, event, listener);
+      timingsOf(this)?.of(event, listener);
+      return result;
+    },
+    onevent(packet) {
+      if (!this._anyListeners?.length) return base.onevent.call(this, packet);
+      const start = performance.now();
+      base.onevent.call(this, packet);
+      timingsOf(this)?.other.add(start);
+    },
     ack(id) {
       const [send, work] = [base.ack.call(this, id), workOf(this)];
       let group: Group | undefined = work.begin("ack");

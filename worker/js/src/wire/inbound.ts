@@ -14,6 +14,8 @@ export interface NodeSettings {
   redis?: boolean;
   history: string[];
   recovery_window_ms?: number;
+  /** Whether the node takes TIMINGS. */
+  timings?: boolean;
 }
 
 export interface Member {

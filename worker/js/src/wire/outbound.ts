@@ -165,6 +165,7 @@ export const frames = {
   emptyPark: (): Buffer => frames.park("/", "", { claim: 0, last: 0, changes: 0 }, Buffer.alloc(0)),
   adopt: (conn: number, namespace: string, pid: string) => w.begin(110).u64(conn).str(namespace).str(pid).finish(),
   profile: (profile: Profile) => w.begin(111).json(profile).finish(),
+  timings: (report: object) => w.begin(107).json(report).finish(),
   drain: (conn: number) => w.begin(112).u64(conn).finish(),
   evicted: (number: number) => w.begin(94).u32(number).finish(),
   tried: (conn: number, namespace: string, accepted: boolean) =>

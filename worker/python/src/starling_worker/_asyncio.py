@@ -14,7 +14,7 @@ from ._dispatch import Job
 from ._errors import StarlingError
 from ._history import History, Joined, parse_history, query
 from ._identity import parse_identity
-from ._link import LAZY_SECONDS, TICK_SECONDS, Link
+from ._link import LAZY_SECONDS, Link
 from ._presence import (
     Count,
     Presence,
@@ -197,7 +197,8 @@ async def _tick(worker: Worker) -> None:
     _advance(worker, [])
     while not worker.stopped.done():
         try:
-            await asyncio.sleep(TICK_SECONDS)
+            for pause in worker.timings.pauses():
+                await asyncio.sleep(pause)
         except asyncio.CancelledError:
             if worker.is_ready() and worker.sockets.connections:
                 log.warning("The event loop ended without `await starling.close()`: client events may be lost")

@@ -194,3 +194,7 @@ def list_users(request: int, query: Json) -> bytes:
 
 def handled(request: int, event: int, user: str, succeeded: bool) -> bytes:
     return frame(104, u32(request), u64(event), text(user), u8(succeeded))
+
+
+def timings(report: Json) -> bytes:
+    return frame(107, document(report))

@@ -15,6 +15,7 @@ from ._handlers import Handlers
 from ._jobs import Operations
 from ._managers import AsyncManager, Manager
 from ._sockets import Sockets
+from ._timings import Timings
 
 log = logging.getLogger("starling_worker")
 
@@ -28,6 +29,7 @@ def install(
     in_child: Callable[[], Operations],
     dispatcher: Dispatcher,
     arrivals: Arrivals,
+    timings: Timings,
     on_test_client: Callable[[], None],
 ) -> Callable[[], None]:
     """Returns a function that restores the server. After a test client has attached, the server is a stock one."""
@@ -54,6 +56,7 @@ def install(
         (server, "instrument", lambda *_, **__: log.warning(_NO_INSTRUMENT)),
         (server, "packet_class", packet_class),
         (server, "_send_packet", send_packet if is_async else sockets.send_packet),
+        (server, "_trigger_event", timings.trigger_event_async if is_async else timings.trigger_event),
         (server.eio, "generate_id", dispatcher.steps.generate_id),
         (server.eio, "_handle_connect", arrivals.handle_connect_async if is_async else arrivals.handle_connect),
         (server.eio, "_cors_headers", arrivals.cors_headers),

@@ -232,7 +232,8 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
 def _tick(worker: Worker) -> None:
     _advance(worker, [])
     while not worker.stopped.done():
-        time.sleep(TICK_SECONDS)
+        for pause in worker.timings.pauses():
+            time.sleep(pause)
         worker.update_site()
         _advance(worker, worker.tick())
 

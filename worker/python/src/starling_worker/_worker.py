@@ -53,6 +53,7 @@ from ._sender import TIMEOUT_SECONDS, Sender
 from ._site import Role, Site
 from ._sockets import Sockets
 from ._statuses import Statuses
+from ._timings import Timings
 from ._wire import Json
 
 log = logging.getLogger("starling_worker")
@@ -105,6 +106,7 @@ class Worker:
         self.profiler = Profiler(application, options, self.site, self.statuses.has_handlers)
         self._outages = Outages()
         self._notices = Notices()
+        self.timings = Timings(application.server)
         emitter = Emitter(application.server, self._links, self.sockets)
 
         @cache
@@ -116,7 +118,14 @@ class Worker:
 
         self.child_sender = child_sender
         self._restore_server = _seams.install(
-            application, self.sockets, emitter, in_child, self._dispatcher, guards.arrivals, self._yield_to_test_client
+            application,
+            self.sockets,
+            emitter,
+            in_child,
+            self._dispatcher,
+            guards.arrivals,
+            self.timings,
+            self._yield_to_test_client,
         )
         self.site.start()
         self.stopped.add_done_callback(lambda _: self.site.stop())
@@ -141,6 +150,7 @@ class Worker:
             self.site.note_serving()
             _seams.forbid_late_connect_handlers(self.application.server)
             self.profiler.send_changes(self._links)
+            self.timings.send_new_names()
             self._release_jobs()
             self._send_ready(self._links)
 
@@ -223,6 +233,7 @@ class Worker:
             elif not self.started.done():
                 self._continue_start(now)
             elif self.serving.done():
+                self.timings.tick()
                 self.profiler.send_changes(self._links)
             return self._dispatcher.tick()
 
@@ -395,5 +406,7 @@ class Worker:
         self._links.set_history(details["settings"]["history"])
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
+        if details["settings"].get("timings"):
+            self.timings.add_link(link)
         log.info("Linked to node %s at %s", details["name"], link.address)
         self.profiler.note_settings(details["settings"])

@@ -1,0 +1,91 @@
+// What a link reports to its node for the metrics: the names that have listeners, how long the listeners for that
+// node's clients have run, and how long the event loop has been blocked.
+//
+// Invariant: only the application adds names, by adding listeners. All other events count under the empty name.
+
+import { performance, setInterval } from "../timers.js";
+import { frames } from "../wire/outbound.js";
+
+const NAMES_MAX = 256;
+/** The names of `once` often contain the id of a request. */
+const ONCE_NAMES_MAX = 16;
+const NAME_LENGTH_MAX = 100;
+/** Up to 1, 2, 4 … 2048 ms, and longer. */
+const BUCKETS = 13;
+/** The event loop counts as blocked for as long as a timer with this period is late, if that is at least `LATE_MS`. */
+const PROBE_MS = 50;
+const LATE_MS = 10;
+
+let blockedMs = 0;
+let probe: NodeJS.Timeout | undefined;
+
+function startProbe(): NodeJS.Timeout {
+  let last = performance.now();
+  return setInterval(() => {
+    const now = performance.now();
+    const late = now - last - PROBE_MS;
+    if (late >= LATE_MS) blockedMs += Math.round(late);
+    last = now;
+  }, PROBE_MS).unref();
+}
+
+/** The running times of the listeners of one event name. */
+export class Durations {
+  readonly #buckets = new Uint32Array(BUCKETS);
+  #ms = 0;
+
+  /** Records a run that ends now. `start` is a result of `performance.now`. */
+  add(start: number): void {
+    const ms = performance.now() - start;
+    this.#ms += ms;
+    this.#buckets[ms <= 1 ? 0 : Math.min(Math.ceil(Math.log2(ms)), BUCKETS - 1)]!++;
+  }
+
+  /** Removes and returns the runs so far, if there are any. */
+  take(): { buckets: number[]; micros: number } | undefined {
+    if (!this.#buckets.some(Boolean)) return undefined;
+    const taken = { buckets: [...this.#buckets], micros: Math.round(this.#ms * 1000) };
+    this.#buckets.fill(0);
+    this.#ms = 0;
+    return taken;
+  }
+}
+
+export class Timings {
+  /** For catch-all listeners, and for names beyond the limits. */
+  readonly other = new Durations();
+  readonly #byName = new Map<unknown, Durations>([["", this.other]]);
+  readonly #send: (frame: Buffer) => void;
+  #onceNames = 0;
+  #reportedBlockedMs = blockedMs;
+
+  constructor(send: (frame: Buffer) => void) {
+    this.#send = send;
+    probe ??= startProbe();
+    send(frames.timings({}));
+  }
+
+  /** Returns where a listener's runs are recorded. A new name is sent at once, to precede its first event. */
+  of(event: unknown, listener: object): Durations {
+    return this.#byName.get(event) ?? this.#add(event, "listener" in listener);
+  }
+
+  /** Sends what has been measured since the last report, if anything. */
+  report(): void {
+    const handlers = [...this.#byName].map(([name, times]) => [String(name), times.take()]).filter(([, it]) => it);
+    const blocked = Math.min(blockedMs - this.#reportedBlockedMs, 2 ** 31);
+    this.#reportedBlockedMs = blockedMs;
+    if (handlers.length > 0 || blocked > 0) this.#send(frames.timings({ handlers, blocked_ms: blocked }));
+  }
+
+  #add(event: unknown, isOnce: boolean): Durations {
+    // A lone surrogate would make the frame invalid.
+    const isText = typeof event === "string" && event.length <= NAME_LENGTH_MAX && !/\p{Cs}/u.test(event);
+    if (!(isText || typeof event === "number") || this.#byName.size > NAMES_MAX) return this.other;
+    if (isOnce && ++this.#onceNames > ONCE_NAMES_MAX) return this.other;
+    const durations = new Durations();
+    this.#byName.set(event, durations);
+    this.#send(frames.timings({ names: [String(event)] }));
+    return durations;
+  }
+}

@@ -1,0 +1,129 @@
+"""Measures for the nodes' metrics how long the handlers run, and how long the process is blocked.
+
+Only the application adds names, by registering handlers. All other events count under the empty name.
+"""
+
+import time
+from bisect import bisect_left
+from collections.abc import Iterator
+from typing import Any
+from weakref import WeakSet
+
+from . import _outgoing
+from ._link import TICK_SECONDS, Link
+from ._wire import Json
+
+_NAMES_MAX = 256
+_NAME_LENGTH_MAX = 100
+_BOUNDS = [2**power / 1000 for power in range(12)]
+_REPORT_TICKS = 4
+# The process counts as blocked for as long as a pause of this length ends late, if that is at least `_LATE_SECONDS`.
+_PROBE_SECONDS = 0.05
+_LATE_SECONDS = 0.01
+
+
+class _Durations:
+    """The running times of one name's handlers. The counters only rise, so a report needs no lock."""
+
+    def __init__(self) -> None:
+        self._buckets = [0] * (len(_BOUNDS) + 1)
+        self._seconds = 0.0
+        self._reported = self._buckets.copy(), 0.0
+
+    def add(self, seconds: float) -> None:
+        self._buckets[bisect_left(_BOUNDS, seconds)] += 1
+        self._seconds += seconds
+
+    def take(self) -> Json | None:
+        """The runs since the last call, if there are any."""
+        old_buckets, old_seconds = self._reported
+        if old_buckets == self._buckets:
+            return None
+        self._reported = buckets, seconds = self._buckets.copy(), self._seconds
+        added = [new - old for new, old in zip(buckets, old_buckets, strict=True)]
+        # Tests of an application may replace the clock.
+        return {"buckets": added, "micros": max(0, round((seconds - old_seconds) * 1e6))}
+
+
+class Timings:
+    def __init__(self, server: Any) -> None:
+        self._server = server
+        self._trigger = server._trigger_event
+        self._other = _Durations()
+        self._by_name = {"": self._other}
+        self._links: WeakSet[Link] = WeakSet()
+        self._blocked = 0.0
+        self._ticks = 0
+
+    def trigger_event(self, event: object, *args: Any) -> Any:
+        """Replaces `Server._trigger_event`, which calls the handler of an event."""
+        start, result = time.perf_counter(), None
+        try:
+            return (result := self._trigger(event, *args))
+        finally:
+            self._record(event, start, result)
+
+    async def trigger_event_async(self, event: object, *args: Any) -> Any:
+        """Replaces `AsyncServer._trigger_event`."""
+        start, result = time.perf_counter(), None
+        try:
+            return (result := await self._trigger(event, *args))
+        finally:
+            self._record(event, start, result)
+
+    def pauses(self) -> Iterator[float]:
+        """The pauses that the driver must make before its next tick."""
+        now = time.monotonic()
+        end = now + TICK_SECONDS
+        for _ in range(round(TICK_SECONDS / _PROBE_SECONDS)):
+            pause = min(_PROBE_SECONDS, end - now)
+            if pause <= 0:
+                return
+            yield pause
+            due, now = now + pause, time.monotonic()
+            if now - due >= _LATE_SECONDS:
+                self._blocked += now - due
+
+    def add_link(self, link: Link) -> None:
+        """Begins to report to a node that takes `TIMINGS`."""
+        self._links.add(link)
+        link.send(_outgoing.timings({"names": [*self._by_name]}))
+
+    def send_new_names(self) -> None:
+        new = []
+        for name in self._handled_names():
+            is_valid = name != "*" and len(name) <= _NAME_LENGTH_MAX and name.isprintable()
+            if is_valid and name not in self._by_name and len(self._by_name) <= _NAMES_MAX:
+                self._by_name[name] = _Durations()
+                new.append(name)
+        if new:
+            self._send_to_all({"names": new})
+
+    def tick(self) -> None:
+        """Once per second, sends the running times to one node, and the blocked time to all."""
+        self._ticks += 1
+        if self._ticks % _REPORT_TICKS:
+            return
+        self.send_new_names()
+        link = next((link for link in self._links if link.ready and not link.silent), None)
+        if link and (handlers := [(name, runs) for name, times in self._by_name.items() if (runs := times.take())]):
+            link.send(_outgoing.timings({"handlers": handlers}))
+        if self._blocked:
+            self._send_to_all({"blocked_ms": min(round(self._blocked * 1000), 2**31)})
+            self._blocked = 0.0
+
+    def _record(self, event: object, start: float, result: object) -> None:
+        if result is not self._server.not_handled:
+            durations = self._by_name.get(event, self._other) if isinstance(event, str) else self._other
+            durations.add(time.perf_counter() - start)
+
+    def _handled_names(self) -> Iterator[str]:
+        # Other threads can register handlers, so each table is copied.
+        for handlers in [*self._server.handlers.values()]:
+            yield from (name for name in [*handlers] if isinstance(name, str))
+        for namespace_class in {type(namespace) for namespace in [*self._server.namespace_handlers.values()]}:
+            yield from (name.removeprefix("on_") for name in dir(namespace_class) if name.startswith("on_"))
+
+    def _send_to_all(self, report: Json) -> None:
+        for link in self._links:
+            link.send(_outgoing.timings(report))
