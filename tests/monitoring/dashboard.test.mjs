@@ -90,7 +90,7 @@ describe("a Prometheus that reads three nodes", () => {
     assert.equal(figures.Nodes, 3);
     assert.equal(figures.Connections, 6);
     assert.equal(figures["Links between nodes"], 6);
-    for (const moved of ["Deliveries a second", "Messages accepted, by source", "Memory", "Processor"]) assert.ok(figures[moved] > 0, moved);
+    for (const moved of ["Deliveries a second", "Messages accepted, by source", "Memory", "Processor", "Events by name"]) assert.ok(figures[moved] > 0, moved);
   });
 
   test("every alert can be judged, and none is on its way while all is well", async () => {
