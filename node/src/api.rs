@@ -1,4 +1,4 @@
-//! The admin port: the HTTP API for backends and operators, health probes, metrics and a status page.
+//! The admin port: the HTTP API for backends and operators, health probes, metrics and the console.
 //!
 //! `serve` accepts connections and `access` checks the API key. `routes` is the table of all endpoints, from which
 //! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `edits`, `backup`, `tap`, `operations`
@@ -117,9 +117,7 @@ type Shared = Arc<State>;
 fn router(state: State) -> Router {
     let state = Arc::new(state);
     let guarded = Router::new()
-        .route("/", get(page::page))
-        .route("/status.css", get(page::style))
-        .route("/status.js", get(page::script))
+        .merge(page::routes())
         .route("/openapi.json", get(describe))
         .route(workers::LINK_PATH, get(workers::link))
         .merge(api())

@@ -17,9 +17,9 @@ const browserTests = ['tests/**/*browser*.mjs'];
 
 /** @type {import('eslint').Linter.Config[]} */
 export default [
-  { ignores: ['**/target/', '**/dist/', '**/.venv/', '**/.next/', '**/next-env.d.ts', ...exempt] },
+  { ignores: ['**/target/', '**/dist/', '**/.venv/', '**/.next/', '**/next-env.d.ts', 'node/assets/uplot/', ...exempt] },
   js.configs.recommended,
-  ...typescript.configs.recommended.map((config) => ({ ...config, files: ['worker/js/src/**/*.ts', 'examples/**/*.{ts,tsx}'] })),
+  ...typescript.configs.recommended.map((config) => ({ ...config, files: ['worker/js/src/**/*.ts', 'node/assets/**/*.ts', 'examples/**/*.{ts,tsx}'] })),
   // Only `declare var` adds a member to `globalThis`.
   { files: ['**/*.d.ts'], rules: { 'no-var': 'off' } },
   { ignores: pages, languageOptions: { globals: globals.node } },

@@ -20,10 +20,11 @@ In static programs, the runtime library of Zig: MIT, https://ziglang.org
 In static programs, libunwind: Apache-2.0 WITH LLVM-exception, https://llvm.org
 ";
 /// Our own code and the code embedded in our programs, each with its licence file.
-const OWN: [(&str, &str); 5] = [
+const OWN: [(&str, &str); 6] = [
     ("Starling", "LICENSE-MIT"),
     ("Starling", "LICENSE-APACHE"),
     ("socket.io-client", "node/assets/client/README.md"),
+    ("uPlot", "node/assets/uplot/README.md"),
     ("musl", "packaging/licences/musl.txt"),
     ("Zig", "packaging/licences/zig.txt"),
 ];
@@ -110,7 +111,7 @@ mod tests {
         let notices = of(&["node"]).unwrap();
         let is_named = |name: &str| notices.lines().any(|line| line.starts_with(&format!("{name} ")));
         assert!(is_named("sled") && is_named("foca") && !is_named("proptest"));
-        for words in ["Mozilla Public License", "Jason Evans", "Guillermo Rauch", "Rich Felker"] {
+        for words in ["Mozilla Public License", "Jason Evans", "Guillermo Rauch", "Leon Sorokin", "Rich Felker"] {
             assert!(notices.contains(words), "{words}");
         }
     }

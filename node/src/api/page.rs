@@ -1,20 +1,44 @@
-//! Serves the status page. The page is static and holds no secrets: it loads its data from the API, with a key if one
-//! is needed.
+//! Serves the console. Its files are static and hold no secrets: it loads its data from the API, with a key if one is
+//! needed.
 
-use axum::{
-    http::header,
-    response::{Html, IntoResponse, Response},
-};
+use axum::{Router, http::header, response::Redirect, routing::get};
 
-pub(super) async fn page() -> Html<&'static str> {
-    Html(include_str!("../../assets/status/index.html"))
+use super::Shared;
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";
+
+macro_rules! own {
+    ($name:literal, $kind:expr) => {
+        (concat!("/console/", $name), $kind, include_str!(concat!("../../assets/console/", $name)))
+    };
 }
 
-pub(super) async fn style() -> Response {
-    ([(header::CONTENT_TYPE, "text/css; charset=utf-8")], include_str!("../../assets/status/style.css")).into_response()
-}
+/// The path, the content type and the text of each file.
+const FILES: &[(&str, &str, &str)] = &[
+    ("/", "text/html; charset=utf-8", include_str!("../../assets/console/index.html")),
+    ("/console/icon.svg", "image/svg+xml", include_str!("../../assets/demo/icon.svg")),
+    ("/console/uplot.css", STYLE, include_str!("../../assets/uplot/uPlot.min.css")),
+    ("/console/uplot.js", SCRIPT, include_str!("../../assets/uplot/uPlot.iife.min.js")),
+    own!("style.css", STYLE),
+    own!("activity.js", SCRIPT),
+    own!("api.js", SCRIPT),
+    own!("chart.js", SCRIPT),
+    own!("cluster.js", SCRIPT),
+    own!("connections.js", SCRIPT),
+    own!("dom.js", SCRIPT),
+    own!("events.js", SCRIPT),
+    own!("format.js", SCRIPT),
+    own!("main.js", SCRIPT),
+    own!("table.js", SCRIPT),
+];
 
-pub(super) async fn script() -> Response {
-    let kind = "text/javascript; charset=utf-8";
-    ([(header::CONTENT_TYPE, kind)], include_str!("../../assets/status/status.js")).into_response()
+pub(super) fn routes() -> Router<Shared> {
+    // Earlier releases served these two paths.
+    let router = Router::new()
+        .route("/status.css", get(Redirect::temporary("console/style.css")))
+        .route("/status.js", get(Redirect::temporary("console/main.js")));
+    FILES
+        .iter()
+        .fold(router, |router, &(path, kind, text)| router.route(path, get(([(header::CONTENT_TYPE, kind)], text))))
 }

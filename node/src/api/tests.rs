@@ -247,13 +247,13 @@ async fn errors_are_json_with_code_and_message() {
 }
 
 #[tokio::test]
-async fn the_status_page_and_what_it_loads_are_served_under_a_strict_policy() {
+async fn the_console_and_what_it_loads_are_served_under_a_strict_policy() {
     let state = state(true);
     let (status, headers, page) = send(&state, Request::get("/")).await;
     assert_eq!(status, StatusCode::OK);
     assert!(headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap().starts_with("default-src 'self'"));
-    for path in page.split('"').filter(|word| word.starts_with('/')) {
-        assert_ne!(send(&state, Request::get(path)).await.0, StatusCode::NOT_FOUND, "{path}");
+    for path in page.split('"').filter(|word| word.starts_with("console/")).chain(["status.js", "status.css"]) {
+        assert_ne!(send(&state, Request::get(format!("/{path}"))).await.0, StatusCode::NOT_FOUND, "{path}");
     }
     assert!(!page.contains("http:") && !page.contains("https:") && !page.contains("style="));
 }

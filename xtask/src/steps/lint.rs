@@ -32,11 +32,13 @@ pub(super) fn deny() -> Result<Count> {
 }
 
 /// Lints JavaScript with ESLint's recommended rules. The configuration reads the list of exempt files itself.
+/// Also checks the JSDoc types of the console.
 pub(super) fn eslint() -> Result<Count> {
     let folder = install::eslint()?;
     let mut eslint = run::command(folder.join("node_modules/.bin/eslint"));
     eslint.arg("--config").arg(folder.join("eslint.config.mjs"));
     run::check(eslint.args(["--max-warnings", "0", "--no-error-on-unmatched-pattern", "."]))?;
+    run::check(run::command(folder.join("node_modules/.bin/tsc")).args(["--project", "node/assets/console"]))?;
     Ok(Count::ONE)
 }
 

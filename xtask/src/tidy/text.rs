@@ -1,12 +1,15 @@
 //! Rules for every text file: no markers of unfinished work, and no machine-specific paths or hosts.
 //!
-//! Invariant: generated lock files and the vendored client bundle are not checked.
+//! Invariant: generated lock files and vendored libraries are not checked.
 
 use super::Finding;
 
 /// Whether a file is generated or vendored.
 fn foreign(path: &str) -> bool {
-    path.ends_with(".lock") || path.ends_with("package-lock.json") || path.starts_with("node/assets/client/")
+    path.ends_with(".lock")
+        || path.ends_with("package-lock.json")
+        || path.starts_with("node/assets/client/")
+        || path.starts_with("node/assets/uplot/")
 }
 
 /// Markers of unfinished work. Each is split in two, so that this file does not match itself.

@@ -1,0 +1,129 @@
+// The console: selects the view from the URL's fragment, and refreshes it while the tab is visible.
+//
+// Invariants: it only reads; the replies of a refresh are dropped if a later one has begun.
+
+import { showActivity } from "./activity.js";
+import { get, KeyError, setKey } from "./api.js";
+import { showCluster } from "./cluster.js";
+import { latestOfEach, showMatches, showTimeline } from "./connections.js";
+import { byId, control, element, update } from "./dom.js";
+import { showEvents } from "./events.js";
+
+/** @typedef {{ missing: string[], show: (hasWorkers: boolean) => void }} Loaded */
+
+const REFRESH_MS = 2000;
+
+let [refreshes, timer, isPaused] = [0, 0, false];
+
+const route = () => new URLSearchParams(location.hash.slice(1));
+
+/** @returns {Promise<Loaded>} */
+async function loadOverview() {
+  const seconds = control("period").value;
+  const [activity, events, { entries: deploys }] = await Promise.all([
+    get("activity", { seconds }),
+    get("events", { total: control("event-total").value }),
+    get("trace", { kind: "deploy", since: `${seconds}s` }),
+  ]);
+  return {
+    missing: [...new Set([...activity.missing_nodes, ...events.missing_nodes])],
+    show(hasWorkers) {
+      showActivity(activity, { seconds: Number(seconds), deploys, hasWorkers });
+      showEvents(events);
+    },
+  };
+}
+
+/** @returns {Promise<Loaded>} */
+async function loadConnections() {
+  const search = route().get("search") ?? "";
+  const matches = await get("trace", { search, kind: control("kind").value });
+  const newest = search ? latestOfEach(matches.entries).find((entry) => entry.connection) : undefined;
+  const connection = route().get("connection") ?? newest?.connection;
+  const timeline = connection ? await get("trace", { connection }) : undefined;
+  return {
+    missing: matches.missing_nodes,
+    show() {
+      showMatches(matches, search, connection);
+      showTimeline(timeline?.entries);
+    },
+  };
+}
+
+/** @param {string} view */
+function showView(view) {
+  for (const id of ["overview", "connections", "sign-in"]) byId(id).hidden = id !== view;
+  for (const id of ["overview", "connections"]) byId(`to-${id}`).ariaCurrent = `${id === view}`;
+}
+
+/** @type {(verdict: string, tone: string, problems?: string[]) => void} */
+function showVerdict(verdict, tone, problems = []) {
+  // A screen reader announces each write.
+  if (byId("verdict").textContent !== verdict) Object.assign(byId("verdict"), { textContent: verdict, className: `state ${tone}` });
+  document.body.classList.toggle("stale", tone === "bad");
+  update(byId("problems"), problems.map((problem) => element("li", "", problem)));
+}
+
+/** @param {KeyError} error */
+function requestKey({ message }) {
+  showView("sign-in");
+  showVerdict("Locked", "");
+  byId("key-error").textContent = message;
+  byId("key").focus();
+}
+
+async function refresh() {
+  clearTimeout(timer);
+  const [own, view] = [++refreshes, route().has("search") ? "connections" : "overview"];
+  const loading = view === "overview" ? loadOverview() : loadConnections();
+  // A node that waits for its peers reports the cluster, and refuses the other calls.
+  const [status, loaded] = await Promise.allSettled([Promise.all([get("cluster"), get("workers")]), loading]);
+  if (own !== refreshes) return;
+  if (status.status === "rejected" && status.reason instanceof KeyError) return requestKey(status.reason);
+  if (!isPaused && !document.hidden) timer = setTimeout(refresh, REFRESH_MS);
+  if (status.status === "rejected") return showVerdict("Offline", "bad", [status.reason.message]);
+  showView(view);
+  const [cluster, workers] = status.value;
+  const problems = showCluster(cluster, workers);
+  if (loaded.status === "rejected") {
+    problems.push(loaded.reason.message);
+  } else {
+    const { show, missing } = loaded.value;
+    show(workers.enabled);
+    if (missing.length > 0) problems.push(`This page lacks the data of ${missing.join(", ")}.`);
+  }
+  if (problems.length > 0) showVerdict("Degraded", "warn", problems);
+  else if (isPaused) showVerdict("Paused", "");
+  else showVerdict("Healthy", "good");
+}
+
+async function navigate() {
+  control("search").value = route().get("search") ?? "";
+  await refresh();
+  if (route().has("connection")) byId("detail").scrollIntoView({ block: "nearest" });
+}
+
+byId("search-form").addEventListener("submit", (event) => {
+  event.preventDefault();
+  location.hash = `${new URLSearchParams({ search: control("search").value.trim() })}`;
+});
+byId("sign-in").addEventListener("submit", (event) => {
+  event.preventDefault();
+  setKey(control("key").value.trim());
+  control("key").value = "";
+  void refresh();
+});
+byId("pause").addEventListener("click", () => {
+  isPaused = !isPaused;
+  byId("pause").textContent = isPaused ? "Resume" : "Pause";
+  void refresh();
+});
+document.addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.target instanceof HTMLInputElement) return;
+  event.preventDefault();
+  byId("search").focus();
+});
+for (const id of ["period", "event-total", "kind"]) byId(id).addEventListener("change", refresh);
+document.addEventListener("visibilitychange", () => document.hidden || isPaused || refresh());
+addEventListener("hashchange", navigate);
+void navigate();

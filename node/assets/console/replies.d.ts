@@ -1,0 +1,76 @@
+// The parts of the HTTP API's replies that the console reads. `/openapi.json` describes them in full.
+
+export interface Durations {
+  buckets: number[];
+  micros: number;
+}
+
+export interface Flow {
+  count: number;
+  bytes: number;
+  acks: Durations;
+}
+
+export interface EventRow {
+  event: string;
+  received: Flow;
+  sent: Flow;
+  handler: Durations;
+}
+
+export interface Point {
+  time: number;
+  connections: number;
+  polling: number;
+  received: number;
+  sent: number;
+  blocked_ms: number;
+  closed: Record<string, number>;
+}
+
+export interface Member {
+  node: string;
+  state: string;
+  left: boolean;
+  connections: number | null;
+  slots: number;
+  version: string | null;
+  load: { uptime_s: number; memory_bytes: number } | null;
+}
+
+export interface Worker {
+  id: string;
+  name: string;
+  state: string;
+  connections: number;
+  refusing?: number;
+  blocked_ms?: number;
+}
+
+export interface Entry {
+  time: number;
+  node: string;
+  kind: string;
+  text: string;
+  connection?: string;
+  address?: string;
+  socket?: string;
+  user?: string;
+  namespace?: string;
+  by?: string;
+}
+
+/** By route. */
+export interface Replies {
+  activity: { step_seconds: number; points: Point[]; missing_nodes: string[] };
+  events: { seconds: number; events: EventRow[]; missing_nodes: string[] };
+  trace: { entries: Entry[]; complete_since: number; truncated: boolean; missing_nodes: string[] };
+  workers: { enabled: boolean; nodes: { node: string; workers: Worker[]; waiting?: string }[] };
+  cluster: {
+    members: Member[];
+    links: { node: string; state: string; rtt_us: number }[];
+    silent: string[];
+    safe_to_lose_one: boolean;
+    unsafe_because: string | null;
+  };
+}
