@@ -4,7 +4,7 @@
 //! - Admission of clients: `admission` and `ip_limits` (connection limits).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling run`: `application`.
-//! - Other nodes: `peers`, `absences`, `old_peers`.
+//! - Other nodes: `view`, `peers`, `absences`, `old_peers`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
@@ -31,6 +31,7 @@ pub(crate) mod shutdown;
 pub(crate) mod simulated_mesh;
 pub(crate) mod threads;
 pub(crate) mod tombstones;
+pub(crate) mod view;
 
 #[cfg(not(test))]
 pub(crate) use mesh::Mesh;

@@ -19,7 +19,7 @@
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `user` | The user that a worker names for a socket |
-//! | `route` | The worker for a key of `workers.route_by` |
+//! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
 //! | `census` | Which workers have those keys, on all nodes |
 //! | `external` | Where the HTTP API and the Redis bridge have sent events |
 //! | `batch` | What a link passes to a shard |
@@ -46,6 +46,7 @@ pub(crate) mod profile;
 pub(crate) mod progress;
 mod reconnects;
 pub(crate) mod registry;
+pub(crate) mod rendezvous;
 pub(crate) mod room_index;
 pub(crate) mod rooms;
 pub(crate) mod route;

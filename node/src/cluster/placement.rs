@@ -22,7 +22,7 @@ use crate::{
         context::Context,
         message::{AdminMessage, Message},
     },
-    state::node::others,
+    state::view::others,
 };
 
 impl Cluster {

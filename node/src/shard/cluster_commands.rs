@@ -13,7 +13,7 @@ use super::{
     context::Context,
     message::{HandlerMessage, Message},
 };
-use crate::state::node::running_peers;
+use crate::state::view::running_peers;
 
 /// How long a node works on a peer's command. The issuer has stopped waiting by then.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);

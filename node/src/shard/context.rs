@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     runtime::mailbox,
-    state::{NodeState, node::running_peers},
+    state::{NodeState, view::running_peers},
     worker::batch::WorkerMessage,
 };
 

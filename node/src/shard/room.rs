@@ -8,6 +8,7 @@
 //!   `log_bytes_max`.
 //! - A room exists while it has a member, a listener, a pending join, or a cursor into one of its logs.
 
+mod head;
 pub(crate) mod listeners;
 mod notices;
 pub(crate) mod overlap;
@@ -21,12 +22,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use mesh::{room::RoomKey, slot::Position};
+use mesh::room::RoomKey;
 use protocol::socketio::{Parser, TranscodeError, transcode};
 use slab::Slab;
 use smallvec::SmallVec;
 
-use self::listeners::ListenerTx;
+use self::{head::Head, listeners::ListenerTx};
 use crate::{
     formats::conn_key::ConnKey,
     shard::transport::deflate::{Deflater, Window},
@@ -57,10 +58,7 @@ pub(crate) struct Room {
     pub(crate) key: RoomKey,
     /// The number of pending joins. The shard does not unsubscribe from the room while there are any.
     pub(crate) joining: usize,
-    /// In worker mode, the position up to which this shard has received the room's messages, once it is subscribed.
-    pub(crate) position: Option<Position>,
-    /// When `position` was last requested from the room's slot, in seconds since the shard started.
-    pub(crate) position_requested: u32,
+    pub(crate) head: Head,
     /// The stream for the default encoding, which most clients use.
     plain: Stream,
     /// The streams for other encodings. Each is kept while it has members, or a lagging client still reads its log.
@@ -80,8 +78,7 @@ impl Room {
         Room {
             key,
             joining: 0,
-            position: None,
-            position_requested: 0,
+            head: Head::default(),
             plain: Stream::default(),
             others: Vec::new(),
             recoverable: None,

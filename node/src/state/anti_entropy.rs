@@ -13,8 +13,9 @@ use mesh::wire::request::Request;
 use tokio::time::sleep;
 
 use super::{
-    node::{NodeState, others},
+    node::NodeState,
     replicated_set::{ReplicatedSet, encode_request, file, read, write},
+    view::others,
 };
 use crate::config::StoreKind;
 

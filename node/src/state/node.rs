@@ -8,7 +8,7 @@ use std::{net::IpAddr, sync::Arc, time::Instant};
 use arc_swap::Guard;
 use bytestring::ByteString;
 use http::Request;
-use mesh::{Member, MemberState, NodeId, View};
+use mesh::NodeId;
 use persistence::{Status, Store};
 use protocol::socket_id;
 
@@ -120,15 +120,4 @@ impl NodeState {
     pub(crate) fn open_connections(&self) -> usize {
         self.permits.open_connections()
     }
-}
-
-/// Every other node that is not down.
-pub(crate) fn running_peers(view: &View, me: NodeId) -> impl Iterator<Item = &Member> + Clone {
-    let members = view.members.iter().chain(&view.outside);
-    members.filter(move |member| member.node != me && member.state != MemberState::Down)
-}
-
-/// The id and name of each of the [`running_peers`].
-pub(crate) fn others(view: &View, me: NodeId) -> impl Iterator<Item = (NodeId, String)> {
-    running_peers(view, me).map(|member| (member.node, member.name.clone()))
 }

@@ -16,7 +16,7 @@ use std::{
 use futures_util::future::join_all;
 use mesh::{NodeId, RequestError, wire::request::Request};
 
-use super::{Mesh, node::running_peers};
+use super::{Mesh, view::running_peers};
 
 /// The kind of the mesh request. It has no body, and a node that knows it replies without one.
 pub(crate) const KIND: &str = "hashed-session-ids";

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mesh::{Member, MemberState, SeedStatus};
 
-use super::{NodeState, node::others};
+use super::{NodeState, view::others};
 
 /// The most addresses that a message lists.
 const ADDRESSES_SHOWN: usize = 5;

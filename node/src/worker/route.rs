@@ -1,15 +1,11 @@
-//! The worker for a routing key, by rendezvous hashing.
-//!
-//! Invariant: the result depends only on the key and on the workers' ids. So all nodes agree, and a worker that comes or
-//! goes moves only its own keys.
+//! The keys of `workers.route_by`.
 
-use std::{cmp::Reverse, fmt, num::NonZeroU64, sync::Arc};
+use std::{fmt, num::NonZeroU64};
 
 use http::{Request, header};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{command::Hello, link::Link};
 use crate::config::route_by::RouteBy;
 
 /// The hash of the value that `workers.route_by` names.
@@ -45,16 +41,9 @@ impl RouteKey {
         }
     }
 
-    /// The key's worker. A silent worker keeps its keys, because it has their state, and the nodes may not agree that
-    /// it is silent.
-    pub(crate) fn worker<'a>(self, links: impl Iterator<Item = &'a Arc<Link>>) -> Option<&'a Arc<Link>> {
-        links.filter(|link| link.takes_clients()).max_by_key(|link| self.rank(link))
-    }
-
-    /// The worker with the highest rank has the key. Among standbys that is the one which gets all other clients too.
-    pub(crate) fn rank(self, link: &Link) -> impl Ord {
-        let Hello { id, standby, .. } = link.hello();
-        ((!standby).then(|| xxh3_64_with_seed(id.as_bytes(), self.0.get())), Reverse(id.as_str()))
+    /// A hash of the key and a worker's id.
+    pub(super) fn weight(self, worker: &str) -> u64 {
+        xxh3_64_with_seed(worker.as_bytes(), self.0.get())
     }
 }
 

@@ -278,7 +278,7 @@ impl Gateway {
     /// Unsubscribes this shard from a room that has no member, listener or pending join.
     pub(super) fn release_room(&mut self, id: RoomId, now: Instant) {
         if let Some(room) = self.rooms.get_mut(id).filter(|room| room.is_empty() && room.joining == 0) {
-            room.position = None;
+            room.head.handle_unsubscribed();
             self.slots.unsubscribe(&room.key, &mut self.outgoing, now);
             self.rooms.remove_if_unused(id);
         }

@@ -12,6 +12,7 @@ use super::statuses::Workers;
 use crate::worker::{
     event::Event,
     link::{Link, LinkId},
+    rendezvous::rank,
     route::RouteKey,
 };
 
@@ -49,7 +50,7 @@ impl Workers for Listeners {
     fn send(&mut self, user: &str, online: bool) -> Option<(LinkId, u64)> {
         self.last_event = (self.last_event + 1) % EVENTS;
         let (key, event) = (RouteKey::of(user.as_bytes()), self.last_event);
-        let link = self.available().max_by_key(|link| key.rank(link)).filter(|link| !link.is_congested())?;
+        let link = self.available().max_by_key(|link| rank(key, link)).filter(|link| !link.is_congested())?;
         link.queue(Event::Status { event, user, online });
         Some((link.id(), event))
     }

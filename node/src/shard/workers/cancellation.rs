@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::{host::Host, recovery::Taken};
+use super::host::Host;
 use crate::{
     formats::conn_key::ConnKey,
     shard::{recovery::Kind, socket_ref::SocketRef},
@@ -23,8 +23,8 @@ pub(super) fn cancel_all(gateway: &mut impl Host, key: ConnKey, now: Instant) {
 /// Removes an attempt. If it holds its session, writes a last record of this kind.
 pub(super) fn end_attempt(gateway: &mut impl Host, socket: &SocketRef, last_record: Option<Kind>, now: Instant) {
     let Some(attempt) = gateway.workers_mut().sessions.attempts.remove(socket) else { return };
-    if let Some((Taken { id, session, .. }, kind)) = attempt.taken.as_ref().zip(last_record) {
-        gateway.write_last_record(socket, id, &session.to_record(kind), now);
+    if let Some((id, record)) = last_record.and_then(|kind| attempt.last_record(kind)) {
+        gateway.write_last_record(socket, id, &record, now);
     }
     for room in attempt.rooms() {
         let Some(id) = gateway.rooms().find(room) else { continue };

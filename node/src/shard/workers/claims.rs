@@ -26,6 +26,7 @@ use crate::{
         ConnId, VacateId,
         event::Event,
         link::{Link, LinkId},
+        rendezvous::rank,
         route::RouteKey,
     },
 };
@@ -359,7 +360,7 @@ impl<T> Claims<T> {
     fn may_hold(&self, silent: &Link, key: RouteKey, owner: &Link, now: Instant) -> bool {
         let is_predecessor =
             |(at, loaded): &(Instant, Vec<LinkId>)| now < *at + ARRIVAL_TIME && loaded.contains(&silent.id());
-        (silent.is_stopping() && key.rank(silent) > key.rank(owner))
+        (silent.is_stopping() && rank(key, silent) > rank(key, owner))
             || self.arrivals.get(&owner.id()).is_some_and(is_predecessor)
     }
 }

@@ -3,10 +3,7 @@
 //! Invariant: every wait ends. A marker and a frame wait for each other until a timeout, a cycle between workers is
 //! broken when it is found, and a join with history gets a reply from its slot.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use protocol::engine::session::CloseReason;
 
@@ -21,9 +18,11 @@ use super::{
     mover::Mover,
     operation::{Operation, Step},
     order::Pick,
+    peers::Unlinked,
+    recovery::Missing,
     restorer::Restorer,
     selection::room_key,
-    sequencer::LATE_MAX,
+    state::Workers,
     storage::{self, Request},
     tracker::Tracker,
 };
@@ -34,15 +33,10 @@ use crate::{
     worker::{
         ConnId,
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
-        command::{Action, HandoverReply, Start, Verdict},
+        command::{Action, HandoverReply, Verdict},
         link::{Link, LinkId},
     },
 };
-
-/// The time between two connections that a node closes because their worker is gone: 2,000 a second.
-const CLOSE_INTERVAL: Duration = Duration::from_micros(500);
-/// Closing them takes no longer than this, however many they are.
-const CLOSE_WINDOW_MAX: Duration = Duration::from_secs(10);
 
 /// A view for running the workers' commands.
 pub(crate) struct Driver<'a, G> {
@@ -92,24 +86,22 @@ impl<'a, G: Host> Driver<'a, G> {
     fn link(&mut self, link: Arc<Link>) {
         let (hello, env) = (link.hello(), self.gateway.env());
         let (shard, retention) = (env.shard, env.context.workers.journal().retention());
-        self.gateway.workers_mut().sessions.received.refresh();
-        if hello.start == Start::Gap {
-            for key in self.gateway.workers().connections.keys().collect::<Vec<_>>() {
-                warn_limited!(
-                    worker = hello.name,
-                    "closing the connections that missed broadcasts while a worker had no link"
-                );
-                continuity::close(self.gateway, key, WorkerGap::Link, self.now);
+        match self.gateway.workers_mut().sessions.received.missing_before(&link) {
+            Missing::Nothing => {}
+            Missing::Harmless => Tracker::new(self.gateway, self.now).renew_all(),
+            Missing::Events => {
+                for key in self.gateway.workers().connections.keys().collect::<Vec<_>>() {
+                    warn_limited!(
+                        worker = hello.name,
+                        "closing the connections that missed broadcasts while a worker had no link"
+                    );
+                    continuity::close(self.gateway, key, WorkerGap::Link, self.now);
+                }
             }
-        } else if hello.position > self.gateway.workers().sessions.received.of(hello.source()) {
-            // The missing operations concern no connected client. Later recoveries must not depend on them.
-            Tracker::new(self.gateway, self.now).renew_all();
         }
         let received = &mut self.gateway.workers_mut().sessions.received;
         received.expire(retention, self.now);
-        if hello.is_revised() {
-            received.link(link.clone(), shard);
-        }
+        received.link(link.clone(), shard);
         self.gateway.workers_mut().interest.greet(&link);
         self.gateway.workers_mut().order.link(link.clone());
         self.gateway.workers_mut().peers.insert(link);
@@ -118,14 +110,14 @@ impl<'a, G: Host> Driver<'a, G> {
 
     fn unlink(&mut self, id: LinkId) {
         self.gateway.workers_mut().order.unlink(id);
-        let Some(link) = self.gateway.workers_mut().peers.unlink(id, self.now) else { return };
-        let (peers, source) = (&self.gateway.workers().peers, link.hello().source());
-        if !peers.links().any(|other| other.hello().source() == source && peers.is_linked(other.id())) {
-            self.gateway.workers_mut().sessions.received.unlink(source, self.now);
+        let Some(Unlinked { link, was_last, close_by }) = self.gateway.workers_mut().peers.unlink(id, self.now) else {
+            return;
+        };
+        if was_last {
+            self.gateway.workers_mut().sessions.received.unlink(link.hello().source(), self.now);
         }
         Balancer::new(self.gateway, self.now).note_workers_changed();
-        let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
-        self.schedule(&link, Step::Shared(Shared::Stop(self.now + window.min(CLOSE_WINDOW_MAX))), None);
+        self.schedule(&link, Step::Shared(Shared::Stop(close_by)), None);
     }
 
     fn receive(&mut self, link: &Arc<Link>, input: Input, lease: &Lease) {
@@ -244,7 +236,8 @@ impl<'a, G: Host> Driver<'a, G> {
         while self.gateway.workers().order.needs_review() {
             self.review_order();
         }
-        Restorer::new(self.gateway, self.now).wake_caught_up();
+        let Workers { sessions, order, .. } = self.gateway.workers_mut();
+        sessions.wake_caught_up(order);
         let has_old_nodes = self.gateway.env().context.old_peers.any();
         if self.gateway.workers_mut().stickiness.note_old_nodes(has_old_nodes) {
             Mover::new(self.gateway, self.now).reroute();
@@ -300,15 +293,10 @@ impl<'a, G: Host> Driver<'a, G> {
         Membership::new(self.gateway, now).retry();
     }
 
-    /// Forgets the links that have ended, once none of their frames, operations or connections can remain.
     fn forget_links(&mut self) {
-        let ended = self.gateway.workers().peers.unlinked().filter(|(_, at)| *at + LATE_MAX <= self.now);
-        for (link, _) in ended.collect::<Vec<_>>() {
-            if !self.gateway.workers().order.has_waiting(link) && !self.gateway.workers_mut().evacuations.contains(link)
-            {
-                self.gateway.workers_mut().peers.remove(link);
-                self.gateway.workers_mut().order.forget(link);
-            }
+        let Workers { peers, order, evacuations, .. } = self.gateway.workers_mut();
+        for link in peers.expire(|link| order.has_waiting(link) || evacuations.contains(link), self.now) {
+            order.forget(link);
         }
     }
 }

@@ -9,11 +9,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use super::sequencer::LATE_MAX;
 use crate::{
     metrics::{Direction, Metrics},
     worker::{
         census::Census,
         link::{Link, LinkId},
+        rendezvous,
         route::RouteKey,
     },
 };
@@ -21,6 +23,20 @@ use crate::{
 /// How long all free keys wait for a worker that has lost its link to this node only. It may still be saving those of
 /// the connections that it has lost, and it dials at least once a second.
 const RELINK_TIME: Duration = Duration::from_secs(3);
+
+/// The time between two connections that a node closes because their worker is gone: 2,000 a second.
+const CLOSE_INTERVAL: Duration = Duration::from_micros(500);
+/// Closing them takes no longer than this, however many they are.
+const CLOSE_WINDOW_MAX: Duration = Duration::from_secs(10);
+
+/// What follows from the end of a link.
+pub(super) struct Unlinked {
+    pub(super) link: Arc<Link>,
+    /// Its worker has no newer link.
+    pub(super) was_last: bool,
+    /// When its last connection must have been moved or closed.
+    pub(super) close_by: Instant,
+}
 
 /// Whether a worker without a link to this node has a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +56,7 @@ struct Peer {
     unlinked_at: Option<Instant>,
 }
 
-/// The links of one shard. A link that has ended stays until it is [removed](Peers::remove).
+/// The links of one shard. A link that has ended stays until it [expires](Peers::expire).
 #[derive(Default)]
 pub(crate) struct Peers {
     peers: BTreeMap<LinkId, Peer>,
@@ -59,14 +75,19 @@ impl Peers {
     }
 
     /// Records that a link has passed on its last command.
-    pub(super) fn unlink(&mut self, id: LinkId, now: Instant) -> Option<Arc<Link>> {
+    pub(super) fn unlink(&mut self, id: LinkId, now: Instant) -> Option<Unlinked> {
         let peer = self.peers.get_mut(&id)?;
         peer.unlinked_at = Some(now);
-        Some(peer.link.clone())
+        let (link, source) = (peer.link.clone(), peer.link.hello().source());
+        let was_last = !self.peers.values().any(|it| it.unlinked_at.is_none() && it.link.hello().source() == source);
+        let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
+        Some(Unlinked { link, was_last, close_by: now + window.min(CLOSE_WINDOW_MAX) })
     }
 
-    pub(super) fn remove(&mut self, id: LinkId) {
-        self.peers.remove(&id);
+    /// Removes and returns the links that have ended, once none of their frames can arrive and they are not in use.
+    pub(super) fn expire(&mut self, mut is_in_use: impl FnMut(LinkId) -> bool, now: Instant) -> Vec<LinkId> {
+        let is_over = |peer: &Peer| peer.unlinked_at.is_some_and(|at| at + LATE_MAX <= now);
+        self.peers.extract_if(.., |id, peer| is_over(peer) && !is_in_use(*id)).map(|(id, _)| id).collect()
     }
 
     pub(super) fn get(&self, id: LinkId) -> Option<&Arc<Link>> {
@@ -88,13 +109,8 @@ impl Peers {
         self.peers.get(&id).is_some_and(|peer| peer.unlinked_at.is_none())
     }
 
-    /// The links that have ended, each with the time of its end.
-    pub(super) fn unlinked(&self) -> impl Iterator<Item = (LinkId, Instant)> {
-        self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.unlinked_at?)))
-    }
-
     pub(super) fn is_idle(&self) -> bool {
-        self.unlinked().next().is_none()
+        self.peers.values().all(|peer| peer.unlinked_at.is_none())
     }
 
     pub(super) fn stop_by(&self, id: LinkId) -> Option<Instant> {
@@ -125,7 +141,7 @@ impl Peers {
     }
 
     pub(super) fn worker_for(&self, route: RouteKey) -> Option<&Arc<Link>> {
-        self.keeper_of(route).or_else(|| route.worker(self.links()))
+        self.keeper_of(route).or_else(|| rendezvous::worker(route, self.links()))
     }
 
     /// Returns whether a key is split or has just been, so that its connections may belong to another worker.

@@ -7,20 +7,60 @@
 //! |---|---|
 //! | `progress` | How far this shard is in each worker's operations |
 //! | `connects` | The CONNECTs that await their worker's reply |
-//! | `attempts` | The recoveries in progress |
+//! | `attempt`, `attempts` | One recovery, and those that are in progress |
+//! | `tracked` | The checkpoints of a connected socket |
+//!
+//! These types make the decisions, and `restorer` and `tracker` carry them out.
 
+mod attempt;
 mod attempts;
 mod connects;
 mod progress;
+#[cfg(test)]
+mod tests;
+mod tracked;
 
 use std::time::Instant;
 
+use protocol::socketio::Encoded;
 use tokio::sync::oneshot;
 
-pub(crate) use self::attempts::Taken;
-pub(super) use self::attempts::{Attempt, Attempts};
+pub(crate) use self::attempt::Taken;
+pub(super) use self::{
+    attempt::{Admitted, Attempt},
+    attempts::Attempts,
+    progress::Missing,
+    tracked::{RoomState, Tracked},
+};
 use self::{connects::Connects, progress::Received};
-use crate::{formats::positions::Positions, shard::socket_ref::SocketRef, worker::room_index::Wildcard};
+use super::order::Order;
+use crate::{
+    formats::{conn_key::ConnKey, positions::Positions},
+    metrics::RecoveryResult,
+    shard::{
+        recovery::{Claimant, Kind},
+        socket_ref::SocketRef,
+    },
+    worker::room_index::Wildcard,
+};
+
+/// How to end an attempt that has failed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Failure {
+    /// False if the workers may still hold the session.
+    pub(super) is_final: bool,
+    pub(super) last_record: Kind,
+}
+
+/// What to do when the middleware refuses a CONNECT.
+#[derive(Debug)]
+pub(super) enum Refusal {
+    /// Pass the refusal to the client.
+    Forward,
+    /// The middleware has just accepted the same CONNECT, whose ticket may be valid only once. Close the connection,
+    /// and end the session of this attempt: without it, the client's next CONNECT is checked only once.
+    Reconnect(Option<SocketRef>),
+}
 
 /// An attempt that waits until this shard has applied the workers' operations up to `positions`.
 pub(super) struct Waiter {
@@ -53,12 +93,59 @@ impl Sessions {
         sessions
     }
 
+    /// Begins an attempt. Returns false if the client has requested too many sessions that do not exist.
+    pub(super) fn begin(&mut self, claimant: &Claimant, connect: &Encoded) -> bool {
+        let may_begin = self.connects.may_look_up(claimant.socket.key);
+        if may_begin {
+            self.attempts.insert(Attempt::new(claimant.clone(), connect.clone()));
+        }
+        may_begin
+    }
+
     pub(super) fn add_waiter(&mut self, waiter: Waiter) {
         self.waiters.push(waiter);
     }
 
-    pub(super) fn take_waiters(&mut self) -> Vec<Waiter> {
-        std::mem::take(&mut self.waiters)
+    /// Continues the attempts for which this shard has applied the workers' operations.
+    pub(super) fn wake_caught_up(&mut self, order: &Order) {
+        for waiter in std::mem::take(&mut self.waiters) {
+            self.received.refresh();
+            let Some(attempt) = self.attempts.get(&waiter.socket) else { continue };
+            if self.received.has_reached(&self.applied(attempt, order), &waiter.positions) {
+                _ = waiter.done.send(());
+            } else {
+                self.waiters.push(waiter);
+            }
+        }
+    }
+
+    /// The positions up to which this shard has applied the operations on an attempt's rooms.
+    pub(super) fn applied(&self, attempt: &Attempt, order: &Order) -> Positions {
+        order.applied(&self.received.all(), |room| attempt.watches(room))
+    }
+
+    pub(super) fn handle_failure(&mut self, socket: &SocketRef, why: RecoveryResult) -> Failure {
+        let (attempt, is_unknown) = (self.attempts.get(socket), why == RecoveryResult::Unknown);
+        let is_verified = why != RecoveryResult::OtherUser && attempt.is_some_and(Attempt::is_verified);
+        if is_unknown {
+            self.connects.note_unknown(socket);
+        }
+        if is_verified {
+            self.connects.note_verified(socket);
+        }
+        Failure {
+            is_final: !(is_unknown && attempt.is_some_and(Attempt::began_at_worker)),
+            last_record: if is_verified { Kind::Ended } else { Kind::Away },
+        }
+    }
+
+    pub(super) fn handle_refusal(&self, key: ConnKey, namespace: &str) -> Refusal {
+        let verified = self.attempts.in_namespace(key, namespace).filter(|it| it.has_session() && it.is_verified());
+        if verified.is_some() || self.connects.has_verified(key) {
+            Refusal::Reconnect(verified.map(|attempt| attempt.socket().clone()))
+        } else {
+            Refusal::Forward
+        }
     }
 
     pub(super) fn mark_unwritten(&mut self, socket: SocketRef) {

@@ -20,7 +20,8 @@ use super::{
     delivery::Message,
     host::Host,
     membership::Membership,
-    recovery::{Attempt, Taken, Waiter},
+    recovery::{Admitted, Attempt, Failure, Refusal, Taken, Waiter},
+    state::Workers,
     tracker::Tracker,
 };
 use crate::{
@@ -29,19 +30,14 @@ use crate::{
     metrics::{Credential, Label as _, RecoveryResult},
     runtime::clock,
     shard::{
-        message::reply,
         recovery::{
-            CANCELLED, Claimant, JoinedRoom, Kind, Mode, Phase, Positions, Record, RecoveryIntent, Session,
-            is_workers_pid,
+            CANCELLED, Claimant, JoinedRoom, Kind, Mode, Positions, Record, RecoveryIntent, Session,
             missed::{Entries, Replay},
         },
         socket_ref::SocketRef,
         trace::causes,
     },
-    worker::{
-        command::Admit,
-        event::{Event, Restore},
-    },
+    worker::{command::Admit, event::Event},
 };
 
 type Result<T> = std::result::Result<T, RecoveryResult>;
@@ -70,39 +66,23 @@ impl<'a, G: Host> Restorer<'a, G> {
                 (self.gateway.clients().credentials(socket.key, auth), Mode::Worker { recover: hello.recover });
             let sessions = &mut self.gateway.workers_mut().sessions;
             sessions.connects.insert(&socket, credentials);
-            match RecoveryIntent::of_worker_client(auth).filter(|_| may_recover) {
-                Some(RecoveryIntent::Recover { pid, token }) if sessions.connects.may_look_up(socket.key) => {
-                    let credentials = credentials.hash_for(&pid);
-                    let claimant = Claimant { socket, pid, token, window, credentials, mode };
-                    sessions.attempts.insert(claimant.clone(), connect);
+            if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth)
+            {
+                let credentials = credentials.hash_for(&pid);
+                let claimant = Claimant { socket: socket.clone(), pid, token, window, credentials, mode };
+                if sessions.begin(&claimant, &connect) {
                     return self.gateway.spawn_recovery(claimant);
                 }
-                Some(RecoveryIntent::Recover { .. }) => {
-                    self.gateway.tracer().recovery_ended(&socket, RecoveryResult::Unknown);
-                    warn_limited!("not looking for a session: its client has requested too many that do not exist");
-                }
-                Some(RecoveryIntent::Begin) | None => {}
+                self.gateway.tracer().recovery_ended(&socket, RecoveryResult::Unknown);
+                warn_limited!("not looking for a session: its client has requested too many that do not exist");
             }
         }
-        let SocketRef { key, namespace, socket } = &socket;
-        self.gateway.workers().connections.notify(*key, |conn| Event::Enter {
-            conn,
-            namespace,
-            socket,
-            packet: &connect,
-        });
+        self.enter(&socket, &connect);
     }
 
-    /// Continues the attempts that have waited for this shard to apply the workers' operations.
-    pub(crate) fn wake_caught_up(&mut self) {
-        for waiter in self.gateway.workers_mut().sessions.take_waiters() {
-            self.gateway.workers_mut().sessions.received.refresh();
-            match self.has_applied(&waiter.socket, &waiter.positions) {
-                Ok(true) => _ = waiter.done.send(()),
-                Ok(false) => self.gateway.workers_mut().sessions.add_waiter(waiter),
-                Err(_) => {}
-            }
-        }
+    /// Passes a CONNECT to the worker without a session.
+    fn enter(&self, SocketRef { key, namespace, socket }: &SocketRef, packet: &Encoded) {
+        self.gateway.workers().connections.notify(*key, |conn| Event::Enter { conn, namespace, socket, packet });
     }
 
     /// Fails if the attempt has been cancelled.
@@ -113,21 +93,18 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Has the worker's middleware find the client's user. The reply fails if the worker cannot do that.
     pub(crate) fn verify(&mut self, socket: &SocketRef) -> oneshot::Receiver<Option<ByteString>> {
         let (to, reply) = oneshot::channel();
-        let can_verify =
-            self.gateway.workers().connections.get(socket.key).is_some_and(|it| it.link.hello().knows_users());
-        if let Some(attempt) = self.gateway.workers_mut().sessions.attempts.get_mut(socket).filter(|_| can_verify) {
-            (attempt.verifying, attempt.was_verified) = (Some(to), true);
-            let (SocketRef { key, namespace, socket }, packet) = (socket, &attempt.connect.clone());
-            self.gateway.workers().connections.notify(*key, |conn| Event::Verify { conn, namespace, socket, packet });
+        let Workers { connections, sessions, .. } = self.gateway.workers_mut();
+        let can_verify = connections.get(socket.key).is_some_and(|it| it.link.hello().knows_users());
+        if let Some(attempt) = sessions.attempts.get_mut(socket).filter(|_| can_verify) {
+            let (SocketRef { key, namespace, socket }, packet) = (socket, attempt.verify(to));
+            connections.notify(*key, |conn| Event::Verify { conn, namespace, socket, packet });
         }
         reply
     }
 
     pub(super) fn handle_verified(&mut self, socket: &SocketRef, user: Option<ByteString>) {
-        if let Some(to) =
-            self.gateway.workers_mut().sessions.attempts.get_mut(socket).and_then(|it| it.verifying.take())
-        {
-            reply(to, user);
+        if let Some(attempt) = self.gateway.workers_mut().sessions.attempts.get_mut(socket) {
+            attempt.handle_verified(user);
         }
     }
 
@@ -159,7 +136,8 @@ impl<'a, G: Host> Restorer<'a, G> {
         Ok(Membership::new(self.gateway, self.now).read_for_recovery(socket, room, want))
     }
 
-    /// Completes when [`Restorer::has_applied`] holds, and fails when the attempt is cancelled.
+    /// Completes when this shard has applied the operations on the watched rooms up to `positions`, and fails when the
+    /// attempt is cancelled.
     pub(crate) fn catch_up(&mut self, socket: &SocketRef, mut positions: Positions) -> oneshot::Receiver<()> {
         // Operations on the watched rooms up to here may have been routed past this shard, so the replay must have them.
         positions.merge(&self.gateway.workers().sessions.received.routed());
@@ -167,14 +145,6 @@ impl<'a, G: Host> Restorer<'a, G> {
         let _wildcard = env.context.workers.room_index().wildcard(env.shard.into());
         self.gateway.workers_mut().sessions.add_waiter(Waiter { socket: socket.clone(), positions, done, _wildcard });
         reply
-    }
-
-    /// Whether this shard has applied the operations on the watched rooms up to `positions`, as far as it ever will.
-    fn has_applied(&self, socket: &SocketRef, positions: &Positions) -> Result<bool> {
-        let (attempt, received) = (self.attempt(socket)?, &self.gateway.workers().sessions.received);
-        let (applied, linked) = (self.applied(attempt), received.linked());
-        let is_final = |source, position| position == received.of(source) && !linked.contains(&source);
-        Ok(applied.iter().all(|(source, position)| position >= positions.of(source) || is_final(source, position)))
     }
 
     /// Gives the session to this attempt, and returns the record that states that.
@@ -189,43 +159,26 @@ impl<'a, G: Host> Restorer<'a, G> {
         let owner = (source, self.gateway.workers().sessions.received.of(source));
         taken.session.take_over(entries, claim, self.gateway.env().context.node.0, owner);
         let record = taken.session.to_record(Kind::Live);
-        self.gateway.workers_mut().sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.taken = Some(taken);
+        self.gateway.workers_mut().sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.take(taken);
         Ok(record)
     }
 
     /// Passes the CONNECT to the worker, with the session if it can be recovered.
     pub(crate) fn conclude(&mut self, socket: &SocketRef, prepared: Result<()>) {
-        let result = prepared.and_then(|()| self.replay(self.attempt(socket)?));
-        let Ok(Attempt { connect, taken, .. }) = self.attempt(socket) else { return };
-        let (connections, namespace) = (&self.gateway.workers().connections, &socket.namespace);
-        match result.and_then(|replay| Ok((replay, taken.as_ref().ok_or(CANCELLED)?))) {
-            Ok((replay, Taken { session: claimed, .. })) => {
-                let (id, claim, state) = (&claimed.query().socket, claimed.claim(), replay.trail.state());
-                let offered = admission::for_worker(replay.rooms.keys().map(String::as_str), id);
-                let restore = Restore { namespace, socket: id, claim, rooms: &offered, state, connect };
-                connections.notify(socket.key, |conn| Event::Restore(conn, &restore));
-                if let Some(attempt) = self.gateway.workers_mut().sessions.attempts.get_mut(socket) {
-                    attempt.offered = offered;
+        let Ok(attempt) = self.attempt(socket) else { return };
+        match prepared.and_then(|()| self.replay(attempt)) {
+            Ok(replay) => {
+                let Workers { connections, sessions, .. } = self.gateway.workers_mut();
+                let rooms = |id: &str| admission::for_worker(replay.rooms.keys().map(String::as_str), id);
+                if let Some(restore) = sessions.attempts.get_mut(socket).and_then(|it| it.offer(&replay, rooms)) {
+                    connections.notify(socket.key, |conn| Event::Restore(conn, &restore));
                 }
             }
             Err(why) => {
-                connections.notify(socket.key, |conn| Event::Enter {
-                    conn,
-                    namespace,
-                    socket: &socket.socket,
-                    packet: connect,
-                });
+                self.enter(socket, attempt.connect());
                 self.fail(socket, why);
             }
         }
-    }
-
-    /// The positions up to which this shard has applied the operations on an attempt's rooms.
-    fn applied(&self, attempt: &Attempt) -> Positions {
-        self.gateway
-            .workers()
-            .order
-            .applied(&self.gateway.workers().sessions.received.all(), |room| attempt.watches(room))
     }
 
     fn attempt(&self, socket: &SocketRef) -> Result<&Attempt> {
@@ -234,18 +187,9 @@ impl<'a, G: Host> Restorer<'a, G> {
 
     /// What the session has missed up to this moment on this shard.
     fn replay(&self, attempt: &Attempt) -> Result<Replay> {
-        let (sequencer, env) = (self.gateway.workers().order.sequencer(), self.gateway.env());
-        let Taken { session: claimed, remote, .. } = attempt.taken.as_ref().ok_or(CANCELLED)?;
-        let local = env.context.workers.journal().excerpt(claimed.query()).ok_or(RecoveryResult::TooMuch)?;
-        let entries = claimed.prove([&local].into_iter().chain(remote))?;
-        let applied = self.applied(attempt);
-        // The journal is ahead of the shard.
-        let unfinished =
-            local.spans.iter().filter(|span| span.ended_us.is_none() || applied.of(span.source) < span.upto);
-        let limit = unfinished.map(|span| (span.source, applied.of(span.source))).collect();
-        let replay = Replay::of(claimed, &entries, &attempt.frames(|room| sequencer.oldest_offset(room))?, &limit)?;
-        let is_watched = |name: &String| attempt.watches(&RoomKey::new(&claimed.query().namespace, name));
-        if replay.visited.keys().all(is_watched) { Ok(replay) } else { Err(RecoveryResult::Unfenced) }
+        let (Workers { order, sessions, .. }, context) = (self.gateway.workers(), &self.gateway.env().context);
+        let first_live = |room: &RoomKey| order.sequencer().oldest_offset(room);
+        attempt.replay(context.workers.journal(), &sessions.applied(attempt, order), first_live)
     }
 }
 
@@ -253,15 +197,9 @@ impl<'a, G: Host> Restorer<'a, G> {
 impl<G: Host> Restorer<'_, G> {
     /// Creates the socket that a worker has admitted with its session, and sends the missed events.
     pub(crate) fn admit(&mut self, reserved: &SocketRef, admit: Admit) {
-        let Ok(attempt @ Attempt { taken: Some(Taken { id, session: claimed, .. }), .. }) = self.attempt(reserved)
-        else {
-            return;
-        };
-        let socket = SocketRef { socket: claimed.query().socket.as_str().into(), ..reserved.clone() };
-        let (mut session, offered) =
-            (Session::new(id.clone(), Some(attempt.claimant.credentials), Phase::Live), attempt.offered.clone());
-        (session.claim, session.recovered) = (claimed.claim(), true);
-        let result = self.replay(attempt);
+        let attempt = self.gateway.workers_mut().sessions.attempts.get_mut(reserved);
+        let Some(Admitted { socket, session, offered }) = attempt.and_then(Attempt::handle_admit) else { return };
+        let result = self.attempt(reserved).and_then(|attempt| self.replay(attempt));
         if let Some(key) = self.holder_of(&socket.socket, session.claim) {
             self.gateway.clients_mut().explain(key, causes::replaced());
             close(self.gateway, key, CloseReason::TransportClose, self.now);
@@ -337,46 +275,33 @@ impl<G: Host> Restorer<'_, G> {
 
     /// Gives a new session to a client whose middleware has named another user than the session's.
     pub(super) fn decline(&mut self, key: ConnKey, namespace: &str) {
-        if let Some((socket, _)) = self.offered(key, namespace) {
+        let attempt = self.gateway.workers().sessions.attempts.in_namespace(key, namespace);
+        if let Some(socket) = attempt.filter(|it| it.has_session()).map(|it| it.socket().clone()) {
             self.gateway.env().context.metrics.recovery_mismatches.of(Credential::User).inc();
             self.conclude(&socket, Err(RecoveryResult::OtherUser));
         }
     }
 
-    /// Handles a refusal by middleware that has just accepted the same CONNECT, whose ticket may be valid only once.
-    /// Without its session, the client's next CONNECT is checked only once. Returns false for any other refusal.
+    /// Handles a refusal by the middleware. Returns false if the client is to receive it.
     pub(super) fn abandon_verified(&mut self, key: ConnKey, namespace: &str) -> bool {
-        if let Some((socket, true)) = self.offered(key, namespace) {
+        let Refusal::Reconnect(attempt) = self.gateway.workers().sessions.handle_refusal(key, namespace) else {
+            return false;
+        };
+        if let Some(socket) = attempt {
             self.gateway.tracer().recovery_ended(&socket, RecoveryResult::Ended);
             end_attempt(self.gateway, &socket, Some(Kind::Ended), self.now);
-        } else if !self.gateway.workers().sessions.connects.has_verified(key) {
-            return false;
         }
         warn_limited!("ending a session: the middleware accepted its client's new credentials only once");
         close(self.gateway, key, CloseReason::Rebalanced, self.now);
         true
     }
 
-    /// The attempt that holds its session, and whether its CONNECT was verified.
-    fn offered(&self, key: ConnKey, namespace: &str) -> Option<(SocketRef, bool)> {
-        let attempt = self.gateway.workers().sessions.attempts.in_namespace(key, namespace)?;
-        attempt.taken.is_some().then(|| (attempt.claimant.socket.clone(), attempt.was_verified))
-    }
-
     fn fail(&mut self, socket: &SocketRef, why: RecoveryResult) {
-        if why == RecoveryResult::Unknown {
-            self.gateway.workers_mut().sessions.connects.note_unknown(socket);
-        }
-        // The workers may still hold this session.
-        if why != RecoveryResult::Unknown || !self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
+        let Failure { is_final, last_record } = self.gateway.workers_mut().sessions.handle_failure(socket, why);
+        if is_final {
             self.gateway.tracer().recovery_ended(socket, why);
             warn_limited!(why = why.as_str(), "a worker's session could not be recovered; its client gets a new one");
         }
-        let is_verified = why != RecoveryResult::OtherUser
-            && self.attempt(socket).is_ok_and(|it| it.was_verified && it.verifying.is_none());
-        if is_verified {
-            self.gateway.workers_mut().sessions.connects.note_verified(socket);
-        }
-        end_attempt(self.gateway, socket, Some(if is_verified { Kind::Ended } else { Kind::Away }), self.now);
+        end_attempt(self.gateway, socket, Some(last_record), self.now);
     }
 }

@@ -80,8 +80,8 @@ impl Workers {
                 env.context.workers.external().note_slot(frame.slot);
             }
             self.sessions.attempts.copy_frame(frame);
-            if let Some(position) = rooms.find(&frame.room).and_then(|id| rooms.get_mut(id)?.position.as_mut()) {
-                *position = Position { lineage: frame.lineage, n: frame.n };
+            if let Some(room) = rooms.find(&frame.room).and_then(|id| rooms.get_mut(id)) {
+                room.head.handle_message(Position { lineage: frame.lineage, n: frame.n });
             }
         }
         self.enabled && self.order.take_frame(frame, clock::now)

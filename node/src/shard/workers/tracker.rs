@@ -4,10 +4,7 @@
 //! - Every change of the socket's rooms or worker, and its end, adds a checkpoint.
 //! - The record is written after the change. A recovery detects a record that lacks a change of the worker.
 
-use std::{
-    collections::HashSet,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mesh::{
@@ -17,25 +14,22 @@ use mesh::{
 
 use super::{
     host::Host,
+    recovery::{RoomState, Tracked},
     subscription::{Purpose, Subscription},
 };
 use crate::{
     runtime::clock,
     shard::{
         disconnect::DisconnectScope,
-        recovery::{
-            Checkpoint, Departure, Fence, JoinedRoom, Positions, RoomMark, Session, Trail, WORKER_ROOMS_MAX, room_hash,
-            unordered_key,
-        },
-        room::{JoinOptions, RoomId},
+        recovery::{Checkpoint, Fence, Session, Trail},
+        room::RoomId,
         socket_ref::SocketRef,
     },
 };
 
 /// The time between two sessions of a shard that are all renewed at once.
 const RENEW_STEP: Duration = Duration::from_micros(500);
-/// A room's position is requested again when it is this old, and the reply is expected within the delay.
-const POSITION_AGE_SECONDS: u32 = 60;
+/// A room's slot is expected to reply with its position within this time.
 const POSITION_DELAY: Duration = Duration::from_secs(3);
 
 /// A view for updating sessions. Its methods do nothing for a socket without a trail.
@@ -87,42 +81,18 @@ impl<'a, G: Host> Tracker<'a, G> {
     }
 
     pub(crate) fn note_join(&mut self, socket: &SocketRef, id: RoomId) {
-        if self.trail(socket).is_none() {
-            return;
+        if self.trail(socket).is_some() {
+            self.refresh_position(id);
+            self.change(socket, id, |session, room| session.join(room));
         }
-        self.refresh_position(id);
-        let (fence, name) = (self.fence(id), self.gateway.rooms().get(id).map(|room| room.key.room().to_owned()));
-        let Some(session) = self.session(socket) else { return };
-        // A recovered session lists its rooms before the socket joins them.
-        if let Some(joined) = session.room_mut(id) {
-            joined.fence = joined.fence.or(fence);
-            return;
-        }
-        session.add_room(JoinedRoom { room: id, fence, options: JoinOptions::default() }, WORKER_ROOMS_MAX);
-        self.checkpoint(socket, Checkpoint { joined: name.into_iter().collect(), ..Checkpoint::default() });
     }
 
     pub(crate) fn note_leave(&mut self, socket: &SocketRef, id: RoomId) {
-        let Some(joined) = self.session(socket).and_then(|session| session.remove_room(id)) else { return };
-        let (sent, mut next) = (self.sent_in(socket, id), Checkpoint::default());
-        if let Some(room) = self.gateway.rooms().get(id) {
-            next.left.push(room.key.room().to_owned());
-            match joined.fence {
-                Some(fence) => next.departures.extend(Departure::of(&room.key, fence, &sent)),
-                None => next.required = sent,
-            }
-        }
-        self.checkpoint(socket, next);
+        self.change(socket, id, |session, room| session.leave(room));
     }
 
-    /// Records that the client was sent a room's old messages, which a recovery does not send again.
     pub(crate) fn note_history(&mut self, socket: &SocketRef, id: RoomId, count: usize, positions: bool) {
-        let Some(joined) = self.session(socket).and_then(|session| session.room_mut(id)) else { return };
-        joined.options.positions |= positions;
-        if count > 0 {
-            let required = self.sent_in(socket, id);
-            self.checkpoint(socket, Checkpoint { required, ..Checkpoint::default() });
-        }
+        self.change(socket, id, |session, room| session.note_history(room, count, positions));
     }
 
     pub(crate) fn note_end(&mut self, socket: &SocketRef) {
@@ -138,16 +108,11 @@ impl<'a, G: Host> Tracker<'a, G> {
     pub(crate) fn note_subscribed(&mut self, id: RoomId, position: Position) {
         let uptime = self.gateway.env().uptime_seconds(self.now);
         let Some(room) = self.gateway.rooms_mut().get_mut(id) else { return };
-        if room.position.is_some_and(|known| known.lineage == position.lineage && known.n > position.n) {
-            return;
-        }
-        if room.position.replace(position).is_none() {
-            room.position_requested = uptime;
-            let fence = self.fence(id);
+        if room.head.handle_subscribed(position, uptime)
+            && let Some(room) = self.room(id)
+        {
             self.update_members(id, |session| {
-                if let Some(joined) = session.room_mut(id) {
-                    joined.fence = joined.fence.or(fence);
-                }
+                Tracked::of(session).into_iter().for_each(|mut it| it.note_subscribed(&room))
             });
         }
     }
@@ -155,7 +120,7 @@ impl<'a, G: Host> Tracker<'a, G> {
     /// Records that a room's members may have missed messages. A worker's client gets no notice, so it cannot recover.
     pub(crate) fn note_gap(&mut self, id: RoomId, position: Position) {
         let Some(room) = self.gateway.rooms_mut().get_mut(id) else { return };
-        room.position = Some(position);
+        room.head.handle_gap(position);
         let room = room.key.clone();
         self.gateway.workers_mut().sessions.attempts.note_gap(&room);
         self.update_members(id, |session| session.trail.iter_mut().for_each(|trail| trail.void()));
@@ -164,7 +129,7 @@ impl<'a, G: Host> Tracker<'a, G> {
     /// Requests the positions of the session's rooms, and schedules [`Tracker::renew`] for when they have arrived.
     pub(crate) fn prepare_renewal(&mut self, socket: &SocketRef) {
         let Some(rooms) = self.rooms(socket) else { return };
-        rooms.into_iter().for_each(|id| self.refresh_position(id));
+        rooms.into_iter().for_each(|room| self.refresh_position(room.id));
         self.gateway.schedule_checkpoint(self.now + POSITION_DELAY, socket);
     }
 
@@ -182,13 +147,8 @@ impl<'a, G: Host> Tracker<'a, G> {
     pub(crate) fn prune_token(&mut self, socket: &SocketRef) {
         let Some(joined) = self.rooms(socket) else { return };
         let known = self.gateway.workers().sessions.received.all();
-        let mut keys: HashSet<u64> = known.iter().map(|(source, _)| source).collect();
-        for room in joined.into_iter().filter_map(|id| self.gateway.rooms().get(id)) {
-            keys.extend(room.position.map(|at| room_hash(&room.key, at.lineage)));
-            keys.extend(known.iter().map(|(source, _)| unordered_key(&room.key, source)));
-        }
-        if let Some(Session { trail: Some(trail), positions, .. }) = self.session(socket) {
-            positions.retain(|key| keys.contains(&key) || trail.names(key));
+        if let Some(mut session) = self.tracked(socket) {
+            session.prune_token(&joined, &known);
         }
     }
 
@@ -212,10 +172,8 @@ impl<'a, G: Host> Tracker<'a, G> {
     fn refresh_position(&mut self, id: RoomId) {
         let uptime = self.gateway.env().uptime_seconds(self.now);
         if let Some(room) = self.gateway.rooms_mut().get_mut(id)
-            && room.position.is_some()
-            && uptime.saturating_sub(room.position_requested) >= POSITION_AGE_SECONDS
+            && room.head.poll_request(uptime)
         {
-            room.position_requested = uptime;
             let room = room.key.clone();
             self.gateway.subscribe(Subscription { room, purpose: Purpose::Members }, Want::Settled, self.now);
         }
@@ -224,20 +182,29 @@ impl<'a, G: Host> Tracker<'a, G> {
     fn checkpoint_with_rooms(&mut self, socket: &SocketRef) {
         let Some(rooms) = self.rooms(socket) else { return };
         self.checkpoint(socket, Checkpoint::default());
-        let mut mark = RoomMark::default();
-        for id in rooms {
-            if let Some((room, Fence { lineage, n })) = self.gateway.rooms().get(id).zip(self.fence(id)) {
-                mark.heads.advance(room_hash(&room.key, lineage), n);
-                mark.sent.merge(&self.sent_in(socket, id));
-            }
-        }
-        if let Some(trail) = self.trail(socket) {
-            trail.mark_rooms(mark);
+        if let Some(mut session) = self.tracked(socket) {
+            session.mark_rooms(&rooms);
         }
     }
 
-    fn rooms(&mut self, socket: &SocketRef) -> Option<Vec<RoomId>> {
-        Some(self.session(socket)?.rooms.iter().map(|joined| joined.room).collect())
+    fn rooms(&mut self, socket: &SocketRef) -> Option<Vec<RoomState>> {
+        let ids: Vec<RoomId> = self.session(socket)?.rooms.iter().map(|joined| joined.room).collect();
+        Some(ids.into_iter().filter_map(|id| self.room(id)).collect())
+    }
+
+    /// Applies a change of one room to the session, and adds the checkpoint that results.
+    fn change(
+        &mut self,
+        socket: &SocketRef,
+        id: RoomId,
+        apply: impl FnOnce(&mut Tracked<'_>, &RoomState) -> Option<Checkpoint>,
+    ) {
+        if self.trail(socket).is_some()
+            && let Some(room) = self.room(id)
+            && let Some(next) = self.tracked(socket).and_then(|mut session| apply(&mut session, &room))
+        {
+            self.checkpoint(socket, next);
+        }
     }
 
     /// Adds a checkpoint with the joins, leaves and requirements of `next`.
@@ -255,30 +222,17 @@ impl<'a, G: Host> Tracker<'a, G> {
         };
         (next.time_us, next.applied) = (clock::wall_us(), self.gateway.workers().order.applied(&received, is_in));
         let received_us = next.time_us.saturating_sub(clock::micros(self.gateway.env().settings.heartbeat()));
-        let Some(Session { trail: Some(trail), positions, .. }) = self.session(socket) else { return };
-        next.owner = trail.owner();
-        for (source, applied) in next.applied.iter() {
-            // The socket has joined a room in which an earlier operation waits. The token will not show that event.
-            if applied < positions.of(source) && applied < received.of(source) {
-                next.required.advance(source, positions.of(source) + 1);
-            }
-        }
-        trail.push(next, positions, linked, received_us);
+        let Some(mut session) = self.tracked(socket) else { return };
+        session.push(next, &received, linked, received_us);
         self.mark_changed(socket);
     }
 
-    /// The position after which a new member receives a room's stored messages.
-    fn fence(&self, id: RoomId) -> Option<Fence> {
+    fn room(&self, id: RoomId) -> Option<RoomState> {
         let room = self.gateway.rooms().get(id)?;
-        let Position { lineage, n } = room.position?;
         let oldest = self.gateway.workers().order.sequencer().oldest_offset(&room.key);
-        Some(Fence { lineage, n: oldest.map_or(n, |oldest| n.min(oldest.saturating_sub(1))) })
-    }
-
-    /// The position of the last stored message of a room that the client was sent.
-    fn sent_in(&mut self, socket: &SocketRef, id: RoomId) -> Positions {
-        let key = self.gateway.rooms().get(id).and_then(|room| Some(room_hash(&room.key, room.position?.lineage)));
-        key.and_then(|key| Some((key, self.session(socket)?.positions.at(key)?))).into_iter().collect()
+        let released = oldest.map_or(u64::MAX, |oldest| oldest.saturating_sub(1));
+        let fence = room.head.position().map(|Position { lineage, n }| Fence { lineage, n: n.min(released) });
+        Some(RoomState { id, key: room.key.clone(), fence })
     }
 
     fn update_members(&mut self, id: RoomId, update: impl Fn(&mut Session)) {
@@ -302,6 +256,10 @@ impl<'a, G: Host> Tracker<'a, G> {
 
     fn session(&mut self, socket: &SocketRef) -> Option<&mut Session> {
         self.gateway.clients_mut().recovery_mut(socket).filter(|session| session.trail.is_some())
+    }
+
+    fn tracked(&mut self, socket: &SocketRef) -> Option<Tracked<'_>> {
+        Tracked::of(self.gateway.clients_mut().recovery_mut(socket)?)
     }
 
     fn trail(&mut self, socket: &SocketRef) -> Option<&mut Trail> {

@@ -9,7 +9,7 @@ use mesh::{Responder, room::RoomKey, wire::request::Request};
 use persistence::Store;
 
 use super::KIND;
-use crate::state::{NodeState, node::others};
+use crate::state::{NodeState, view::others};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most rooms that one node lists.

@@ -14,7 +14,7 @@ use mesh::{
 use persistence::{Damage, Query, Record, Status, Store};
 use tokio::sync::oneshot;
 
-use crate::state::{NodeState, node::others};
+use crate::state::{NodeState, view::others};
 
 /// The `kind` of the request.
 pub(crate) const KIND: &str = "stored-records";

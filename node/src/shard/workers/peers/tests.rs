@@ -1,4 +1,4 @@
-//! Tests of the keys of a worker that has lost its link.
+//! Tests of a worker that has lost its link, and of its keys.
 
 use super::*;
 use crate::{
@@ -14,7 +14,7 @@ fn link(number: u64) -> Arc<Link> {
 fn after_loss(is_clustered: bool, now: Instant) -> Peers {
     let mut peers = Peers::new(false, is_clustered);
     peers.insert(link(0));
-    peers.unlink(LinkId(0), now).unwrap().end(WorkerLinkEnd::Closed, "");
+    peers.unlink(LinkId(0), now).unwrap().link.end(WorkerLinkEnd::Closed, "");
     peers
 }
 
@@ -39,4 +39,22 @@ fn a_worker_that_another_node_reaches_keeps_the_keys_that_it_has_there() {
     assert_eq!(peers.remote(keys[1], later, later), Remote::Unknown);
     peers.insert(link(1));
     assert_eq!(keys.map(|key| peers.remote(key, now, now)), [Remote::Free; 2]);
+}
+
+#[test]
+fn a_worker_is_gone_only_when_its_last_link_has_ended() {
+    let (mut peers, now) = (Peers::default(), clock::now());
+    [0, 1].into_iter().for_each(|number| peers.insert(link(number)));
+    assert_eq!([0, 1].map(|number| peers.unlink(LinkId(number), now).unwrap().was_last), [false, true]);
+}
+
+#[test]
+fn an_ended_link_stays_while_it_is_in_use_or_its_frames_can_arrive() {
+    let now = clock::now();
+    let mut peers = after_loss(false, now);
+    peers.insert(link(1));
+    assert_eq!(peers.expire(|_| false, now + LATE_MAX / 2), []);
+    assert_eq!(peers.expire(|_| true, now + LATE_MAX), []);
+    assert_eq!(peers.expire(|_| false, now + LATE_MAX), [LinkId(0)]);
+    assert!(peers.is_idle());
 }

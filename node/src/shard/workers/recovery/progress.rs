@@ -6,10 +6,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{formats::positions::Positions, worker::link::Link};
+use crate::{
+    formats::positions::Positions,
+    worker::{command::Start, link::Link},
+};
 
 /// A worker that has ended stays known for this long beyond the journal's retention.
 const KNOWN_FOR: Duration = Duration::from_secs(60);
+
+/// What a shard lacks of the operations that a worker issued before its new link.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Missing {
+    Nothing,
+    /// No connected client needs them. The sessions must be renewed, so that no later recovery depends on them.
+    Harmless,
+    /// Clients may have missed events, and must be closed.
+    Events,
+}
 
 #[derive(Default)]
 struct Worker {
@@ -57,10 +70,29 @@ impl Received {
         self.workers.values_mut().for_each(Worker::refresh);
     }
 
+    /// Whether `applied` has reached `wanted`, as far as it ever will.
+    pub(crate) fn has_reached(&self, applied: &Positions, wanted: &Positions) -> bool {
+        let linked = self.linked();
+        let is_final = |source, position| position == self.of(source) && !linked.contains(&source);
+        applied.iter().all(|(source, position)| position >= wanted.of(source) || is_final(source, position))
+    }
+
+    /// Examines a new link. The shard acts on the result before [`Received::link`] advances past what is missing.
+    pub(crate) fn missing_before(&mut self, link: &Link) -> Missing {
+        self.refresh();
+        match link.hello() {
+            hello if hello.start == Start::Gap => Missing::Events,
+            hello if hello.position > self.of(hello.source()) => Missing::Harmless,
+            _ => Missing::Nothing,
+        }
+    }
+
     pub(crate) fn link(&mut self, link: Arc<Link>, shard: u8) {
-        let source = link.hello().source();
-        self.advance(source, link.hello().position);
-        self.workers.entry(source).or_default().link = Some((link, shard.into()));
+        if link.hello().is_revised() {
+            let source = link.hello().source();
+            self.advance(source, link.hello().position);
+            self.workers.entry(source).or_default().link = Some((link, shard.into()));
+        }
     }
 
     /// Records a linked worker's position.

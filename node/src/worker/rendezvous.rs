@@ -1,0 +1,20 @@
+//! The worker for a routing key, by rendezvous hashing.
+//!
+//! Invariant: the result depends only on the key and on the workers' ids. So all nodes agree, and a worker that comes or
+//! goes moves only its own keys.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use super::{command::Hello, link::Link, route::RouteKey};
+
+/// The key's worker. A silent worker keeps its keys, because it has their state, and the nodes may not agree that
+/// it is silent.
+pub(crate) fn worker<'a>(key: RouteKey, links: impl Iterator<Item = &'a Arc<Link>>) -> Option<&'a Arc<Link>> {
+    links.filter(|link| link.takes_clients()).max_by_key(|link| rank(key, link))
+}
+
+/// The worker with the highest rank has the key. Among standbys that is the one which gets all other clients too.
+pub(crate) fn rank(key: RouteKey, link: &Link) -> impl Ord {
+    let Hello { id, standby, .. } = link.hello();
+    ((!standby).then(|| key.weight(id)), Reverse(id.as_str()))
+}
