@@ -2,10 +2,12 @@
 //!
 //! - Names and ids: `names`, `conn_key`, `sid_keys`.
 //! - Payloads: `envelope`, `positions`, `base64_bytes`.
+//! - Tables with those as keys: `maps`.
 
 pub(crate) mod base64_bytes;
 pub(crate) mod conn_key;
 pub(crate) mod envelope;
+pub(crate) mod maps;
 pub(crate) mod names;
 pub(crate) mod positions;
 pub(crate) mod sid_keys;

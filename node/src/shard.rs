@@ -213,7 +213,7 @@ impl Shard {
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         let end = self.end.clone();
         self.tasks.spawn_local(async move {
-            tokio::select! {
+            crate::runtime::random::select! {
                 () = end.cancelled() => {}
                 () = task => {}
             }

@@ -92,7 +92,7 @@ async fn run(
         transport.run(own_node.context(), &own_link).await;
         transport
     }));
-    let transport = tokio::select! {
+    let transport = crate::runtime::random::select! {
         transport = &mut task => transport,
         _ = context.workers.closing().run_until_cancelled(announce(context, link, directory)) => {
             link.end(WorkerLinkEnd::Shutdown, "the node is shutting down");
@@ -185,7 +185,7 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
     let mut checks = interval(CLUSTER_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        tokio::select! {
+        crate::runtime::random::select! {
             _ = checks.tick() => directory.refresh(context).await,
             _ = links.changed() => {}
             () = context.shutdown.reaches(Urgency::Paced), if !draining => draining = true,

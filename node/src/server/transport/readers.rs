@@ -24,7 +24,7 @@ use tokio::{
 
 use super::websocket::{Reader, Readiness, Step};
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     logging::log_limit::warn_limited,
     metrics::RejectReason,
     runtime::clock,

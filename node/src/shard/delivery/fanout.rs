@@ -24,10 +24,7 @@ use super::{
     quota::{Allowance, notice_weight},
 };
 use crate::{
-    formats::{
-        conn_key::{ConnKey, OwnMap},
-        envelope,
-    },
+    formats::{conn_key::ConnKey, envelope, maps::OwnMap},
     metrics::{DropReason, Path},
     shard::{
         audience::EVERYONE,

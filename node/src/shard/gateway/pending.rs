@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use super::webhooks::PublishedMessage;
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     shard::{
         export::Outbound,
         handler::{Ack, Code, Refused, host::Call},

@@ -188,7 +188,7 @@ impl Bucket {
             return;
         }
         // Records expire one by one, so those that are left may name only some of the users in the copy.
-        let mut known = if self.loaded.is_none() { Saved::read(env, self.number) } else { Known::new() };
+        let mut known = if self.loaded.is_none() { Saved::read(env, self.number) } else { Known::default() };
         records.into_iter().rev().for_each(|record| record.apply(&mut known));
         let read = (slots.term(&self.room), now);
         let connected = slots.listed(&self.room, "").filter_map(|id| Some(members::parse(id)?.0));

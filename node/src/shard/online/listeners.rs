@@ -3,17 +3,17 @@
 //! Invariant: every node chooses the same worker for a user, so a handler that still runs when the user's bucket moves
 //! delays the next event instead of racing with it.
 
-use std::{
-    hash::{BuildHasher as _, RandomState},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use super::statuses::Workers;
-use crate::worker::{
-    event::Event,
-    link::{Link, LinkId},
-    rendezvous::rank,
-    route::RouteKey,
+use crate::{
+    runtime::random,
+    worker::{
+        event::Event,
+        link::{Link, LinkId},
+        rendezvous::rank,
+        route::RouteKey,
+    },
 };
 
 /// The protocol's numbers are below this.
@@ -27,7 +27,7 @@ pub(super) struct Listeners {
 
 impl Default for Listeners {
     fn default() -> Listeners {
-        Listeners { links: Vec::new(), last_event: RandomState::new().hash_one(()) % EVENTS }
+        Listeners { links: Vec::new(), last_event: random::unique() % EVENTS }
     }
 }
 

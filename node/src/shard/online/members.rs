@@ -2,13 +2,13 @@
 //!
 //! A member's id is `USER \0 NODE-SHARD`, so the members of one user are adjacent in the list.
 
-use std::collections::{HashMap, hash_map::Entry};
+use std::collections::hash_map::Entry;
 
 use bytestring::ByteString;
 use mesh::{NodeId, room::RoomKey};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::shard::env::Env;
+use crate::{formats::maps::HashMap, shard::env::Env};
 
 /// The bucket of a user. All nodes must agree on it.
 pub(crate) fn bucket_of(user: &str) -> u8 {

@@ -4,11 +4,11 @@
 //! about other users, so the histories of two sides of a partition can be interleaved. Fields of later versions are
 //! ignored.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
+
+use crate::formats::maps::HashMap;
 
 /// What the application has been sent about a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

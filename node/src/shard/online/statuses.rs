@@ -9,15 +9,16 @@
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{HashMap, HashSet},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
 
 use super::record::{Known, Record, Status};
-use crate::{metrics::StatusResult, worker::link::LinkId};
+use crate::{
+    formats::maps::{HashMap, HashSet},
+    metrics::StatusResult,
+    worker::link::LinkId,
+};
 
 /// The most events of one bucket that are in flight. One whose handler takes longer than `SLOW` no longer counts.
 const WINDOW: usize = 8;

@@ -1,15 +1,12 @@
 //! The timers of a shard's recoverable sessions, and the requests that wait until a session's record is written.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    time::Instant,
-};
+use std::{collections::BTreeMap, time::Instant};
 
 use bytestring::ByteString;
 use mesh::{room::RoomKey, slot::RequestId};
 
 use crate::{
-    formats::conn_key::ConnKey,
+    formats::{conn_key::ConnKey, maps::HashMap},
     shard::{room::JoinParams, socket_ref::SocketRef},
 };
 

@@ -8,7 +8,10 @@ use std::{sync::Arc, time::Instant};
 use protocol::socketio::Packet;
 
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{
+        conn_key::ConnKey,
+        maps::{OwnMap, OwnSet},
+    },
     logging::log_limit::warn_limited,
     metrics::WorkerDrop,
     shard::env::Env,
@@ -25,7 +28,7 @@ const EXPECTED_MAX: usize = 1 << 20;
 pub(super) struct Group {
     pub(super) link: Arc<Link>,
     pub(super) request: u32,
-    pub(super) waiting: foldhash::HashSet<ConnKey>,
+    pub(super) waiting: OwnSet<ConnKey>,
     pub(super) deadline: Instant,
 }
 

@@ -2,13 +2,11 @@
 //!
 //! Invariant: the large backlogs that a shard keeps for single clients add up to a few times `workers.client_buffer`.
 
-use std::collections::HashSet;
-
 use protocol::engine::session::CloseReason;
 
 use super::connections::Connections;
 use crate::{
-    formats::conn_key::ConnKey,
+    formats::{conn_key::ConnKey, maps::HashSet},
     shard::{
         connection::{Connection, clients::Clients},
         env::Env,

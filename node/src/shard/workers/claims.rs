@@ -20,7 +20,7 @@ use std::{
 };
 
 use crate::{
-    formats::conn_key::OwnMap,
+    formats::maps::OwnMap,
     runtime::clock,
     worker::{
         ConnId, VacateId,

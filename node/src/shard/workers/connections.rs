@@ -23,7 +23,7 @@ use super::{
     },
 };
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     metrics,
     shard::{connection::input_limits, socket_ref::SocketRef},
     worker::{

@@ -24,7 +24,7 @@ use super::{
     selection::{self, Keys, Selector},
 };
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     logging::log_limit::warn_limited,
     metrics::{Sent, WorkerDrop},
     shard::{

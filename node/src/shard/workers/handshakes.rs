@@ -12,7 +12,7 @@ use super::{
     resume::Saved,
 };
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     shard::env::Env,
     worker::{
         ConnId,

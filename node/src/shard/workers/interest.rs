@@ -4,15 +4,17 @@
 //! Invariant: a report is only a hint. Every broadcast still reaches every node in order, so a late report costs a delay.
 
 use std::{
-    collections::HashSet,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use crate::worker::{
-    event::Event,
-    link::Link,
-    room_index::{RoomIndex, bucket},
+use crate::{
+    formats::maps::HashSet,
+    worker::{
+        event::Event,
+        link::Link,
+        room_index::{RoomIndex, bucket},
+    },
 };
 
 /// Each report wakes every worker.

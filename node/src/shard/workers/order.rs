@@ -1,10 +1,6 @@
 //! The workers' operations that wait on one shard, and the frames of history rooms that wait for them.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    sync::Arc,
-    time::Instant,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use mesh::{room::RoomKey, wire::message::Frame};
 
@@ -15,7 +11,7 @@ use super::{
     sequencer::Sequencer,
 };
 use crate::{
-    formats::{conn_key::ConnKey, positions::Positions},
+    formats::{conn_key::ConnKey, maps::HashSet, positions::Positions},
     worker::{
         batch::{Share, Shared},
         command::Start,

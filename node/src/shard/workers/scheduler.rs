@@ -8,11 +8,14 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 
 use mesh::room::RoomKey;
 
-use crate::formats::conn_key::ConnKey;
+use crate::formats::{
+    conn_key::ConnKey,
+    maps::{HashSet, OwnSet},
+};
 
 /// What an operation touches.
 #[derive(Debug, Default)]
@@ -46,7 +49,7 @@ pub(super) trait World<T> {
 #[derive(Default)]
 struct Blocked {
     /// Includes the members of the rooms in `audience`.
-    connections: foldhash::HashSet<ConnKey>,
+    connections: OwnSet<ConnKey>,
     audience: HashSet<RoomKey>,
     reads: HashSet<RoomKey>,
     changes: HashSet<RoomKey>,

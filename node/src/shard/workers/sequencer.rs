@@ -15,7 +15,7 @@
 mod tests;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,7 +23,7 @@ use std::{
 use mesh::{room::RoomKey, wire::message::Frame};
 
 use crate::{
-    formats::conn_key::ConnKey,
+    formats::{conn_key::ConnKey, maps::HashMap},
     runtime::clock,
     worker::{PUBLISH_ID_PREFIX, link::LinkId, parse_publish_id},
 };

@@ -1,11 +1,12 @@
 //! The subscriptions to rooms that await their replies, each with its purpose, and those that are to be repeated.
 
-use std::{collections::HashSet, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use mesh::{room::RoomKey, slot::History};
 use tokio::sync::oneshot;
 
 use crate::{
+    formats::maps::HashSet,
     shard::socket_ref::SocketRef,
     worker::{batch::Share, command::Range, link::Link},
 };

@@ -103,7 +103,7 @@ impl Applier<'_> {
         let (context, mut next) = (self.context, self.queue.recv().await);
         while let Some(first) = next {
             let link = self.link(&first);
-            next = tokio::select! {
+            next = crate::runtime::random::select! {
                 after_gap = self.apply_from(first, &link) => after_gap,
                 () = storing::run(context, &link, &mut jobs) => None,
             };

@@ -6,8 +6,7 @@
 //! - A node that has had no emitter sends nothing.
 
 use std::{
-    collections::{BTreeSet, HashMap},
-    hash::{BuildHasher, RandomState},
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -29,9 +28,10 @@ use super::{
 };
 use crate::{
     api::workers::directory::{self, Peer},
+    formats::maps::HashMap,
     logging::log_limit::warn_limited,
     runtime::{
-        clock,
+        clock, random,
         time::{MissedTickBehavior, interval},
     },
     shard::context::Context,
@@ -51,7 +51,7 @@ pub(crate) async fn run(context: &Arc<Context>) {
     let (mut hub, mut ticks) = (Hub::new(context.clone()), interval(HEARTBEAT));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        tokio::select! {
+        random::select! {
             () = context.workers.completed(), if hub.admitting_us.is_none() => hub.admitting_us = Some(clock::wall_us()),
             Some(input) = inputs.recv() => match input {
                 Input::Emitter(submission) => hub.accept(submission),
@@ -93,7 +93,7 @@ struct Hub {
 impl Hub {
     fn new(context: Arc<Context>) -> Hub {
         // The key of a feed is the text of a worker's id.
-        let letters = random().to_be_bytes().map(|byte| (if byte < 128 { b'a' } else { b'A' }) + byte % 26);
+        let letters = random::unique().to_be_bytes().map(|byte| (if byte < 128 { b'a' } else { b'A' }) + byte % 26);
         let next = Place { feed: u64::from_be_bytes(letters), after: 0, after_us: 0 };
         let (admitting_us, recent, feeds, heads, outboxes, streams, tasks) = Default::default();
         let open = Arc::new(Semaphore::new(OPEN_BYTES as usize));
@@ -215,7 +215,7 @@ impl Hub {
         let peers = directory::peers(&self.context);
         self.outboxes.retain(|peer, outbox| peers.contains(peer) && !outbox.has_ended());
         for peer in peers {
-            let open = || Outbox::open(self.context.clone(), peer.0, random(), &mut self.tasks);
+            let open = || Outbox::open(self.context.clone(), peer.0, random::unique(), &mut self.tasks);
             self.outboxes.entry(peer).or_insert_with(open);
         }
         let bytes = wire::encode(header, frames);
@@ -252,9 +252,4 @@ impl Hub {
 fn problem_of(outcome: &Outcome) -> Option<String> {
     let Outcome::Unsupported(node) = outcome else { return None };
     Some(format!("the clients of node {} did not receive the events: upgrade all nodes before using emitters", node.0))
-}
-
-/// A number that is unique, but need not be secret.
-fn random() -> u64 {
-    RandomState::new().hash_one(clock::wall_us())
 }

@@ -78,7 +78,7 @@ pub(super) async fn run(context: &Context, link: &Arc<Link>, jobs: &mut mpsc::Un
             }
         }
     };
-    tokio::select! {
+    crate::runtime::random::select! {
         () = submit => {}
         () = collect => {}
     }

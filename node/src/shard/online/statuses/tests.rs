@@ -45,8 +45,14 @@ struct World {
 impl World {
     fn new() -> World {
         let now = clock::now();
-        let statuses = Statuses::new(Known::new(), std::iter::empty(), now);
-        World { statuses, stored: Known::new(), connected: HashSet::new(), application: Application::default(), now }
+        let statuses = Statuses::new(Known::default(), std::iter::empty(), now);
+        World {
+            statuses,
+            stored: Known::default(),
+            connected: HashSet::default(),
+            application: Application::default(),
+            now,
+        }
     }
 
     fn set(&mut self, user: &str, connected: bool) {

@@ -3,13 +3,16 @@
 //! A recovering client has no socket yet. Its attempt *watches* the session's rooms instead: it collects their stored
 //! messages, and counts as a member for the order of the workers' operations.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use mesh::{room::RoomKey, wire::message::Frame};
 
 use super::attempt::Attempt;
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{
+        conn_key::ConnKey,
+        maps::{HashMap, OwnMap, OwnSet},
+    },
     shard::socket_ref::SocketRef,
 };
 
@@ -17,7 +20,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Attempts {
     attempts: OwnMap<ConnKey, Vec<Attempt>>,
-    watchers: HashMap<RoomKey, foldhash::HashSet<ConnKey>>,
+    watchers: HashMap<RoomKey, OwnSet<ConnKey>>,
 }
 
 impl Attempts {

@@ -6,7 +6,7 @@
 use bytestring::ByteString;
 
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     policy::credentials::Credentials,
     shard::socket_ref::SocketRef,
 };

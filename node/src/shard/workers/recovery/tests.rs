@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mesh::room::RoomKey;
-use protocol::engine::Message;
+use protocol::Message;
 
 use super::*;
 use crate::{

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     worker::{
         ConnId,
         link::{Link, LinkId},

@@ -8,7 +8,7 @@ use std::{
 use bytestring::ByteString;
 
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     worker::link::LinkId,
 };
 

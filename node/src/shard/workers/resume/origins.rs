@@ -11,7 +11,7 @@ use std::{
 use bytestring::ByteString;
 
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     runtime::clock,
     worker::{ConnId, event::Event, link::Link},
 };
