@@ -240,11 +240,6 @@ impl Shard {
         self.end.cancelled().await;
     }
 
-    #[cfg(test)]
-    pub(crate) fn awaits_store(&self) -> bool {
-        self.gateway.borrow().awaits_store()
-    }
-
     pub(crate) fn is_ending(&self) -> bool {
         self.end.is_cancelled()
     }

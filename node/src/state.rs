@@ -29,6 +29,8 @@ pub(crate) mod settings;
 pub(crate) mod shutdown;
 #[cfg(test)]
 pub(crate) mod simulated_mesh;
+#[cfg(test)]
+mod simulated_store;
 pub(crate) mod threads;
 pub(crate) mod tombstones;
 pub(crate) mod view;
@@ -36,5 +38,9 @@ pub(crate) mod view;
 #[cfg(not(test))]
 pub(crate) use mesh::Mesh;
 pub(crate) use node::NodeState;
+#[cfg(not(test))]
+pub(crate) use persistence::Store;
 #[cfg(test)]
 pub(crate) use simulated_mesh::Mesh;
+#[cfg(test)]
+pub(crate) use simulated_store::Store;

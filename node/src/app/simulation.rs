@@ -34,13 +34,25 @@ use self::{
 
 /// Seeds of each scenario in the tests. Every 16 in a row have all combinations of the features.
 const SEEDS: Range<u64> = 0..32;
+/// One in this many seeds runs twice, to check that it replays.
+const REPLAY_EVERY: u64 = 31;
+
+fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {
+    // A thread of its own confines the simulated clock, and a panic, to one seed.
+    let result = thread::spawn(move || World::new(Plan::new(scenario, seed)).run(lines)).join();
+    result.unwrap_or_else(|_| Err("FAILED: a panic".to_owned()))
+}
 
 /// Runs the seeds, prints each failure with the last `lines` of its trace, and returns the number of failures.
 fn run(scenario: Scenario, seeds: impl Iterator<Item = u64>, lines: usize) -> usize {
     let fails = |&seed: &u64| {
-        // A thread of its own confines the simulated clock, and a panic, to one seed.
-        let result = thread::spawn(move || World::new(Plan::new(scenario, seed)).run(lines)).join();
-        let Err(failure) = result.unwrap_or_else(|_| Err("a panic".to_owned())) else { return false };
+        let failure = match run_seed(scenario, seed, lines) {
+            Ok(digest) if !seed.is_multiple_of(REPLAY_EVERY) || run_seed(scenario, seed, lines) == Ok(digest) => {
+                return false;
+            }
+            Ok(_) => "FAILED: a replay has another trace".to_owned(),
+            Err(failure) => failure,
+        };
         println!("{failure}\n  cargo xtask sim workers --run {} --first {seed} --seeds 1", scenario.name());
         true
     };
@@ -74,6 +86,11 @@ fn crashes() {
 #[test]
 fn partitions() {
     check(Scenario::Partitions);
+}
+
+#[test]
+fn overflows() {
+    check(Scenario::Overflows);
 }
 
 #[test]

@@ -209,12 +209,13 @@ pub(super) fn parts_in_cluster(
     mesh: Mesh,
     keys: &ClusterKeys,
 ) -> anyhow::Result<(Arc<Context>, Peers, ShardParts)> {
-    let settings = Settings::new(config);
-    let mut opened = open_store(&settings)?;
-    opened.generation = generation;
+    // Each node keeps its records in a model of the store.
+    static EMPTY: std::sync::OnceLock<persistence::Store> = std::sync::OnceLock::new();
+    let (settings, (clean, meta, quarantined)) = (Settings::new(config), Default::default());
+    let store = EMPTY.get_or_init(|| open_store(&settings).unwrap().store).clone();
+    let opened = Opened { store, generation, clean, heads: Some([].into()), meta, quarantined };
     let (context, services, inboxes) =
         assemble(settings, Arc::new(NoHandler), &opened, (Some(mesh), None), Some(keys))?;
-    context.store.set_retention(Arc::new(StoreRetention::Running(context.live.clone(), context.tombstones.clone())));
     let shards = (0..).zip(inboxes).map(|(number, inbox)| Ok((slots::restore(&context, &opened, number)?, inbox)));
     let shards = shards.collect::<anyhow::Result<_>>()?;
     Ok((context.clone(), Peers::new(context, services.rebalancer, None), shards))

@@ -36,7 +36,7 @@ pub(crate) fn advance(millis: u64) {
     std::iter::from_fn(pop).for_each(Waker::wake);
 }
 
-pub(super) fn now() -> Option<Instant> {
+pub(crate) fn now() -> Option<Instant> {
     NOW.get()
 }
 

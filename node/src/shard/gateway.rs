@@ -244,11 +244,6 @@ impl Gateway {
         self.slots.save(&mut self.tally)
     }
 
-    #[cfg(test)]
-    pub(crate) fn awaits_store(&self) -> bool {
-        self.slots.awaits_store()
-    }
-
     fn needs_another_round(&self) -> bool {
         self.clients.needs_flush() || self.pending.has_ready() || self.slots.has_output()
     }

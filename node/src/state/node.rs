@@ -9,11 +9,11 @@ use arc_swap::Guard;
 use bytestring::ByteString;
 use http::Request;
 use mesh::NodeId;
-use persistence::{Status, Store};
+use persistence::Status;
 use protocol::socket_id;
 
 use super::{
-    Mesh,
+    Mesh, Store,
     absences::Absences,
     admission::{AdmissionError, NewSession, Permits},
     application::Application,

@@ -29,14 +29,16 @@ struct Shared {
     view: ArcSwap<View>,
     seeded_peers: usize,
     links: Mutex<BTreeSet<NodeId>>,
+    /// The peers whose lanes refuse frames.
+    full: Mutex<BTreeSet<NodeId>>,
     sent: Mutex<Vec<(NodeId, Sent)>>,
 }
 
 /// The simulation's side.
 impl Mesh {
     pub(crate) fn new(view: Arc<View>) -> Mesh {
-        let (seeded_peers, (links, sent)) = (view.members.len() - 1, Default::default());
-        Mesh(Arc::new(Shared { view: ArcSwap::new(view), seeded_peers, links, sent }))
+        let (seeded_peers, (links, full, sent)) = (view.members.len() - 1, Default::default());
+        Mesh(Arc::new(Shared { view: ArcSwap::new(view), seeded_peers, links, full, sent }))
     }
 
     pub(crate) fn set_view(&self, view: Arc<View>) {
@@ -47,6 +49,10 @@ impl Mesh {
     pub(crate) fn set_link(&self, node: NodeId, is_up: bool) -> bool {
         let mut links = self.0.links.lock().unwrap();
         if is_up { links.insert(node) } else { links.remove(&node) }
+    }
+
+    pub(crate) fn set_full(&self, nodes: BTreeSet<NodeId>) {
+        *self.0.full.lock().unwrap() = nodes;
     }
 
     pub(crate) fn take_sent(&self) -> Vec<(NodeId, Sent)> {
@@ -83,8 +89,14 @@ impl Mesh {
     }
 
     pub(crate) fn send_batch(&self, batch: Vec<(NodeId, u8, Bytes)>) -> Result<(), BatchError> {
-        let results = batch.into_iter().map(|(to, lane, frame)| self.push(to, Sent::Frame(lane, frame)));
-        let failures: Vec<_> = results.enumerate().filter(|it| !it.1).map(|it| (it.0, SendError::NoLink)).collect();
+        let full = self.0.full.lock().unwrap();
+        let errors = batch.into_iter().map(|(to, lane, frame)| {
+            if full.contains(&to) {
+                return Some(SendError::Full);
+            }
+            (!self.push(to, Sent::Frame(lane, frame))).then_some(SendError::NoLink)
+        });
+        let failures: Vec<_> = errors.enumerate().filter_map(|(at, error)| Some((at, error?))).collect();
         if failures.is_empty() { Ok(()) } else { Err(BatchError { failures }) }
     }
 
@@ -119,7 +131,7 @@ impl Deref for Mesh {
 /// Keeps the state that a real mesh has before it runs.
 impl From<mesh::Mesh> for Mesh {
     fn from(real: mesh::Mesh) -> Mesh {
-        let (links, sent) = Default::default();
-        Mesh(Arc::new(Shared { view: ArcSwap::new(real.view()), seeded_peers: real.seeded_peers(), links, sent }))
+        let (links, full, sent) = Default::default();
+        Mesh(Arc::new(Shared { view: ArcSwap::new(real.view()), seeded_peers: real.seeded_peers(), links, full, sent }))
     }
 }

@@ -111,7 +111,8 @@ impl External {
         route.periods[0].1.insert(socket);
     }
 
-    /// Records an event that was not sent. The link may outlast that, as it does when a paused node is declared down.
+    /// Records an event that was not sent. The link may outlast that, as it does when a lane is full or a paused node is
+    /// declared down.
     pub(crate) fn note_unsent(&self, node: NodeId, socket: &str) {
         self.routes().entry(node).or_default().undelivered.insert(socket);
         self.exchange_wanted.notify_one();

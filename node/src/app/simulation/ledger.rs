@@ -1,6 +1,11 @@
 //! The events that were sent, those that each session has received, and the trace of a run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::BuildHasher as _,
+};
+
+use foldhash::fast::FixedState;
 
 use super::plan::Ms;
 
@@ -59,8 +64,14 @@ impl Ledger {
         last.iter().map(|(at, line)| format!("{at:>6} {line}\n")).collect()
     }
 
+    /// A hash of the trace.
+    pub(super) fn digest(&self) -> u64 {
+        FixedState::default().hash_one(&self.trace)
+    }
+
     /// Returns the number of a new event.
     pub(super) fn send(&mut self, source: Source, room: &str) -> usize {
+        self.note(format!("{source:?} sends {} to {room:?}", self.events.len()));
         self.events.push(Event { source, room: room.to_owned(), sent: self.now, may_be_lost: false });
         self.events.len() - 1
     }
@@ -92,6 +103,7 @@ impl Ledger {
 
     /// Fails if the event is a repeat, or if a later one of the same sender and room has overtaken it.
     pub(super) fn receive(&mut self, session: usize, number: usize) -> Result<(), String> {
+        self.note(format!("session {session} gets {number}"));
         let event = &self.events[number];
         self.longest_wait = self.longest_wait.max(self.now - event.sent);
         match self.received_from(session, number) {

@@ -32,13 +32,18 @@ struct Host {
     generation: u64,
     /// The end of a pause or, without a node, the time of its restart.
     stopped_until: Ms,
+    keeps_links: bool,
     cut_until: Ms,
+    /// Until then, the lanes from node 0 to this one are full.
+    full_until: Ms,
 }
 
 /// One direction of a link.
 #[derive(Default)]
 struct Path {
+    /// The peer is declared down.
     is_down: bool,
+    is_closed: bool,
     /// When `is_down` was last right.
     confirmed: Ms,
     in_flight: Vec<Sent>,
@@ -67,17 +72,22 @@ impl Network {
         self.node(index).is_some() && self.hosts[index].stopped_until <= now
     }
 
-    pub(super) fn pause(&mut self, index: usize, until: Ms) {
+    pub(super) fn pause(&mut self, index: usize, until: Ms, keeps_links: bool) {
+        self.hosts[index].keeps_links = keeps_links && self.node(index).is_some();
         self.hosts[index].stopped_until = until.max(self.hosts[index].stopped_until);
     }
 
     pub(super) fn crash(&mut self, index: usize, restart: Ms) {
         self.hosts[index].node = None;
-        self.pause(index, restart);
+        self.pause(index, restart, false);
     }
 
     pub(super) fn cut(&mut self, index: usize, until: Ms) {
         self.hosts[index].cut_until = until;
+    }
+
+    pub(super) fn overflow(&mut self, index: usize, until: Ms) {
+        self.hosts[index].full_until = until;
     }
 
     /// Delivers what was sent before `now`, and runs the nodes.
@@ -87,11 +97,14 @@ impl Network {
                 self.start(index, now);
             }
         }
+        let full = (0..NODES).filter(|it| now < self.hosts[*it].full_until && !self.paths[&(0, *it)].is_closed);
+        self.node(0).unwrap().mesh.set_full(full.map(id).collect());
         let reachable: [bool; NODES] =
             std::array::from_fn(|it| self.is_running(it, now) && self.hosts[it].cut_until <= now);
+        let keeps_links = |it: usize| reachable[it] || (self.hosts[it].keeps_links && self.hosts[it].cut_until <= now);
         let mut has_changed = now == 0;
         for ((from, to), path) in &mut self.paths {
-            has_changed |= path.update(reachable[*from] && reachable[*to], now);
+            has_changed |= path.update(reachable[*from] && reachable[*to], keeps_links(*from) && keeps_links(*to), now);
         }
         if has_changed {
             (0..NODES).for_each(|index| self.announce(index, now));
@@ -126,10 +139,10 @@ impl Network {
     fn announce(&mut self, index: usize, now: Ms) {
         let Some(mesh) = self.node(index).map(|node| node.mesh.clone()) else { return };
         let is_up: [bool; NODES] = std::array::from_fn(|peer| peer == index || !self.paths[&(index, peer)].is_down);
-        let mut events = Vec::new();
-        for peer in (0..NODES).filter(|peer| *peer != index && mesh.set_link(id(*peer), is_up[*peer])) {
+        let (mut events, is_open) = (Vec::new(), |peer| !self.paths[&(index, peer)].is_closed);
+        for peer in (0..NODES).filter(|peer| *peer != index && mesh.set_link(id(*peer), is_open(*peer))) {
             let (node, generation, reason) = (id(peer), self.hosts[peer].generation, String::new());
-            events.push(if is_up[peer] {
+            events.push(if is_open(peer) {
                 Event::LinkUp { node, generation }
             } else {
                 Event::LinkDown { node, generation, reason }
@@ -162,16 +175,21 @@ impl Network {
 }
 
 impl Path {
-    /// Returns whether the link has begun or ended.
-    fn update(&mut self, is_reachable: bool, now: Ms) -> bool {
+    /// Returns whether the state of the link or of the peer has changed.
+    fn update(&mut self, is_reachable: bool, stays_open: bool, now: Ms) -> bool {
         if self.is_down != is_reachable {
             self.confirmed = now;
         }
         let changes = now >= self.confirmed + if self.is_down { DIAL_TIME } else { DETECTION_TIME };
         if changes {
-            *self = Path { is_down: !self.is_down, confirmed: now, ..Path::default() };
+            (self.is_down, self.confirmed) = (!self.is_down, now);
         }
-        changes
+        let is_closed = self.is_down && (self.is_closed || !stays_open);
+        if is_closed == self.is_closed {
+            return changes;
+        }
+        *self = Path { is_down: self.is_down, is_closed, confirmed: self.confirmed, ..Path::default() };
+        true
     }
 
     fn deliver(&mut self, from: NodeId, to: &mut Node) {

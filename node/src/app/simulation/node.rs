@@ -156,10 +156,6 @@ async fn turns(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
                 panic!("{task:?} is not simulated");
             }
         }
-        // The store has threads of its own, and no virtual time may pass while they work.
-        while shard.awaits_store() {
-            std::thread::sleep(Duration::from_micros(50));
-        }
         if !shard.has_more() {
             let due = shard.poll_timeout().into_iter().fold(now + Duration::from_secs(1), Ord::min);
             let due = due.max(now + Duration::from_millis(1));

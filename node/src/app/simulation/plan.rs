@@ -43,15 +43,17 @@ pub(super) enum Scenario {
     Crashes,
     Partitions,
     Mixed,
+    Overflows,
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 6] = [
+    pub(super) const ALL: [Scenario; 7] = [
         Scenario::Deploys,
         Scenario::Resets,
         Scenario::Pauses,
         Scenario::Crashes,
         Scenario::Partitions,
+        Scenario::Overflows,
         Scenario::Mixed,
     ];
 
@@ -68,10 +70,13 @@ impl Scenario {
             (Scenario::Resets, 1) => (Incident::Reset { worker, node: Some(node) }, rng.within(0..200)),
             (Scenario::Resets, _) => (Incident::Reset { worker, node: Some(node) }, rng.within(0..4_500)),
             (Scenario::Pauses, 0) => (Incident::PauseWorker { worker }, rng.within(200..8_000)),
-            (Scenario::Pauses, _) => (Incident::PauseNode { node }, rng.within(1_000..6_000)),
+            (Scenario::Pauses, kind) => {
+                (Incident::PauseNode { node, keeps_links: kind == 1 }, rng.within(1_000..6_000))
+            }
             (Scenario::Crashes, 0) => (Incident::CrashNode { node }, rng.within(2_500..4_000)),
             (Scenario::Crashes, _) => (Incident::CrashWorker { worker }, 0),
             (Scenario::Partitions, _) => (Incident::Partition { node, worker }, rng.within(2_500..5_000)),
+            (Scenario::Overflows, _) => (Incident::Overflow { node }, rng.within(100..1_500)),
             (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len())].incident(rng),
         }
     }
@@ -101,12 +106,18 @@ pub(super) enum Incident {
     },
     PauseNode {
         node: usize,
+        /// Its links stay open although its peers declare it down.
+        keeps_links: bool,
     },
     CrashWorker {
         worker: usize,
     },
     /// A node restarts without its store.
     CrashNode {
+        node: usize,
+    },
+    /// The lanes from node 0 to another are full, and refuse frames.
+    Overflow {
         node: usize,
     },
     /// A node reaches neither its peers nor one of the workers.

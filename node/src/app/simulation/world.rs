@@ -47,10 +47,10 @@ impl World {
         }
     }
 
-    /// Fails with the last `lines` of the trace, and the check that did not hold.
-    pub(super) fn run(mut self, lines: usize) -> Result<(), String> {
+    /// Returns a hash of the trace. Fails with the last `lines` of the trace, and the check that did not hold.
+    pub(super) fn run(mut self, lines: usize) -> Result<u64, String> {
         let result = self.settle().and_then(|()| checks::nothing_was_needless(&self.plan, &self.network, &self.ledger));
-        result.map_err(|why| {
+        result.map(|()| self.ledger.digest()).map_err(|why| {
             format!("{}{:>6} FAILED: {why}; {:?}", self.ledger.trace(lines), self.ledger.now, self.plan.features)
         })
     }
@@ -89,17 +89,21 @@ impl World {
     }
 
     fn send_event(&mut self) {
-        let World { plan: Plan { rng, .. }, network, workers, clients, backends, ledger, .. } = self;
+        let World { plan: Plan { rng, .. }, network, workers, backends, ledger, .. } = self;
         let (node, room, worker) = (network.node(0).unwrap(), ROOMS[rng.index(ROOMS.len())], rng.index(workers.len()));
-        match (rng.index(16), clients[rng.index(CLIENTS)].session()) {
-            (0, Some(session)) => {
-                let socket = ledger.socket_of(session).to_owned();
-                backends.publish(node, &socket, ledger);
-            }
-            (0..6, _) => backends.publish(node, room, ledger),
+        match (rng.index(16), rng.index(CLIENTS)) {
+            (0, client) => self.send_to_socket(client),
+            (1..6, _) => backends.publish(node, room, ledger),
             // An emitter's gap closes all clients of a node, which would hide the other gaps if every run had one.
             (6..9, _) if self.plan.has_emitter => backends.emit(node, room, ledger),
             _ => workers[worker].emit(room, ledger),
+        }
+    }
+
+    fn send_to_socket(&mut self, client: usize) {
+        if let Some(session) = self.clients[client].session() {
+            let socket = self.ledger.socket_of(session).to_owned();
+            self.backends.publish(self.network.node(0).unwrap(), &socket, &mut self.ledger);
         }
     }
 
@@ -118,12 +122,16 @@ impl World {
                 (0..NODES).for_each(|node| self.workers[worker].reset(node, until, &mut self.ledger));
             }
             Incident::PauseWorker { worker } => self.workers[worker].paused_until = until,
-            Incident::PauseNode { node } => self.network.pause(node, until),
+            Incident::PauseNode { node, keeps_links } => self.network.pause(node, until, keeps_links),
             Incident::CrashWorker { worker } => {
                 let crashed = self.replace(worker);
                 self.ledger.excuse_since(Source::Worker(crashed.number), crashed.flushed_at);
             }
             Incident::CrashNode { node } => self.network.crash(node, until),
+            Incident::Overflow { node } => {
+                self.network.overflow(node, until);
+                (0..CLIENTS).for_each(|client| self.send_to_socket(client));
+            }
             Incident::Partition { node, worker } => {
                 self.network.cut(node, until);
                 self.workers[worker].reset(node, until, &mut self.ledger);

@@ -122,7 +122,8 @@ pub(super) fn assemble(
         shutdown: Shutdown::default(),
         application: Application::default(),
         reloads: Reloads::default(),
-        store: opened.store.clone(),
+        #[cfg_attr(not(test), expect(clippy::useless_conversion, reason = "tests wrap the store"))]
+        store: opened.store.clone().into(),
         repairs: Repairs::default(),
         tombstones: Arc::new(forgotten),
         mesh: mesh.map(Into::into),

@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mesh::{NodeId, SendError};
+use mesh::{NodeId, SendError, room::RoomKey};
 use protocol::sid::Sid;
 
 use super::{awaited::Awaited, commands::CommandTask};
@@ -51,6 +51,8 @@ pub(super) struct Outgoing {
     shards: Vec<Vec<Message>>,
     /// Frames for peers, each with its lane.
     frames: Vec<(NodeId, u8, Bytes)>,
+    /// The events among them that a worker's socket must not miss: the index in `frames`, and the socket's id as a room.
+    addressees: Vec<(usize, RoomKey)>,
     /// Frames for peers that are dropped if their lane is full.
     best_effort: Vec<(NodeId, u8, Bytes)>,
     bridge: Vec<Outbound>,
@@ -60,7 +62,14 @@ pub(super) struct Outgoing {
 impl Outgoing {
     pub(super) fn new(env: &Env) -> Outgoing {
         let shards = env.context.shards.iter().map(|_| Vec::new()).collect();
-        Outgoing { shards, frames: Vec::new(), best_effort: Vec::new(), bridge: Vec::new(), tasks: Vec::new() }
+        Outgoing {
+            shards,
+            frames: Vec::new(),
+            addressees: Vec::new(),
+            best_effort: Vec::new(),
+            bridge: Vec::new(),
+            tasks: Vec::new(),
+        }
     }
 
     /// Queues a message for a shard, which may be this one. A shard number that does not exist is ignored.
@@ -78,6 +87,12 @@ impl Outgoing {
 
     pub(super) fn send_to_peer(&mut self, node: NodeId, lane: u8, frame: Bytes) {
         self.frames.push((node, lane, frame));
+    }
+
+    /// Queues an event for a worker's socket. If the mesh refuses it, the socket's node is notified of the loss.
+    pub(super) fn send_to_socket(&mut self, node: NodeId, lane: u8, frame: Bytes, socket: RoomKey) {
+        self.addressees.push((self.frames.len(), socket));
+        self.send_to_peer(node, lane, frame);
     }
 
     pub(super) fn send_best_effort(&mut self, node: NodeId, lane: u8, frame: Bytes) {
@@ -107,6 +122,7 @@ impl Outgoing {
         }
         self.flush_bridge(env);
         let (best_effort, frames) = (std::mem::take(&mut self.best_effort), std::mem::take(&mut self.frames));
+        let addressees = std::mem::take(&mut self.addressees);
         let has_frames = !(best_effort.is_empty() && frames.is_empty());
         let Some(mesh) = env.context.mesh.as_ref().filter(|_| has_frames) else { return Vec::new() };
         let lanes: Vec<(NodeId, u8)> = frames.iter().map(|(node, lane, _)| (*node, *lane)).collect();
@@ -114,6 +130,11 @@ impl Outgoing {
         tally.unreached += unreached as u64;
         let Err(refused) = sent else { return Vec::new() };
         tally.dropped.extend(std::iter::repeat_n(DropReason::Mesh, refused.failures.len()));
+        for (at, _) in &refused.failures {
+            if let Ok(found) = addressees.binary_search_by_key(at, |(index, _)| *index) {
+                env.context.workers.external().note_unsent(lanes[*at].0, addressees[found].1.room());
+            }
+        }
         let failures = refused.failures.into_iter();
         failures.filter_map(|(at, error)| lanes.get(at).map(|(node, lane)| (*node, *lane, error))).collect()
     }

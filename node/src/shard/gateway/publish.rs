@@ -70,10 +70,8 @@ impl Gateway {
         let is_stored = publish.flags & FLAG_VOLATILE == 0 && self.env.context.workers.journal().is_enabled();
         let Publish { room, mut except, payload, .. } = publish.clone();
         except.extend(is_stored.then(|| ByteString::from_static(STORED_COPY)));
-        let is_sent = self.route_direct(place, Direct { shard: place.shard, room, except, payload });
-        if !is_sent && self.workers.is_enabled() && is_external(&self.env, &publish) {
-            self.env.context.workers.external().note_unsent(NodeId(place.node), publish.room.room());
-        }
+        let must_arrive = self.workers.is_enabled() && is_external(&self.env, &publish);
+        self.route_direct(place, Direct { shard: place.shard, room, except, payload }, must_arrive);
         if !is_stored {
             return self.pending.insert_ready(socket_ref, Ok(NO_POSITION));
         }
@@ -102,20 +100,23 @@ impl Gateway {
         Ok(Outcome::Published(position))
     }
 
-    /// Sends a message to the node and shard that issued its socket's id. Returns false if that node is down.
-    fn route_direct(&mut self, place: Place, direct: Direct) -> bool {
+    /// Sends a message to the node and shard that issued its socket's id. With `must_arrive`, a loss is recorded.
+    fn route_direct(&mut self, place: Place, direct: Direct, must_arrive: bool) {
         let node = NodeId(place.node);
         if node == self.env.context.node && place.shard == self.env.shard {
             self.deliver_direct(&direct);
         } else if node == self.env.context.node {
             self.outgoing.send_to_shard(place.shard, Message::Handler(HandlerMessage::Direct(direct)));
-        } else if self.env.is_alive(node) {
-            self.outgoing.send_to_peer(node, place.shard % LANES, direct.encode());
-        } else {
+        } else if !self.env.is_alive(node) {
+            if must_arrive {
+                self.env.context.workers.external().note_unsent(node, direct.room.room());
+            }
             self.publish_to_moved_socket(direct);
-            return false;
+        } else if must_arrive {
+            self.outgoing.send_to_socket(node, place.shard % LANES, direct.encode(), direct.room);
+        } else {
+            self.outgoing.send_to_peer(node, place.shard % LANES, direct.encode());
         }
-        true
     }
 
     /// Delivers a message to a socket whose id this shard issued.

@@ -269,11 +269,6 @@ impl SlotDriver {
         self.slots.handle_timeout(now, clock::wall_ms());
     }
 
-    #[cfg(test)]
-    pub(super) fn awaits_store(&self) -> bool {
-        self.store.is_waiting()
-    }
-
     pub(super) fn has_output(&self) -> bool {
         self.slots.has_output()
     }

@@ -72,9 +72,9 @@ mod tests {
         let users =
             [("ann".into(), Status::Online), ("bob".into(), Status::Offline), ("cyd".into(), Status::Uncertain)];
         assert_eq!(Record::of(users.iter().map(|(user, status)| (user, *status))).encode(), &golden[..]);
-        let mut known = Known::from([("bob".into(), Status::Online), ("dee".into(), Status::Online)]);
+        let mut known = Known::from_iter([("bob".into(), Status::Online), ("dee".into(), Status::Online)]);
         Record::decode(golden).unwrap().apply(&mut known);
-        assert_eq!(known, Known::from([users[0].clone(), users[2].clone(), ("dee".into(), Status::Online)]));
+        assert_eq!(known, Known::from_iter([users[0].clone(), users[2].clone(), ("dee".into(), Status::Online)]));
         assert_eq!(super::super::bucket_of("ann"), 200, "a user's records are in the room of its bucket");
     }
 }

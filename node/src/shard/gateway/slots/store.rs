@@ -138,12 +138,6 @@ impl StoreClient {
         self.flush(tally);
         self.reads.request(id, slot).confirm();
     }
-
-    /// Whether a request has no result yet.
-    #[cfg(test)]
-    pub(super) fn is_waiting(&self) -> bool {
-        Arc::strong_count(&self.reads) > 1
-    }
 }
 
 #[cfg(test)]

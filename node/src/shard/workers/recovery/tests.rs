@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mesh::room::RoomKey;
-use protocol::Message;
+use protocol::engine::Message;
 
 use super::*;
 use crate::{
