@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { formed, startCluster } from "../support/cluster.mjs";
+import { formed, starling, startCluster } from "../support/cluster.mjs";
 import { saved } from "../support/scratch.mjs";
 import { until } from "../support/wait.mjs";
 
@@ -53,3 +53,35 @@ for (const size of [1, 2]) {
     }
   });
 }
+
+test("pages lead backwards through a partition, on each side and after the merge", async (t) => {
+  const { nodes, lines, stop } = await startCluster(2, ["--config", saved(SETTINGS)], {}, starling(), 1);
+  t.after(stop);
+  const publish = (node, n) => call(node, "/api/publish", { room: "log", event: "n", args: [n], id: `n${n}` });
+  /** @type {(node: object, expected: number[]) => Promise<number>} Returns the number of epochs that it has read. */
+  const readBack = async (node, expected) => {
+    let items;
+    const stored = async () => (items = (await page(node, {})).items).map(({ args }) => args[0]).join();
+    await until(async () => (await stored()) === expected.join(), WAIT_MS, () => `${expected} in ${JSON.stringify(items)}`);
+    assert.deepEqual(await readFrom(node, items.at(-1), true), expected.toReversed());
+    return new Set(items.map(({ epoch }) => epoch)).size;
+  };
+  const [before, during] = [ALL.slice(0, 5), ALL.slice(5)];
+  for (const n of before) await publish(nodes[0], n);
+  for (const node of nodes) await until(async () => (await node.cluster()).safe_to_lose_one, WAIT_MS, () => "a safe cluster");
+
+  lines.forEach((line) => line.set({ cut: true }));
+  const isAlone = async (node) => (await node.cluster()).links.every(({ state }) => state !== "up");
+  for (const node of nodes) await until(() => isAlone(node), WAIT_MS, () => `${node.name} to lose its link`);
+  for (const n of during) {
+    await publish(nodes[n % 2], n);
+    // The merge sorts by milliseconds.
+    const stamped = Date.now();
+    await until(() => Date.now() > stamped, WAIT_MS, () => "the next millisecond");
+  }
+  const epochs = await Promise.all(nodes.map((node, side) => readBack(node, [...before, ...during.filter((n) => n % 2 === side)])));
+  assert.ok(Math.max(...epochs) > 1, "a side has begun a new epoch");
+
+  lines.forEach((line) => line.set({}));
+  for (const node of nodes) await readBack(node, ALL);
+});
