@@ -29,7 +29,7 @@ label! {
     #[non_exhaustive]
     WorkerGap as "cause" {
         Room = "room", "The node may have missed events of the HTTP API or the Redis bridge for one of the client's rooms.";
-        NodeLink = "node_link", "An event for the client's socket id was sent while the link between two nodes was broken.";
+        NodeLink = "node_link", "An event for the client's socket id was sent while the link between two nodes was broken or full.";
         Link = "link", "The client may have missed broadcasts while a worker or an emitter had no link to its node.";
     }
 }
