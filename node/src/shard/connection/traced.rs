@@ -6,7 +6,7 @@ use bytestring::ByteString;
 
 use super::{Connection, probe::Probe};
 use crate::{
-    formats::conn_key::{ConnKey, OwnMap},
+    formats::{conn_key::ConnKey, maps::OwnMap},
     runtime::clock,
     trace::{Cause, ConnectionId, Kind, Note, Viewer, Viewers},
 };
