@@ -6,6 +6,10 @@ import { byId, element, update } from "./dom.js";
 import { clock, duration, number, sum } from "./format.js";
 
 const DEPLOYS_LISTED = 3;
+/** The charts of a young cluster begin at its start, but cover at least this time. */
+const SHORTEST_MS = 60_000;
+/** Each node records a worker's link. Equal entries within this time are listed once. */
+const SAME_DEPLOY_MS = 3000;
 
 /** Groups of the `reason` of `starling_connections_closed_total`. The last one takes all others. */
 const CAUSES = [
@@ -24,16 +28,16 @@ const causeOf = (reason) => CAUSES.find(({ reasons }) => reasons.includes(reason
 const clients = new Chart(byId("charts"), { title: "Clients", format: number });
 const events = new Chart(byId("charts"), { title: "Events per second", format: number });
 const closes = new Chart(byId("charts"), { title: "Disconnects", format: number, isBars: true });
-const blocked = new Chart(byId("charts"), { title: "Workers blocked", format: duration, isBars: true });
+const blocked = new Chart(byId("charts"), { title: "Workers blocked", format: duration, tick: (ms) => `${number(ms / 1000)} s`, isBars: true });
 
 /**
  * @param {Replies["activity"]} activity
- * @param {{ seconds: number, deploys: Entry[], hasWorkers: boolean }} context
+ * @param {{ deploys: Entry[], hasWorkers: boolean }} context
  */
-export function showActivity({ points, step_seconds: step }, { seconds, deploys, hasWorkers }) {
+export function showActivity({ points, step_seconds: step }, { deploys, hasWorkers }) {
   const end = points.at(-1)?.time ?? Date.now();
   /** @type {[number, number]} */
-  const range = [end - seconds * 1000, end];
+  const range = [Math.min((points[0]?.time ?? end) - step * 1000, end - SHORTEST_MS), end];
   const frame = { times: points.map(({ time }) => time), range, marks: deploys.map(({ time }) => Math.min(time, end)) };
   /** @type {(label: string, colour: string, value: (point: Point) => number) => import("./chart.js").Series} */
   const series = (label, colour, value) => ({ label, colour, values: points.map(value) });
@@ -47,6 +51,7 @@ export function showActivity({ points, step_seconds: step }, { seconds, deploys,
   );
   closes.show(frame, causes.filter(({ values }, index) => index === 0 || sum(values) > 0));
 
-  const latest = deploys.slice(-DEPLOYS_LISTED).reverse();
-  update(byId("deploys"), latest.map(({ time, node, text }) => element("li", "", element("span", "quiet", `${clock(time)} · ${node}`), text)));
+  const distinct = deploys.filter((entry) => entry === deploys.find(({ time, text }) => text === entry.text && entry.time - time < SAME_DEPLOY_MS));
+  const latest = distinct.slice(-DEPLOYS_LISTED).reverse();
+  update(byId("deploys"), latest.map(({ time, text }) => element("li", "", element("span", "quiet", clock(time)), text)));
 }

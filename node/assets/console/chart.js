@@ -10,6 +10,7 @@ import { clock, compact, NONE, sum } from "./format.js";
  * @typedef {object} Options
  * @property {string} title
  * @property {(value: number) => string} format
+ * @property {(value: number) => string} [tick] Formats the values of the axis.
  * @property {boolean} [isBars] Bars are stacked and summed over the period. Lines show their latest value.
  */
 
@@ -82,6 +83,7 @@ export class Chart {
   /** @returns {uPlot.Options} */
   #plotOptions() {
     const axis = { stroke: () => colourOf("quiet"), font: "11px system-ui, sans-serif", ticks: { show: false } };
+    const { tick = compact } = this.#options;
     const bars = uPlot.paths.bars?.({ size: [0.8, 12, 2], align: -1 });
     /** @param {Series} series */
     const style = ({ colour }) =>
@@ -107,7 +109,7 @@ export class Chart {
           values: (plot, times, _axis, _space, step) =>
             times.map((time) => (plot.valToPos(time, "x") > plot.width - 68 ? "" : clock(time).slice(0, step < 60_000 ? 8 : 5))),
         },
-        { ...axis, size: 42, space: 28, grid: { stroke: () => colourOf("line"), width: 1 }, values: (_, values) => values.map(compact) },
+        { ...axis, size: 44, space: 22, grid: { stroke: () => colourOf("line"), width: 1 }, values: (_, values) => values.map(tick) },
       ],
       series: [{}, ...this.#series.map((series) => ({ ...style(series), points: { show: false } }))],
       hooks: { drawAxes: [(plot) => this.#drawMarks(plot)], setCursor: [() => this.#describe()] },
@@ -121,8 +123,11 @@ export class Chart {
     ctx.strokeStyle = ctx.fillStyle = colourOf("violet");
     ctx.lineWidth = unit;
     ctx.setLineDash([3 * unit, 3 * unit]);
+    let last = -Infinity;
     for (const time of this.#frame.marks) {
       const x = Math.round(plot.valToPos(time, "x", true));
+      if (x < bbox.left || x - last < 10 * unit) continue;
+      last = x;
       ctx.stroke(new Path2D(`M${x} ${bbox.top}v${bbox.height}`));
       ctx.fill(new Path2D(`M${x} ${bbox.top}l${-5 * unit} ${-7 * unit}h${10 * unit}z`));
     }

@@ -28,7 +28,7 @@ async function loadOverview() {
   return {
     missing: [...new Set([...activity.missing_nodes, ...events.missing_nodes])],
     show(hasWorkers) {
-      showActivity(activity, { seconds: Number(seconds), deploys, hasWorkers });
+      showActivity(activity, { deploys, hasWorkers });
       showEvents(events);
     },
   };
@@ -44,6 +44,9 @@ async function loadConnections() {
   return {
     missing: matches.missing_nodes,
     show() {
+      // The timeline stays with this connection when a newer one matches.
+      if (connection && !route().has("connection") && route().get("search") === search)
+        history.replaceState(null, "", `#${new URLSearchParams({ search, connection })}`);
       showMatches(matches, search, connection);
       showTimeline(timeline?.entries);
     },

@@ -13,6 +13,7 @@ use mesh::{MemberState, wire::request::Request};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
+    metrics::Metrics,
     runtime::{clock, time::sleep},
     state::NodeState,
 };
@@ -20,6 +21,8 @@ use crate::{
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "usage";
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
+/// Longer, because a name is listed without the reply of a peer that is late.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -49,13 +52,14 @@ async fn request_all<T: DeserializeOwned>(node: &NodeState, request: &PeerReques
     let (mut replies, mut missing) = (Vec::new(), Vec::new());
     let Some(mesh) = &node.mesh else { return (replies, missing) };
     let (view, said) = (mesh.view(), &serde_json::to_vec(request).unwrap_or_default());
+    let timeout = if matches!(request, PeerRequest::FromClients(_)) { NAMES_TIMEOUT } else { REQUEST_TIMEOUT };
     let (mut names, mut requests) = (Vec::new(), Vec::new());
     for peer in view.members.iter().chain(&view.outside).filter(|member| member.node != node.node && !member.left) {
         if peer.state == MemberState::Down {
             missing.push(peer.name.clone());
         } else {
             names.push(peer.name.clone());
-            requests.push(mesh.request(peer.node, Request::Facts { kind: KIND, said }.encode(), REQUEST_TIMEOUT));
+            requests.push(mesh.request(peer.node, Request::Facts { kind: KIND, said }.encode(), timeout));
         }
     }
     for (body, name) in join_all(requests).await.into_iter().zip(names) {
@@ -67,11 +71,21 @@ async fn request_all<T: DeserializeOwned>(node: &NodeState, request: &PeerReques
     (replies, missing)
 }
 
-/// Samples the metrics and reviews the event names at the start of each second. Never returns.
+/// Samples the metrics and reviews the event names every second. Never returns.
 pub(crate) async fn watch(node: &NodeState) {
-    let metrics = &*node.metrics;
+    tokio::join!(take_samples(&node.metrics), review_names(node));
+}
+
+async fn take_samples(metrics: &Metrics) {
     loop {
         metrics.recent.record(activity::sample(metrics, clock::wall_ms() / 1_000), || events::by_name(metrics));
+        sleep(Duration::from_millis(1_000 - clock::wall_ms() % 1_000)).await;
+    }
+}
+
+async fn review_names(node: &NodeState) {
+    let metrics = &node.metrics;
+    loop {
         let names = metrics.events.review();
         if !names.is_empty() {
             // The application may have broadcast a name that it has received from a client of another node.
@@ -79,6 +93,6 @@ pub(crate) async fn watch(node: &NodeState) {
             let chosen = chosen.concat();
             names.iter().for_each(|name| metrics.events.decide(name, chosen.contains(name)));
         }
-        sleep(Duration::from_millis(1_000 - clock::wall_ms() % 1_000)).await;
+        sleep(Duration::from_secs(1)).await;
     }
 }

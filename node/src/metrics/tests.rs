@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 
 fn metrics() -> Metrics {
-    Metrics::new(&["shard-0".to_owned(), "mesh".to_owned()])
+    let metrics = Metrics::new(&["shard-0".to_owned(), "mesh".to_owned()]);
+    drop(metrics.worker_blocked_seconds.get_or_create(&[("worker", "a".to_owned()), ("name", "b".to_owned())]));
+    metrics
 }
 
 /// A sample: name, labels, value.
@@ -102,6 +104,8 @@ fn label_names_are_a_fixed_set() {
         "event",
         "credential",
         "cause",
+        "worker",
+        "name",
     ];
     let labels: BTreeSet<_> = samples.iter().flat_map(|(_, labels, _)| labels.keys().map(String::as_str)).collect();
     assert_eq!(labels, allowed.into_iter().collect());
