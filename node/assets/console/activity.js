@@ -28,7 +28,7 @@ const causeOf = (reason) => CAUSES.find(({ reasons }) => reasons.includes(reason
 const clients = new Chart(byId("charts"), { title: "Clients", format: number });
 const events = new Chart(byId("charts"), { title: "Events per second", format: number });
 const closes = new Chart(byId("charts"), { title: "Disconnects", format: number, isBars: true });
-const blocked = new Chart(byId("charts"), { title: "Workers blocked", format: duration, tick: (ms) => `${number(ms / 1000)} s`, isBars: true });
+const blocked = new Chart(byId("charts"), { title: "Workers blocked", format: duration, tick: (ms) => `${number(ms / 1000)} s`, top: 400, isBars: true });
 
 /**
  * @param {Replies["activity"]} activity

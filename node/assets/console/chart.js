@@ -11,6 +11,7 @@ import { clock, compact, NONE, sum } from "./format.js";
  * @property {string} title
  * @property {(value: number) => string} format
  * @property {(value: number) => string} [tick] Formats the values of the axis.
+ * @property {number} [top] The axis reaches at least this value.
  * @property {boolean} [isBars] Bars are stacked and summed over the period. Lines show their latest value.
  */
 
@@ -83,7 +84,7 @@ export class Chart {
   /** @returns {uPlot.Options} */
   #plotOptions() {
     const axis = { stroke: () => colourOf("quiet"), font: "11px system-ui, sans-serif", ticks: { show: false } };
-    const { tick = compact } = this.#options;
+    const { tick = compact, top = 4 } = this.#options;
     const bars = uPlot.paths.bars?.({ size: [0.8, 12, 2], align: -1 });
     /** @param {Series} series */
     const style = ({ colour }) =>
@@ -97,7 +98,7 @@ export class Chart {
       cursor: { y: false, points: { show: false }, drag: { x: false }, sync: { key: "charts" } },
       scales: {
         x: { time: false, range: () => this.#frame.range },
-        y: { range: (_plot, _min, max) => [0, Math.max(max * 1.1, 4)] },
+        y: { range: (_plot, _min, max) => [0, Math.max(max * 1.1, top)] },
       },
       axes: [
         {
