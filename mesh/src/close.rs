@@ -3,9 +3,14 @@
 //! Codes are never renumbered. The code alone determines how a node reacts. The peer's reason text is only logged,
 //! except for the generation that `RunError::later_generation` parses from it.
 
-use quinn::{Connection, ConnectionError, VarInt};
+use quinn::{Connection, ConnectionError, TransportErrorCode, VarInt};
 
 use crate::RefusalReason;
+
+/// The transport codes of a peer that is stopping or has too many handshakes, whatever its key. During a handshake, QUIC
+/// replaces a [`CloseCode`] with `APPLICATION_ERROR`.
+const UNAVAILABLE: [TransportErrorCode; 2] =
+    [TransportErrorCode::CONNECTION_REFUSED, TransportErrorCode::APPLICATION_ERROR];
 
 /// The application error codes that a connection is closed with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +119,9 @@ impl From<ConnectionError> for Failure {
                 }
             }
             ConnectionError::TimedOut => Failure::timed_out("timed out"),
+            ConnectionError::ConnectionClosed(close) if UNAVAILABLE.contains(&close.error_code) => {
+                Failure::new(FailureKind::Unreachable, format!("closed by peer: {close}"))
+            }
             ConnectionError::TransportError(_) | ConnectionError::ConnectionClosed(_) => {
                 Failure::new(FailureKind::Handshake, error)
             }
@@ -144,5 +152,23 @@ fn kind(code: VarInt) -> FailureKind {
         code if code == CloseCode::Ourselves.code() => FailureKind::Ourselves,
         code if code == CloseCode::Leaving.code() || code == CloseCode::Rekeyed.code() => FailureKind::Unreachable,
         _ => FailureKind::Refused,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_that_stops_during_a_handshake_is_not_reported_as_having_another_key() {
+        let closed = |error_code| {
+            let close = quinn::ConnectionClose { error_code, frame_type: None, reason: "".into() };
+            let Failure { kind, refusal, .. } = ConnectionError::ConnectionClosed(close).into();
+            (kind, refusal)
+        };
+        assert_eq!(closed(TransportErrorCode::CONNECTION_REFUSED), (FailureKind::Unreachable, None));
+        assert_eq!(closed(TransportErrorCode::APPLICATION_ERROR), (FailureKind::Unreachable, None));
+        let unknown_authority = TransportErrorCode::crypto(48);
+        assert_eq!(closed(unknown_authority), (FailureKind::Handshake, Some(RefusalReason::Key)));
     }
 }
