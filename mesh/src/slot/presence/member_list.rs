@@ -13,7 +13,7 @@ use std::{
 
 use bytestring::ByteString;
 
-use super::parts::Incoming;
+use super::parts::{Incoming, MEMBERS_MAX};
 use crate::{
     NodeId,
     slot::{
@@ -23,8 +23,6 @@ use crate::{
     },
 };
 
-/// The most members listed per room. Further joins with presence fail with `limit_reached`.
-pub(super) const MEMBERS_MAX: usize = 10_000;
 /// The most bytes listed per room. The list must fit in one packet, and every node may hold a copy.
 pub(super) const BYTES_MAX: usize = 2 * 1024 * 1024;
 

@@ -11,13 +11,14 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::member_list;
 use crate::{
     NodeId,
     slot::api::Member,
     wire::{fields::take_text, message::DecodeError, presence::Part},
 };
 
+/// The most members listed per room. Further joins with presence fail with `limit_reached`.
+pub(super) const MEMBERS_MAX: usize = 10_000;
 /// The size limit of one part, well below that of a control message.
 const PART_BYTES: usize = 32 * 1024;
 
@@ -92,7 +93,7 @@ impl Incoming {
         // Ignore a list whose first part is missing. Its sender will resend it.
         let gathered = self.0.get_mut(&from)?;
         gathered.extend(members);
-        if gathered.len() > member_list::MEMBERS_MAX {
+        if gathered.len() > MEMBERS_MAX {
             self.0.remove(&from);
             return None;
         }
