@@ -30,7 +30,7 @@ pub(super) fn clients_are_served(plan: &Plan, clients: &[Client], ledger: &Ledge
     let session = |client: &Client| client.session().ok_or_else(|| format!("{} is not connected", client.user()));
     let sessions: Vec<usize> = present.clone().map(session).collect::<Result<_, _>>()?;
     let users: BTreeSet<String> = present.map(|client| client.user().to_owned()).collect();
-    if plan.features.presence && users != ledger.online {
+    if plan.features.presence && !plan.may_lose_records && users != ledger.online {
         return Err(format!("the application has {:?} online instead of {users:?}", ledger.online));
     }
     ledger.check_complete(&sessions)

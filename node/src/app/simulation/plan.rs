@@ -127,6 +127,12 @@ pub(super) enum Incident {
     },
 }
 
+impl Incident {
+    fn separates_nodes(self) -> bool {
+        matches!(self, Incident::PauseNode { .. } | Incident::CrashNode { .. } | Incident::Partition { .. })
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Features {
     pub(super) recover: bool,
@@ -146,6 +152,8 @@ pub(super) struct Plan {
     /// When the traffic ends, which is after the last incident.
     pub(super) end: Ms,
     pub(super) has_emitter: bool,
+    /// A node loses its store after a fault that may have left it with the only copy of some records.
+    pub(super) may_lose_records: bool,
     pub(super) rng: Rng,
 }
 
@@ -161,6 +169,8 @@ impl Plan {
             incidents.push((at..at + duration, incident));
             at += rng.within(0..duration + 500);
         }
+        let mut of_nodes = incidents.iter().map(|(_, incident)| incident).filter(|it| it.separates_nodes()).skip(1);
+        let may_lose_records = of_nodes.any(|incident| matches!(incident, Incident::CrashNode { .. }));
         let end = incidents.iter().map(|(time, _)| time.end).max().unwrap() + 700;
         let [first, second] = [(); 2].map(|()| Incident::Drop { client: rng.index(CLIENTS) });
         for incident in [first, second, Incident::Leave { client: rng.index(CLIENTS) }] {
@@ -168,6 +178,6 @@ impl Plan {
             incidents.push((at..at, incident));
         }
         incidents.sort_by_key(|(time, _)| std::cmp::Reverse(time.start));
-        Plan { scenario, features, incidents, end, has_emitter: rng.index(2) == 0, rng }
+        Plan { scenario, features, incidents, end, has_emitter: rng.index(2) == 0, may_lose_records, rng }
     }
 }
