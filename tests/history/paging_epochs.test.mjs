@@ -68,7 +68,7 @@ test("pages lead backwards through a partition, on each side and after the merge
   };
   const [before, during] = [ALL.slice(0, 5), ALL.slice(5)];
   for (const n of before) await publish(nodes[0], n);
-  for (const node of nodes) await until(async () => (await node.cluster()).safe_to_lose_one, WAIT_MS, () => "a safe cluster");
+  await until(async () => (await call(nodes[0], "/api/rooms/log")).replica_whole, WAIT_MS, () => "two copies of the room");
 
   lines.forEach((line) => line.set({ cut: true }));
   const isAlone = async (node) => (await node.cluster()).links.every(({ state }) => state !== "up");
