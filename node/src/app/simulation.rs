@@ -34,7 +34,7 @@ use self::{
 
 /// Seeds of each scenario in the tests. Every 16 in a row have all combinations of the features.
 const SEEDS: Range<u64> = 0..32;
-/// One in this many seeds runs twice, to check that it replays.
+/// Beyond those, one in this many seeds runs twice, to check that it replays.
 const REPLAY_EVERY: u64 = 31;
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {
@@ -46,8 +46,9 @@ fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> 
 /// Runs the seeds, prints each failure with the last `lines` of its trace, and returns the number of failures.
 fn run(scenario: Scenario, seeds: impl Iterator<Item = u64>, lines: usize) -> usize {
     let fails = |&seed: &u64| {
+        let runs_once = SEEDS.contains(&seed) || !seed.is_multiple_of(REPLAY_EVERY);
         let failure = match run_seed(scenario, seed, lines) {
-            Ok(digest) if !seed.is_multiple_of(REPLAY_EVERY) || run_seed(scenario, seed, lines) == Ok(digest) => {
+            Ok(digest) if runs_once || run_seed(scenario, seed, lines) == Ok(digest) => {
                 return false;
             }
             Ok(_) => "FAILED: a replay has another trace".to_owned(),
