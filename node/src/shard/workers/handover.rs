@@ -90,7 +90,7 @@ fn proceed(gateway: &mut impl Host, Ended { conn, link, steps, .. }: Ended<Defer
             Deferred::Move => key.into_iter().for_each(|key| Mover::new(gateway, now).open(key)),
             Deferred::Connect { socket, packet, may_recover } => {
                 gateway.workers_mut().connections.get_mut(socket.key).into_iter().for_each(Owned::settle);
-                connect(gateway, socket, &packet, may_recover, now);
+                connect(gateway, &socket, &packet, may_recover, now);
             }
         }
     }
@@ -100,9 +100,9 @@ fn proceed(gateway: &mut impl Host, Ended { conn, link, steps, .. }: Ended<Defer
 }
 
 /// Passes a CONNECT to the worker, after an attempt to recover the client's session.
-pub(super) fn connect(gateway: &mut impl Host, socket: SocketRef, packet: &Packet, may_recover: bool, now: Instant) {
+pub(super) fn connect(gateway: &mut impl Host, socket: &SocketRef, packet: &Packet, may_recover: bool, now: Instant) {
     let Packet::Connect { auth, .. } = packet else { return };
-    Restorer::new(gateway, now).connect(socket, auth.as_deref(), packet.encode(), may_recover);
+    Restorer::new(gateway, now).connect(socket, auth.as_deref(), &packet.encode(), may_recover);
 }
 
 /// Takes a connection to the worker that keeps its key or, without one, back to the worker that the key hashes to.

@@ -56,7 +56,7 @@ impl<'a, G: Host> Restorer<'a, G> {
 
     /// Passes a CONNECT to the connection's worker. If the client requests a session and `may_recover` is set, an
     /// attempt to recover that session comes first.
-    pub(crate) fn connect(&mut self, socket: SocketRef, auth: Option<&str>, connect: Encoded, may_recover: bool) {
+    pub(crate) fn connect(&mut self, socket: &SocketRef, auth: Option<&str>, connect: &Encoded, may_recover: bool) {
         let Some(hello) = self.gateway.workers().connections.get(socket.key).map(|owned| owned.link.hello()) else {
             return;
         };
@@ -65,19 +65,19 @@ impl<'a, G: Host> Restorer<'a, G> {
             let (credentials, mode) =
                 (self.gateway.clients().credentials(socket.key, auth), Mode::Worker { recover: hello.recover });
             let sessions = &mut self.gateway.workers_mut().sessions;
-            sessions.connects.insert(&socket, credentials);
+            sessions.connects.insert(socket, credentials);
             if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth)
             {
                 let credentials = credentials.hash_for(&pid);
                 let claimant = Claimant { socket: socket.clone(), pid, token, window, credentials, mode };
-                if sessions.begin(&claimant, &connect) {
+                if sessions.begin(&claimant, connect) {
                     return self.gateway.spawn_recovery(claimant);
                 }
-                self.gateway.tracer().recovery_ended(&socket, RecoveryResult::Unknown);
+                self.gateway.tracer().recovery_ended(socket, RecoveryResult::Unknown);
                 warn_limited!("not looking for a session: its client has requested too many that do not exist");
             }
         }
-        self.enter(&socket, &connect);
+        self.enter(socket, connect);
     }
 
     /// Passes a CONNECT to the worker without a session.

@@ -112,7 +112,7 @@ impl<'a, G: Host> Tracker<'a, G> {
             && let Some(room) = self.room(id)
         {
             self.update_members(id, |session| {
-                Tracked::of(session).into_iter().for_each(|mut it| it.note_subscribed(&room))
+                Tracked::of(session).into_iter().for_each(|mut it| it.note_subscribed(&room));
             });
         }
     }

@@ -170,11 +170,11 @@ impl<'a, G: Host> Uplink<'a, G> {
                 return Mover::new(gateway, self.now).redirect(key);
             }
         }
-        let Some(route) = route else { return handover::connect(gateway, socket, packet, may_recover, self.now) };
+        let Some(route) = route else { return handover::connect(gateway, &socket, packet, may_recover, self.now) };
         let namespace = socket.namespace.clone();
         let new = (!owned.claimed.contains(&route)).then_some((route, &*namespace));
         if new.is_none() && !gateway.workers().connections.awaits_keys(key) {
-            return handover::connect(gateway, socket, packet, may_recover, self.now);
+            return handover::connect(gateway, &socket, packet, may_recover, self.now);
         }
         let step = Deferred::Connect { socket, packet: packet.clone(), may_recover };
         gateway.workers_mut().connections.claim(key, new.as_slice(), step, self.now);
