@@ -6,10 +6,9 @@ use std::{
     net::IpAddr,
 };
 
-use bincode::{BorrowDecode, Decode, Encode};
 use protocol::sid::Sid;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::metrics::{Label as _, RejectReason};
 
@@ -18,7 +17,7 @@ const NAME_BYTES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 512;
 
 /// What happened. The kinds from `join` on appear only in a live trace.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "TraceKind")]
 pub(crate) enum Kind {
@@ -45,7 +44,7 @@ pub(crate) enum Kind {
 }
 
 /// Who closed or refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Actor {
     Client,
@@ -75,8 +74,8 @@ impl From<RejectReason> for Cause {
 }
 
 /// The public name of a connection. Every node derives the same one, and it is too short to reveal the session id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize, JsonSchema)]
-#[serde(into = "String", try_from = "String")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String")]
 pub(crate) struct ConnectionId(u64);
 
 impl ConnectionId {
@@ -85,22 +84,24 @@ impl ConnectionId {
     }
 }
 
-impl From<ConnectionId> for String {
-    fn from(id: ConnectionId) -> String {
-        format!("{:012x}", id.0)
+impl Serialize for ConnectionId {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        if to.is_human_readable() { to.collect_str(&format_args!("{:012x}", self.0)) } else { self.0.serialize(to) }
     }
 }
 
-impl TryFrom<String> for ConnectionId {
-    type Error = &'static str;
-
-    fn try_from(text: String) -> Result<ConnectionId, Self::Error> {
-        u64::from_str_radix(&text, 16).map(ConnectionId).map_err(|_| "connection must be 12 hexadecimal digits")
+impl<'de> Deserialize<'de> for ConnectionId {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<ConnectionId, D::Error> {
+        if !from.is_human_readable() {
+            return u64::deserialize(from).map(ConnectionId);
+        }
+        let id = u64::from_str_radix(&String::deserialize(from)?, 16);
+        id.map(ConnectionId).map_err(|_| D::Error::custom("connection must be 12 hexadecimal digits"))
     }
 }
 
 /// Whom a note concerns, as far as that is known.
-#[derive(Clone, Copy, Debug, Default, Encode, BorrowDecode)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Subject<'a> {
     pub(crate) connection: Option<ConnectionId>,
     pub(crate) address: Option<IpAddr>,
@@ -109,7 +110,7 @@ pub(crate) struct Subject<'a> {
     pub(crate) user: Option<&'a str>,
 }
 
-#[derive(Clone, Copy, Debug, Encode, BorrowDecode)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Note<'a> {
     pub(super) kind: Kind,
     pub(super) subject: Subject<'a>,

@@ -7,7 +7,6 @@ use std::{
     sync::Arc,
 };
 
-use bincode::config::standard;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{ConnectionId, Entry, Filter, Kind, Note};
@@ -132,8 +131,8 @@ impl Ring {
         let Some((last_us, chunk)) = self.chunks.back_mut() else { return };
         let chunk = Arc::make_mut(chunk);
         chunk.reserve_exact(CHUNK_BYTES - chunk.len());
-        // Writing to a vector cannot fail.
-        let _ = bincode::encode_into_std_write((time_us, note), chunk, standard());
+        // Writing strings and numbers to a vector cannot fail.
+        *chunk = postcard::to_extend(&(time_us, note), std::mem::take(chunk)).unwrap_or_default();
         *last_us = time_us;
     }
 
@@ -152,8 +151,8 @@ impl Ring {
 
 fn decode(mut chunk: &[u8]) -> impl Iterator<Item = (u64, Note<'_>)> {
     std::iter::from_fn(move || {
-        let (note, length) = bincode::borrow_decode_from_slice(chunk, standard()).ok()?;
-        chunk = &chunk[length..];
+        let (note, rest) = postcard::take_from_bytes(chunk).ok()?;
+        chunk = rest;
         Some(note)
     })
 }

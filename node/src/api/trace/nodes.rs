@@ -57,13 +57,14 @@ async fn reply(trace: Arc<Trace>, request: Request) -> Option<Vec<u8>> {
     spawn_blocking(read).await.ok()?.ok()
 }
 
-/// Returns the name of every known node, with its reply if it has sent one.
+/// Returns the name of every node that has not left, with its reply if it has sent one.
 pub(super) async fn send<T: DeserializeOwned>(node: &NodeState, request: &Request) -> Vec<(String, Option<T>)> {
     let mut peers = Vec::new();
     if let Some(mesh) = &node.mesh {
         let (view, json) = (mesh.view(), serde_json::to_vec(request).unwrap_or_default());
         let body = request::Request::Facts { kind: KIND, said: &json }.encode();
-        for member in view.members.iter().chain(&view.outside).filter(|member| member.node != node.node) {
+        for member in view.members.iter().chain(&view.outside).filter(|member| member.node != node.node && !member.left)
+        {
             let (id, name, body, is_down) =
                 (member.node, member.name.clone(), body.clone(), member.state == MemberState::Down);
             peers.push(async move { (name, if is_down { None } else { mesh.request(id, body, TIMEOUT).await.ok() }) });

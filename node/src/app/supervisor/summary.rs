@@ -17,12 +17,13 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 pub(super) struct Count<'a> {
     node: &'a NodeState,
     clients: u64,
+    without_socket: u64,
     totals: [u64; 5],
 }
 
 impl<'a> Count<'a> {
     pub(super) fn begin(node: &'a NodeState) -> Count<'a> {
-        Count { node, clients: clients(node), totals: totals(node) }
+        Count { node, clients: clients(node), without_socket: without_socket(node), totals: totals(node) }
     }
 
     /// Completes when the clients have returned, or no more do.
@@ -31,8 +32,11 @@ impl<'a> Count<'a> {
         let mut last_return = start;
         while most < self.clients && last_return.elapsed() < QUIET_TIME && start.elapsed() < WAIT_MAX {
             sleep(POLL_INTERVAL).await;
-            if clients(self.node) > most {
-                (most, last_return) = (clients(self.node), Instant::now());
+            let DeploySummary { clients_after, refused, .. } = self.summary(false);
+            // A refused client can keep its connection. The others wait for a busy process.
+            let some_wait = without_socket(self.node) > self.without_socket + refused;
+            if clients_after > most || some_wait {
+                (most, last_return) = (most.max(clients_after), Instant::now());
             }
         }
     }
@@ -57,6 +61,10 @@ impl<'a> Count<'a> {
 
 fn clients(node: &NodeState) -> u64 {
     node.metrics.sockets.get().try_into().unwrap_or_default()
+}
+
+fn without_socket(node: &NodeState) -> u64 {
+    (node.open_connections() as u64).saturating_sub(clients(node))
 }
 
 fn totals(NodeState { metrics, reloads, .. }: &NodeState) -> [u64; 5] {
