@@ -8,7 +8,7 @@
 //!   reader, which holds the same `WireHandle`.
 
 use std::{
-    cell::{Cell, OnceCell, RefCell},
+    cell::{Cell, OnceCell},
     fmt,
     hint::black_box,
     rc::Rc,
@@ -49,7 +49,7 @@ pub(crate) struct WireHandle {
     /// Wakes the reader when the pause ends or the `Wire` is dropped.
     reader: OnceCell<ReaderWaker>,
     /// Present while a live trace follows the connection.
-    probe: RefCell<Option<Rc<Probe>>>,
+    probe: Cell<Option<Rc<Probe>>>,
 }
 
 impl fmt::Debug for WireHandle {
@@ -88,6 +88,12 @@ impl WireHandle {
     /// Has `reader` woken when a pause ends or the `Wire` is dropped. A handle keeps its first reader.
     pub(crate) fn set_reader(&self, reader: ReaderWaker) {
         self.reader.get_or_init(|| reader);
+    }
+
+    /// A `RefCell` would move every handle into a larger size class.
+    #[inline(always)]
+    fn probe(&self) -> Option<Rc<Probe>> {
+        self.probe.take().inspect(|probe| self.probe.set(Some(probe.clone())))
     }
 
     fn wake_reader(&self) {
@@ -137,7 +143,7 @@ impl Wire {
             lags: Cell::new(false),
             paused: Cell::new(false),
             reader: OnceCell::new(),
-            probe: RefCell::default(),
+            probe: Cell::default(),
         });
         Wire { handle, outbox: Outbox::default() }
     }
@@ -174,7 +180,7 @@ impl Wire {
     /// Passes the connection's own frames and then `frames` to the probe, just before the outbox takes both.
     #[inline(always)]
     fn show_offer(&mut self, frames: &[u8]) {
-        if let Some(probe) = &*self.handle.probe.borrow() {
+        if let Some(probe) = self.handle.probe() {
             probe.note_offered(self.outbox.own());
             probe.note_offered(frames);
         }
@@ -184,7 +190,7 @@ impl Wire {
     fn count_sent(&mut self, tally: &mut Tally) {
         let sent = self.outbox.take_sent();
         tally.bytes_sent += sent;
-        self.handle.probe.borrow().as_ref().inspect(|probe| probe.note_written(sent));
+        self.handle.probe().inspect(|probe| probe.note_written(sent));
     }
 
     /// Moves the connection's own frames to the end of the backlog, if there is one.
@@ -199,7 +205,7 @@ impl Wire {
     fn discard_backlog(&mut self, rooms: &mut Rooms) -> bool {
         self.queue_own();
         let (lagged, is_whole) = (self.outbox.is_lagging(), self.outbox.discard_backlog(&self.handle.tcp, rooms));
-        if lagged && let Some(probe) = &*self.handle.probe.borrow() {
+        if lagged && let Some(probe) = self.handle.probe() {
             probe.note_cut(self.outbox.own().len());
         }
         is_whole
