@@ -10,7 +10,7 @@ mod soak;
 mod stock;
 mod store;
 
-use crate::{apps, bench};
+use crate::{apps, bench, install};
 use anyhow::Result;
 use clap::Subcommand;
 
@@ -60,6 +60,8 @@ pub(crate) enum Trial {
     BackupRestore(scripts::BackupRestore),
     /// Measure the rate and the latency of publishes with and without a sync before the acknowledgement.
     SyncCost,
+    /// Measure small differences in CPU time and memory between this build and an earlier one, with a Node.js worker.
+    Overhead(scripts::Overhead),
 }
 
 /// Runs a trial, and returns whether it passed.
@@ -84,6 +86,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::DamageStore(options) => scripts::run("tests/store/damage_store.mjs", options),
         Trial::StoreBurst(options) => store::burst(options),
         Trial::BackupRestore(options) => scripts::run("tests/history/backup_restore.mjs", options),
+        Trial::Overhead(options) => install::worker_js().and_then(|_| scripts::run("bench/overhead.mjs", options)),
         Trial::SyncCost => scripts::run("bench/sync_cost.mjs", &()),
     }
 }

@@ -95,6 +95,17 @@ pub(crate) struct BackupRestore {
     rooms: u32,
 }
 
+/// Options of `cargo xtask trial overhead`.
+#[derive(Args, Serialize)]
+pub(crate) struct Overhead {
+    /// A folder with the earlier `starling`, and its `worker` folder with the npm package built.
+    #[arg(long, value_name = "FOLDER", value_parser = |path: &str| std::fs::canonicalize(path))]
+    before: std::path::PathBuf,
+    /// Each round starts new processes.
+    #[arg(long, default_value_t = 5)]
+    rounds: u32,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
