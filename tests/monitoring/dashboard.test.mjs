@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { after, before, describe, test } from "node:test";
-import { closeAll, connect } from "../support/client.mjs";
+import { closeAll, connect, join } from "../support/client.mjs";
 import { freePorts, startCluster } from "../support/cluster.mjs";
 import { talk } from "../support/traffic.mjs";
 import { until } from "../support/wait.mjs";
@@ -17,7 +17,7 @@ const READY_MS = 40_000;
 const VARIABLES = { "$__rate_interval": "10m", $namespace: ".*" };
 
 describe("a Prometheus that reads three nodes", () => {
-  let cluster, prometheus, url;
+  let cluster, prometheus, url, client;
 
   before(async () => {
     cluster = await startCluster(3);
@@ -26,7 +26,7 @@ describe("a Prometheus that reads three nodes", () => {
     prometheus = start(ports.client);
     await until(async () => (await ask("query", { query: "sum(up)" }))[0]?.value[1] === "3", READY_MS, () => "Prometheus to read three nodes");
     // On all nodes, and long enough for rates.
-    for (const node of cluster.nodes) await connect(node.url);
+    for (const node of cluster.nodes) client = await connect(node.url);
     await talk(cluster.nodes[0].url, [{}, {}, { transports: ["polling"] }], { together: 3, every: 100, ms: 3_000 });
   });
 
@@ -73,8 +73,10 @@ describe("a Prometheus that reads three nodes", () => {
     // A scrape that times out hides its node until the next one, so all queries use one instant with complete scrapes.
     let time;
     const isComplete = async () => {
+      // The series of a name begins with its first event, so a rate needs events after the next scrape.
+      await join(client, "lobby");
       time = Date.now() / 1_000 - 2;
-      const query = "sum(up) == 3 and sum(starling_connections) == 6 and sum(rate(starling_deliveries_total[10m])) > 0";
+      const query = "sum(up) == 3 and sum(starling_connections) == 6 and sum(rate(starling_deliveries_total[10m])) > 0 and sum(rate(starling_events_total[10m])) > 0";
       return (await ask("query", { query, time })).length > 0;
     };
     await until(isComplete, READY_MS, () => "Prometheus to see three nodes, six connections and their traffic");
