@@ -39,7 +39,7 @@ async function assertLegible(page) {
     await page.emulateMedia({ colorScheme });
     await page.setViewportSize({ width, height: 800 });
     assert.deepEqual([await faint(page), await unnamed(page)], [[], []]);
-    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
+    await page.waitForFunction((width) => document.documentElement.scrollWidth === width, width);
   }
 }
 
