@@ -231,6 +231,7 @@ impl Sampler {
         metrics.worker_queue_bytes.set(bytes(queued as u64));
         let refusing = context.workers.links().iter().filter_map(|link| context.workers.refusals_of(link)).count();
         metrics.workers_refusing.set(bytes(refusing as u64));
+        metrics.trace_record_bytes.set(bytes(context.trace.record_bytes() as u64));
         metrics.worker_blocked_seconds.clear();
         for link in context.workers.links().iter() {
             let Some(ms) = link.blocked_ms() else { continue };

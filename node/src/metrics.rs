@@ -154,6 +154,7 @@ metrics! {
     tls_reloads: By<ReloadResult, Counter> = "TLS certificate reloads, by result";
     tls_certificate_expiry_seconds: Gauge = "Earliest expiry of the node's certificates, Unix time; 0 without TLS";
     upgrades: By<UpgradeResult, Counter> = "Upgrades from polling to WebSocket";
+    trace_record_bytes: Gauge = "Memory in the record of starling trace, which grows to a fixed size";
     upstream_requests: By<UpstreamResult, Counter> = "Requests for server.upstream, by result";
     upstream_open_requests: Gauge = "Requests to server.upstream whose response has not ended";
     upstream_websockets: Gauge = "Open WebSockets to server.upstream";

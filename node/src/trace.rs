@@ -55,6 +55,10 @@ impl Trace {
         snapshot.search(search)
     }
 
+    pub(crate) fn record_bytes(&self) -> usize {
+        lock(&self.record).bytes()
+    }
+
     pub(crate) fn viewers(&self) -> &Viewers {
         &self.viewers
     }

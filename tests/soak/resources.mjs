@@ -41,7 +41,7 @@ export class Resources {
     });
     const values = {};
     // Clients gather on the nodes that last, so their connections are not counted.
-    for (const node of nodes) values[node.name] = ofProcess(node, await node.metric("starling_heap_allocated_bytes"), await node.metric("starling_connections"));
+    for (const node of nodes) values[node.name] = ofProcess(node, (await node.metric("starling_heap_allocated_bytes")) - (await node.metric("starling_trace_record_bytes")), await node.metric("starling_connections"));
     values[worker.name] = ofProcess(worker, workerHeap);
     values["all nodes"] = { "disk MiB": fleet.nodes.reduce((sum, { name }) => sum + diskBytes(join(this.#dir, name)), 0) / MIB };
     const sample = { at: now() - this.#start, values };

@@ -101,6 +101,10 @@ impl Record {
         self.rings[Class::of(note) as usize].append(self.last_us, note);
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.rings.iter().map(|ring| ring.chunks.len() * CHUNK_BYTES).sum()
+    }
+
     pub(super) fn search(&self, search: &Search) -> Excerpt {
         let rings = match search.kind {
             Some(Kind::Deploy | Kind::Stall) => &self.rings[Class::General as usize..],

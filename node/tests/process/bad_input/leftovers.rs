@@ -72,14 +72,15 @@ impl<'a> LeakCheck<'a> {
     }
 
     /// Repeats the `quick` cases, and checks the heap growth per case. Resident memory is too coarse for this: the
-    /// kernel reports it in steps of 128 KiB per core, and it includes freed memory.
+    /// kernel reports it in steps of 128 KiB per core, and it includes freed memory. The trace's record does not
+    /// count, because it has not reached its fixed size yet.
     pub(crate) fn repeat(&self, quick: &[Row]) {
         let heap_after = |cases| {
             let rows: Vec<Row> = quick.iter().cycle().take(cases).cloned().collect();
             let failures = run_all(self.node, &rows);
             assert!(failures.is_empty(), "{} failed: {}", failures.len(), failures[0]);
             self.assert_idle();
-            metric(self.node, "starling_heap_allocated_bytes")
+            metric(self.node, "starling_heap_allocated_bytes") - metric(self.node, "starling_trace_record_bytes")
         };
         let before = heap_after(WARM_UP_CASES);
         let each = (heap_after(MEASURED_CASES) - before) / MEASURED_CASES as f64;
