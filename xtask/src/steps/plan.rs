@@ -76,7 +76,7 @@ const REST: &[Stage] = &[
         Lane::Normal(&["e2e-python", "worker-js", "worker-py"]),
     ],
     &[Lane::Normal(&["nextest"]), Lane::Normal(&["compat", "k8s", "docs"])],
-    // A shard yields its core even to a process of the lowest priority, so no compiler runs beside the trials.
-    &[Lane::Normal(&["nextest-slow", "promises", "browser", "chaos", "worker-chaos"])],
-    &[Lane::Normal(&["apps"]), Lane::Background(&["fuzz-check", "rust-api"])],
+    // A shard yields its core even to a process of the lowest priority, so the steps with tight time limits run alone.
+    &[Lane::Normal(&["nextest-slow", "promises", "worker-chaos"])],
+    &[Lane::Normal(&["apps", "browser", "chaos"]), Lane::Background(&["fuzz-check", "rust-api"])],
 ];
