@@ -1,4 +1,4 @@
-//! One step in the life of a connection: as a [`Note`] where it happens, and as an [`Entry`] for whoever reads it.
+//! One step in the life of a connection. The node records it as a [`Note`], and the API returns it as an [`Entry`].
 
 use std::{
     borrow::Cow,

@@ -27,7 +27,7 @@ impl Sketch {
         }))
     }
 
-    /// Hides the sums from whoever lacks the key. The equations still hold for two sketches with the same key.
+    /// Masks the sums with a secret key. The equations still hold for two sketches with the same key.
     pub(super) fn masked(self, key: u64) -> Sketch {
         let factor = 1 + (key >> 48) % (PRIME - 1);
         Sketch(std::array::from_fn(|at| reduce(u64::from(self.0[at]) * factor + ((key >> (16 * at)) & 0xffff))))
