@@ -30,7 +30,7 @@ use crate::{
     NodeId,
     room::RoomKey,
     wire::{
-        message::{DecodeError, Refusal},
+        message::{Control, DecodeError, Refusal},
         presence::PresenceMessage,
     },
 };
@@ -243,6 +243,11 @@ impl Presence {
             let owner = owner_of(room.slot());
             let Some(list) = self.lists.get_mut(&room).filter(|list| list.owner != owner) else { continue };
             let before = std::mem::replace(&mut list.owner, owner);
+            // A subscriber may miss both this change of owner and the change back, and must then resend its members.
+            for to in list.nodes.iter().copied() {
+                let bytes = Control::NotOwner { slot: room.slot() }.encode();
+                self.effects.push_back(Effect::Send { to, room: room.clone(), bytes });
+            }
             list.reset_replication();
             if let Some(to) = before.filter(|before| *before != self.me) {
                 // The previous owner may not know yet that it lost the slot, or may soon own it again.
@@ -326,7 +331,10 @@ impl Presence {
     }
 
     fn forget_if_unused(&mut self, room: &RoomKey) {
-        if self.lists.get(room).is_some_and(|list| list.is_unused(self.me)) {
+        if let Some(list) = self.lists.get(room).filter(|list| list.is_unused(self.me)) {
+            if room.holds_users() {
+                self.changed_users.extend(list.all().map(|(_, member)| member.id));
+            }
             self.lists.remove(room);
             self.waiting.remove(room);
         }

@@ -51,17 +51,13 @@ impl Subscriber {
             room.shards = subscription.shards;
             joins.extend(subscription.joins.into_iter().map(|join| (key.clone(), join)));
             let Some(known) = subscription.epoch else { continue };
-            // Members may already have received frames that are still uncommitted here.
-            room.delivered = if known == epoch { subscription.last } else { room.last };
-            if forks {
-                // In a new epoch, no inherited frame is delivered as new.
-                room.delivered = room.last;
-                lost.push(key);
-            } else if known == epoch && (subscription.last >= room.last || room.log.covers(subscription.last)) {
+            // The tail may have frames that the members have received, or that a backfill has put into the room's log.
+            let continues = !forks && known == epoch;
+            room.delivered = if continues { room.last.max(subscription.last) } else { room.last };
+            if continues && (subscription.last >= room.last || room.log.covers(subscription.last)) {
                 let frames = room.log.range(subscription.last, u64::MAX);
                 missed.extend(frames.cloned().map(|frame| (subscription.shards, frame)));
             } else {
-                room.delivered = room.delivered.max(room.last);
                 lost.push(key);
             }
         }

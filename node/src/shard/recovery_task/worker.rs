@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use futures_util::{StreamExt as _, future::try_join_all};
-use mesh::{NodeId, room::RoomKey, slot::Want};
+use mesh::{NodeId, room::RoomKey, slot::{History, Want}};
 
 use super::records::{Claim, RETRY, Result, Target};
 use crate::{
@@ -148,22 +148,31 @@ impl<'a> Worker<'a> {
     /// Subscribes to a room, and reads its messages after a position or, without one, since the socket joined.
     async fn read_room(&self, room: &RoomKey, after: Option<Fence>, joined_us: u64) -> Result<()> {
         let want = after.map_or(Want::Last(MISSED_MAX), |Fence { lineage, n }| Want::Missed { after: n, lineage });
-        let history = loop {
-            let Some(reply) = self.with(|restorer| restorer.subscribe(&self.claimant.socket, room, want))? else {
-                return Ok(());
-            };
-            match reply.await {
-                Ok(history) => break history,
-                Err(_) => sleep(RETRY).await,
-            }
-        };
+        let Some(history) = self.subscribe(room, want).await? else { return Ok(()) };
         if let Some(after) = after {
             return recovery::check_complete(after.lineage, &history);
         }
+        let reaches_join = |it: &History| it.frames.first().is_some_and(|oldest| oldest.time_ms < joined_us / 1_000);
         let limits = self.shard.context().settings().policy.history(room.namespace(), room.room());
         let has_all = history.complete && history.frames.len() < limits.size.min(MISSED_MAX as usize);
-        let is_complete = history.frames.first().is_some_and(|oldest| oldest.time_ms < joined_us / 1_000)
-            || (has_all && clock::wall_us() < joined_us.saturating_add(clock::micros(limits.ttl)));
-        if is_complete { Ok(()) } else { Err(RecoveryResult::NotRetained) }
+        if reaches_join(&history) || (has_all && clock::wall_us() < joined_us.saturating_add(clock::micros(limits.ttl))) {
+            return Ok(());
+        }
+        // A room retains more for recoveries than it shows as its history.
+        match self.subscribe(room, Want::Missed { after: 0, lineage: history.lineage }).await? {
+            Some(retained) if !reaches_join(&retained) => recovery::check_complete(history.lineage, &retained),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns `None` for a room that can have no history.
+    async fn subscribe(&self, room: &RoomKey, want: Want) -> Result<Option<History>> {
+        while let Some(reply) = self.with(|restorer| restorer.subscribe(&self.claimant.socket, room, want))? {
+            match reply.await {
+                Ok(history) => return Ok(Some(history)),
+                Err(_) => sleep(RETRY).await,
+            }
+        }
+        Ok(None)
     }
 }

@@ -19,6 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use super::peers::Remote;
 use crate::{
     formats::maps::OwnMap,
     runtime::clock,
@@ -107,6 +108,8 @@ struct Wait<T> {
     /// Set when the connection has to go to another worker.
     detour: Option<Outcome>,
     since: Instant,
+    /// The start of the wait, or the last time at which a worker without a link had one of its keys.
+    unheld_since: Instant,
     deadline: Instant,
 }
 
@@ -181,6 +184,7 @@ impl<T> Claims<T> {
             only_joins: false,
             detour: None,
             since,
+            unheld_since: since,
             deadline,
         };
         let wait = self.waits.entry(conn).or_insert_with(new);
@@ -264,12 +268,12 @@ impl<T> Claims<T> {
         self.changed.extend(self.waits.keys());
     }
 
-    /// Advances the waits that have changed, up to the first that ends. `is_remote` returns whether a worker without
-    /// a link may have a key that was claimed at the given time.
+    /// Advances the waits that have changed, up to the first that ends. `remote` is
+    /// [`Peers::remote`](super::peers::Peers::remote).
     pub(super) fn next_ended<'a>(
         &mut self,
         workers: &(impl Iterator<Item = Worker<'a>> + Clone),
-        is_remote: impl Fn(RouteKey, Instant) -> bool,
+        remote: impl Fn(RouteKey, Instant) -> Remote,
         now: Instant,
     ) -> Option<Ended<T>> {
         while let Some(conn) = self.changed.pop() {
@@ -284,10 +288,14 @@ impl<T> Claims<T> {
                     *stage = Stage::Vacating(self.begin_vacating(conn));
                 }
                 let Stage::Vacating(vacating) = stage else { return true };
+                let remote = remote(*key, wait.unheld_since);
+                if remote == Remote::Held {
+                    wait.unheld_since = now;
+                }
                 let Some(is_late) = self.await_others(*key, vacating, &mut wait, workers.clone(), now) else {
                     return true;
                 };
-                if is_remote(*key, wait.since) {
+                if remote != Remote::Free {
                     wait.detour = (wait.deadline <= now).then_some(Outcome::Unreachable);
                     return true;
                 }

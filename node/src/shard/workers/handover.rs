@@ -151,12 +151,12 @@ fn next_ended(gateway: &mut impl Host, now: Instant) -> Option<Ended<Deferred>> 
         stop_by: peers.stop_by(link.id()),
         keeps_keys: stickiness.applies_to(link),
     });
-    let is_remote = |route, claimed| {
-        let remote = peers.remote(route, claimed, now);
-        if remote == Remote::Unknown {
+    let remote = |route, since| {
+        let remote = peers.remote(route, since);
+        if remote != Remote::Free {
             context.workers.census_wanted().notify_one();
         }
-        remote != Remote::Free
+        remote
     };
-    connections.claims_mut().next_ended(&workers, is_remote, now)
+    connections.claims_mut().next_ended(&workers, remote, now)
 }

@@ -20,9 +20,9 @@ use crate::{
     },
 };
 
-/// How long all free keys wait for a worker that has lost its link to this node only. It may still be saving those of
-/// the connections that it has lost, and it dials at least once a second.
-const RELINK_TIME: Duration = Duration::from_secs(3);
+/// How long a worker that only other nodes reach may hold a key without a connection that a census finds. It may still
+/// be saving the document, and meanwhile a new connection can join its grant.
+const UNSEEN_HOLD_TIME: Duration = Duration::from_secs(3);
 
 /// The time between two connections that a node closes because their worker is gone: 2,000 a second.
 const CLOSE_INTERVAL: Duration = Duration::from_micros(500);
@@ -42,9 +42,9 @@ pub(super) struct Unlinked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Remote {
     Free,
-    Held,
     /// That takes a newer census.
     Unknown,
+    Held,
 }
 
 struct Peer {
@@ -156,8 +156,9 @@ impl Peers {
         self.links().find(|link| link.hello().id == *keeper && link.takes_clients())
     }
 
-    /// Whether a worker that only other nodes reach has a key that was claimed here at the time `claimed`.
-    pub(super) fn remote(&self, route: RouteKey, claimed: Instant, now: Instant) -> Remote {
+    /// Whether a worker that only other nodes reach has a key. No census has found the key there after the time `since`,
+    /// and a claim at a linked worker has prevented new grants.
+    pub(super) fn remote(&self, route: RouteKey, since: Instant) -> Remote {
         let is_missing = |worker: &str| !self.links().any(|link| link.hello().id == worker && !link.has_ended());
         let is_lost = |peer: &&Peer| {
             let hello = peer.link.hello();
@@ -166,19 +167,17 @@ impl Peers {
         let may_return = |peer: &Peer| {
             self.census.as_ref().zip(peer.unlinked_at).is_none_or(|(census, at)| {
                 let runs = census.remote.workers().any(|worker| worker == peer.link.hello().id);
-                census.began < at || (runs && now < at + RELINK_TIME)
+                census.began < at || (runs && census.began < at + UNSEEN_HOLD_TIME)
             })
         };
-        if self.peers.values().filter(is_lost).any(may_return) {
-            return Remote::Unknown;
-        }
-        let Some(census) = &self.census else { return Remote::Free };
+        let at_least = if self.peers.values().filter(is_lost).any(may_return) { Remote::Unknown } else { Remote::Free };
+        let Some(census) = &self.census else { return at_least };
         let at_worker = |worker| match census.remote.has(worker, route) {
-            _ if census.began < claimed => Remote::Unknown,
             true => Remote::Held,
+            false if census.began < since + UNSEEN_HOLD_TIME => Remote::Unknown,
             false => Remote::Free,
         };
-        census.remote.workers().filter(|worker| is_missing(worker)).map(at_worker).max().unwrap_or(Remote::Free)
+        census.remote.workers().filter(|worker| is_missing(worker)).map(at_worker).fold(at_least, Remote::max)
     }
 
     /// Whether a key belongs to another worker than `link`.

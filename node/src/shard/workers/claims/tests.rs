@@ -50,7 +50,7 @@ impl Rig {
         self.claims.tick();
         let workers = self.links.iter().zip([self.stop_by, None]);
         let workers = workers.map(|(link, stop_by)| Worker { link, stop_by, keeps_keys: self.keeps_keys });
-        let ended = self.claims.next_ended(&workers, |_, _| false, self.start + Duration::from_secs(seconds));
+        let ended = self.claims.next_ended(&workers, |_, _| Remote::Free, self.start + Duration::from_secs(seconds));
         ended.map(|ended| ended.outcome == Outcome::Forced)
     }
 
@@ -100,7 +100,7 @@ fn a_worker_that_may_keep_keys_only_after_its_vacate_gets_one_locate() {
     assert_eq!((rig.at(1), rig.sent()), (None, [Some(LOCATE), None]));
     assert_eq!((rig.at(2), rig.sent()), (None, [None, None]));
     rig.claims.handle_kept(LinkId(0), VacateId::new(0, 1));
-    let ended = rig.claims.next_ended(&std::iter::empty(), |_, _| false, rig.start);
+    let ended = rig.claims.next_ended(&std::iter::empty(), |_, _| Remote::Free, rig.start);
     assert_eq!(ended.map(|ended| ended.outcome), Some(Outcome::KeptBy(LinkId(0))));
 }
 
@@ -121,7 +121,7 @@ fn a_key_of_a_worker_that_only_other_nodes_reach_is_never_granted() {
     let outcomes = [14, 15, 16].map(|seconds| {
         rig.claims.tick();
         let now = rig.start + Duration::from_secs(seconds);
-        rig.claims.next_ended(&std::iter::empty(), |_, _| true, now).map(|ended| ended.outcome)
+        rig.claims.next_ended(&std::iter::empty(), |_, _| Remote::Held, now).map(|ended| ended.outcome)
     });
     assert_eq!((outcomes, rig.sent()), ([None, None, Some(Outcome::Unreachable)], [None, None]));
 }

@@ -21,24 +21,26 @@ fn after_loss(is_clustered: bool, now: Instant) -> Peers {
 #[test]
 fn the_keys_of_a_worker_that_no_node_reaches_are_free() {
     let (now, key) = (clock::now(), RouteKey::of(b"open"));
-    assert_eq!(after_loss(false, now).remote(key, now, now), Remote::Free);
+    assert_eq!(after_loss(false, now).remote(key, now), Remote::Free);
     let mut peers = after_loss(true, now);
-    assert_eq!(peers.remote(key, now, now), Remote::Unknown);
+    assert_eq!(peers.remote(key, now), Remote::Unknown);
     peers.set_census(Arc::new(Census { began: now, remote: Holdings::default(), keepers: BTreeMap::new() }));
-    assert_eq!(peers.remote(key, now, now), Remote::Free);
+    assert_eq!(peers.remote(key, now), Remote::Free);
 }
 
 #[test]
 fn a_worker_that_another_node_reaches_keeps_the_keys_that_it_has_there() {
     let (now, keys) = (clock::now(), [RouteKey::of(b"open"), RouteKey::of(b"other")]);
-    let (mut peers, mut remote, later) = (after_loss(true, now), Holdings::default(), now + RELINK_TIME);
+    let (mut peers, mut remote, later) = (after_loss(true, now), Holdings::default(), now + UNSEEN_HOLD_TIME);
     remote.add("lost".into(), false, [(keys[0], 1)]);
-    peers.set_census(Arc::new(Census { began: now, remote, keepers: BTreeMap::new() }));
-    assert_eq!(keys.map(|key| peers.remote(key, now, now)), [Remote::Unknown; 2]);
-    assert_eq!(keys.map(|key| peers.remote(key, now, later)), [Remote::Held, Remote::Free]);
-    assert_eq!(peers.remote(keys[1], later, later), Remote::Unknown);
+    let census = |began| Arc::new(Census { began, remote: remote.clone(), keepers: BTreeMap::new() });
+    peers.set_census(census(now));
+    assert_eq!(keys.map(|key| peers.remote(key, now)), [Remote::Held, Remote::Unknown]);
+    peers.set_census(census(later));
+    assert_eq!(keys.map(|key| peers.remote(key, now)), [Remote::Held, Remote::Free]);
+    assert_eq!(peers.remote(keys[1], now + UNSEEN_HOLD_TIME / 2), Remote::Unknown);
     peers.insert(link(1));
-    assert_eq!(keys.map(|key| peers.remote(key, now, now)), [Remote::Free; 2]);
+    assert_eq!(keys.map(|key| peers.remote(key, now)), [Remote::Free; 2]);
 }
 
 #[test]
