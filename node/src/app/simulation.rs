@@ -37,6 +37,21 @@ const SEEDS: Range<u64> = 0..32;
 /// Beyond those, one in this many seeds runs twice, to check that it replays.
 const REPLAY_EVERY: u64 = 31;
 
+/// Seeds with schedules that only one in thousands has.
+const RARE: [(Scenario, u64); 6] = [
+    // Three owners of one slot meet.
+    (Scenario::Mixed, 2_983),
+    // A replica takes over with a frame that is both backfilled and uncommitted.
+    (Scenario::Mixed, 3_385),
+    // A list of users changes its owner and changes back, unnoticed by a subscriber or by its bucket.
+    (Scenario::Mixed, 4_393),
+    (Scenario::Pauses, 3_812),
+    // A client joins the grant of a key whose last connection has just ended.
+    (Scenario::Resets, 4_885),
+    // A client is disconnected before its room has a position.
+    (Scenario::Deploys, 3_055),
+];
+
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {
     // A thread of its own confines the simulated clock, and a panic, to one seed.
     let result = thread::spawn(move || World::new(Plan::new(scenario, seed)).run(lines)).join();
@@ -61,7 +76,8 @@ fn run(scenario: Scenario, seeds: impl Iterator<Item = u64>, lines: usize) -> us
 }
 
 fn check(scenario: Scenario) {
-    assert_eq!(run(scenario, SEEDS, 40), 0, "seeds have failed");
+    let rare = RARE.into_iter().filter(|(of, _)| *of == scenario).map(|(_, seed)| seed);
+    assert_eq!(run(scenario, SEEDS.chain(rare), 40), 0, "seeds have failed");
 }
 
 #[test]

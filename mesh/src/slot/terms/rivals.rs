@@ -21,6 +21,16 @@ impl Terms {
         self.rivals.get(&number).copied()
     }
 
+    /// Records another owner's term. Of several owners the strongest counts, because the others may be waiting for it.
+    pub(super) fn note_rival(&mut self, number: u16, term: Term, cx: &Context) {
+        let stays = |known: Term| {
+            known.triple.owner != term.triple.owner && known.outranks(&term) && cx.liveness.reaches(known.triple.owner)
+        };
+        if !self.rival(number).is_some_and(stays) {
+            self.rivals.insert(number, term);
+        }
+    }
+
     /// On an owner that knows of a competing epoch: offers to yield if that epoch wins, and otherwise sends this term
     /// to its owner.
     pub(crate) fn negotiate_merge(&mut self, number: u16, cx: &mut Context) {
@@ -71,9 +81,10 @@ impl Terms {
             cx.send_term_message(number, from, TermMessage::Exists(term));
             return Transition::Stay;
         }
-        self.rivals.insert(number, *theirs);
+        let is_recovering = state.as_owner().is_some_and(OwnerState::is_recovering);
+        self.note_rival(number, *theirs, cx);
         self.active.activate(number);
-        if !term.outranks(theirs) || state.as_owner().is_some_and(OwnerState::is_recovering) {
+        if !term.outranks(theirs) || is_recovering {
             // Ignoring the offer to merge is safe: the other owner repeats it.
             return Transition::Stay;
         }

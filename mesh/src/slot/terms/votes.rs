@@ -147,7 +147,7 @@ impl Terms {
                             slot_log.mark_exposed();
                         }
                         if term.triple.owner == from {
-                            self.rivals.insert(number, term);
+                            self.note_rival(number, term, cx);
                             return Transition::Stay;
                         }
                         if self.rivals.get(&number).is_some_and(|rival| rival.triple.owner == from) {
