@@ -26,6 +26,8 @@ pub(crate) enum Activity {
 pub(crate) struct ActiveSlots {
     active: SlotSet,
     waiting: SlotSet,
+    /// The slots that have ever been activated. The others have no state on this shard.
+    used: SlotSet,
     /// The number of ticks for which no slot may rest yet.
     held_ticks: u16,
 }
@@ -33,11 +35,12 @@ pub(crate) struct ActiveSlots {
 impl ActiveSlots {
     pub(crate) fn activate(&mut self, number: u16) {
         self.active.set(number, true);
+        self.used.set(number, true);
     }
 
-    /// Activates every slot, and keeps them from resting for [`ACK_TICKS`] ticks.
+    /// Activates every slot in use, and keeps them from resting for [`ACK_TICKS`] ticks.
     pub(crate) fn activate_all(&mut self) {
-        (self.active, self.held_ticks) = (SlotSet([u64::MAX; _]), ACK_TICKS);
+        (self.active, self.held_ticks) = (SlotSet(self.used.0), ACK_TICKS);
     }
 
     /// Activates the waiting slots whose turn it is, and returns all active slots in ascending order.
@@ -115,8 +118,10 @@ mod tests {
     #[test]
     fn a_change_in_the_cluster_keeps_every_slot_from_resting_until_each_replica_has_acknowledged() {
         let mut active = ActiveSlots::default();
+        active.activate(7);
+        active.set(7, Activity::AtRest);
         active.activate_all();
-        assert_eq!(active.begin_tick(|_| false).len(), usize::from(SLOTS));
+        assert_eq!(active.begin_tick(|_| false), [7]);
         assert_eq!([active.end_tick(), active.end_tick()], [Activity::Active, Activity::Waiting]);
         assert_eq!((3..=SLOTS).find(|_| active.end_tick() == Activity::AtRest), Some(ACK_TICKS));
     }
