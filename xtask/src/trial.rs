@@ -58,6 +58,8 @@ pub(crate) enum Trial {
     StoreBurst(store::Burst),
     /// Back up 2 GB from three nodes and restore it to five, under load; checks every message and the memory.
     BackupRestore(scripts::BackupRestore),
+    /// Publish to two million rooms on three nodes; checks that the memory returns when their messages have expired.
+    ExpiredRooms(scripts::ExpiredRooms),
     /// Measure the rate and the latency of publishes with and without a sync before the acknowledgement.
     SyncCost,
     /// Measure small differences in CPU time and memory between this build and an earlier one, with a Node.js worker.
@@ -86,6 +88,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::DamageStore(options) => scripts::run("tests/store/damage_store.mjs", options),
         Trial::StoreBurst(options) => store::burst(options),
         Trial::BackupRestore(options) => scripts::run("tests/history/backup_restore.mjs", options),
+        Trial::ExpiredRooms(options) => scripts::run("tests/history/expired_rooms.mjs", options),
         Trial::Overhead(options) => install::worker_js().and_then(|_| scripts::run("bench/overhead.mjs", options)),
         Trial::SyncCost => scripts::run("bench/sync_cost.mjs", &()),
     }

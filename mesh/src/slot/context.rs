@@ -61,6 +61,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Whether `node` is this one, or has a link to it.
+    pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
+        node == self.config.node || self.liveness.is_linked(node)
+    }
+
     pub(super) fn new(config: Config) -> Context {
         let me = Incarnation { node: config.node, generation: config.generation };
         Context {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{
     Slots,
     context::{ScanPurpose, lane_of},
-    log::{HistoryReply, MERGED, Position, Range, RoomState, Scanned},
+    log::{HistoryReply, MERGED, Position, Range, Resume, RoomState, Scanned},
     pending::DeferredRequest,
     pubsub::{handle_digest, renew_lease},
     replication::{serve_page, serve_scanned},
@@ -112,7 +112,7 @@ impl Slots {
         let bytes = Bytes::copy_from_slice(bytes);
         self.cx.liveness.note_seen(from, now);
         if Notice::is(&bytes) {
-            return Notice::decode(&bytes).map(|notice| self.handle_notice(from, notice));
+            return self.handle_notice(from, &bytes, now, now_ms);
         }
         match LaneMessage::decode(&bytes)? {
             LaneMessage::Frame(frame) if frame.slot != frame.room.slot() => Err(DecodeError::MalformedName),
@@ -274,7 +274,8 @@ impl Slots {
         }
     }
 
-    fn handle_notice(&mut self, from: NodeId, notice: Notice) {
+    fn handle_notice(&mut self, from: NodeId, bytes: &Bytes, now: Instant, now_ms: u64) -> Result<(), DecodeError> {
+        let (notice, body) = Notice::decode(bytes)?;
         match notice {
             Notice::Store { failed } => self.cx.stores.note_peer(from, failed),
             Notice::AppliesRemovals => self.cx.stores.note_applies_removals(from),
@@ -287,7 +288,17 @@ impl Slots {
             Notice::Holding { slot, holding } => {
                 self.cold_start.handle_holding(from, slot, holding, &self.terms, &self.cx);
             }
+            Notice::Evicted { slot, term } => {
+                let remaining = Resume::decode(bytes.slice_ref(body)).ok_or(DecodeError::MalformedControl)?;
+                if let Some(from) = self.cx.liveness.linked_incarnation(from)
+                    && let Some(state) = self.terms.get_mut(slot).filter(|state| state.trusts(from, term))
+                {
+                    state.commit_copy(slot, remaining.n, &mut self.backfill, now, now_ms, &mut self.cx);
+                    state.follow_evictions(&remaining);
+                }
+            }
         }
+        Ok(())
     }
 
     /// Handles an owner's report that it dropped frames for this node: resubscribes to the rooms in that shard and

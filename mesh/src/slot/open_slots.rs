@@ -223,7 +223,10 @@ impl OpenSlots {
     pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &Context) {
         for (_, slot) in self.0.iter_mut().filter(|(number, _)| sweep.includes(**number)) {
             match slot {
-                Slot::Owner(slot_log) => slot_log.sweep(&cx.config.limits, now, now_ms),
+                Slot::Owner(slot_log) => {
+                    slot_log.sweep(&cx.config.limits, now, now_ms);
+                    slot_log.origins.age(|node| cx.is_reachable(node), now);
+                }
                 Slot::Subscriber(subscriber) => subscriber.leases_mut().expire(now),
             }
         }

@@ -135,6 +135,7 @@ impl Terms {
         let states = self.states.iter_mut().filter(|(number, _)| sweep.includes(**number));
         for copy in states.filter_map(|(_, state)| state.any_copy_mut()) {
             copy.sweep_copy(&cx.config.limits, now, now_ms);
+            copy.origins.age(|node| cx.is_reachable(node), now);
         }
     }
 

@@ -24,6 +24,7 @@ use crate::{
 mod census;
 mod editing;
 mod epochs;
+mod eviction;
 mod failover;
 mod minority;
 mod occupancy;

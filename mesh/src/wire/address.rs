@@ -46,8 +46,10 @@ impl Address {
     /// Reads the address of an application frame.
     pub fn peek(bytes: &Bytes) -> Result<Address, DecodeError> {
         if Notice::is(bytes) {
-            return Ok(match Notice::decode(bytes)? {
-                Notice::Holding { slot, .. } | Notice::Edited { slot, .. } => Address::Slot(slot),
+            return Ok(match Notice::decode(bytes)?.0 {
+                Notice::Holding { slot, .. } | Notice::Edited { slot, .. } | Notice::Evicted { slot, .. } => {
+                    Address::Slot(slot)
+                }
                 Notice::Store { .. } | Notice::Progress | Notice::AppliesRemovals => Address::Everybody,
             });
         }

@@ -34,7 +34,7 @@ mod control;
 
 use control::KIND_CONTROL;
 pub use control::{Control, Refusal};
-pub(super) use control::{config, decode_whole};
+pub(super) use control::{config, decode_start, decode_whole};
 
 /// First byte of a room frame.
 const KIND_FRAME: u8 = 0x20;

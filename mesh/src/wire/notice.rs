@@ -1,6 +1,6 @@
 //! Notices about a node's store: whether it works, what it holds of slots without an owner, and backfill progress.
 //!
-//! Layout: `kind u8 (0x26) | bincode`. Version 0.1 skips this kind and never sends it, so a notice also shows that its
+//! Layout: `kind u8 (0x26) | bincode | body`. Version 0.1 skips this kind and never sends it, so a notice also shows that its
 //! sender serves incremental backfill.
 
 use bincode::{BorrowDecode, Encode};
@@ -8,8 +8,8 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    message::{DecodeError, config, decode_whole},
-    term::Term,
+    message::{DecodeError, config, decode_start, decode_whole},
+    term::{Term, TermId},
 };
 use crate::room::RoomKey;
 
@@ -30,6 +30,9 @@ pub(crate) enum Notice {
     AppliesRemovals,
     /// From the owner to a subscriber: messages of the room with this hash may have been edited since it cached them.
     Edited { slot: u16, room: u64 },
+    /// From the owner to the replica: rooms have expired. Only this notice has a body: a `Resume` with the owner's commit
+    /// offset, its watermark, and its rooms below that.
+    Evicted { slot: u16, term: TermId },
 }
 
 /// One node's stored data for a slot that has no owner.
@@ -71,9 +74,12 @@ impl Notice {
         bincode::encode_to_vec((KIND_NOTICE, self), config()).unwrap_or_default().into()
     }
 
-    /// Decodes bytes for which [`Notice::is`] holds.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Notice, DecodeError> {
-        decode_whole(bytes.get(1..).ok_or(DecodeError::Truncated)?)
+    /// Decodes bytes for which [`Notice::is`] holds, and returns the body too.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Notice, &[u8]), DecodeError> {
+        match decode_start(bytes.get(1..).ok_or(DecodeError::Truncated)?)? {
+            decoded @ ((Notice::Evicted { .. }, _) | (_, [])) => Ok(decoded),
+            _ => Err(DecodeError::MalformedControl),
+        }
     }
 }
 
@@ -95,7 +101,12 @@ mod tests {
     #[test]
     fn notices_have_fixed_bytes_and_reach_the_right_shards() {
         let holding = Holding { last: 9, complete: true, stopped: None };
-        let cases: [(Notice, &[u8], Address); 5] = [
+        let cases: [(Notice, &[u8], Address); 6] = [
+            (
+                Notice::Evicted { slot: 7, term: TermId { number: 2, lineage: 9 } },
+                &[0x26, 5, 7, 2, 9],
+                Address::Slot(7),
+            ),
             (Notice::Edited { slot: 7, room: 9 }, &[0x26, 4, 7, 9], Address::Slot(7)),
             (Notice::AppliesRemovals, &[0x26, 3], Address::Everybody),
             (Notice::Store { failed: true }, &[0x26, 0, 1], Address::Everybody),
@@ -104,7 +115,7 @@ mod tests {
         ];
         for (notice, bytes, address) in cases {
             assert_eq!(notice.encode(), bytes);
-            assert_eq!(Notice::decode(bytes), Ok(notice));
+            assert_eq!(Notice::decode(bytes), Ok((notice, &[][..])));
             assert_eq!(Address::peek(&notice.encode()), Ok(address));
         }
     }

@@ -95,6 +95,14 @@ pub(crate) struct BackupRestore {
     rooms: u32,
 }
 
+/// Options of `cargo xtask trial expired-rooms`.
+#[derive(Args, Serialize)]
+pub(crate) struct ExpiredRooms {
+    /// The number of rooms, each with one message.
+    #[arg(long, default_value_t = 2_000_000)]
+    rooms: u32,
+}
+
 /// Options of `cargo xtask trial overhead`.
 #[derive(Args, Serialize)]
 pub(crate) struct Overhead {

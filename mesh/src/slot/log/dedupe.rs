@@ -62,8 +62,8 @@ struct HighWaterMark {
 }
 
 impl HighWaterMark {
-    /// Forgets the replies from before the previous period. A period lasts at least [`RESENT_WINDOW`], and only a publish
-    /// ends it. So the replies to an origin that is cut off stay until a merge has had time to resend its publishes.
+    /// Forgets the replies from before the previous period. A period lasts at least [`RESENT_WINDOW`], and ends only while
+    /// its origin is reachable. So the replies to one that is cut off stay until a merge has had time to resend them.
     fn age(&mut self, now: Instant) {
         if self.period_end.is_some_and(|end| now < end) {
             return;
@@ -79,7 +79,8 @@ impl HighWaterMark {
 /// than one epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Origins {
-    marks: HashMap<(NodeId, u8), HighWaterMark>,
+    /// Boxed, because a table has space for at least four, and most slots have one or two origins.
+    marks: HashMap<(NodeId, u8), Box<HighWaterMark>>,
     resent: Window<Origin>,
 }
 
@@ -127,6 +128,11 @@ impl Origins {
         self.resent.expire(now);
     }
 
+    /// Forgets the old replies to origins that have stopped publishing.
+    pub(crate) fn age(&mut self, is_reachable: impl Fn(NodeId) -> bool, now: Instant) {
+        self.marks.iter_mut().filter(|((node, _), _)| is_reachable(*node)).for_each(|(_, mark)| mark.age(now));
+    }
+
     /// Records the reply to a publish, replacing any earlier reply.
     pub(crate) fn record(&mut self, origin: Origin, answer: Result<Position, Refusal>, now: Instant) {
         let mark = self.mark(origin, now);
@@ -167,7 +173,7 @@ impl Origins {
     /// The origin's high-water mark. When a new incarnation appears, the publishes of the previous one are remembered
     /// separately, because another epoch may also hold them.
     fn mark(&mut self, origin: Origin, now: Instant) -> &mut HighWaterMark {
-        let mark = self.marks.entry((origin.node, origin.shard)).or_default();
+        let mark = self.marks.entry((origin.node, origin.shard)).or_default().as_mut();
         if origin.generation > mark.generation {
             let past =
                 std::mem::replace(mark, HighWaterMark { generation: origin.generation, ..HighWaterMark::default() });

@@ -134,7 +134,8 @@ pub(crate) enum PublishOutcome {
 /// The in-memory log of one slot, as its owner or replica holds it.
 #[derive(Debug)]
 pub(crate) struct SlotLog {
-    pub(crate) rooms: HashMap<RoomKey, SlotRoom>,
+    /// Boxed, because half of a table is empty, and most slots have only a few rooms.
+    pub(crate) rooms: HashMap<RoomKey, Box<SlotRoom>>,
     /// The term in which offsets are assigned. On a replica, the term of the last owner that contacted it.
     pub(crate) term: TermId,
     /// The last offset that was assigned.
@@ -160,6 +161,8 @@ pub(crate) struct SlotLog {
     pub(crate) leases: BTreeMap<RoomKey, Granted>,
     /// The number of namespace-wide rooms that had members at the last sweep.
     pub(crate) namespaces: usize,
+    /// On the owner: the number of evicted rooms that the replica still has.
+    unreported_evictions: usize,
     branches: Branches,
     rewrites: Rewrites,
     /// The commit offset before a jump, until the next commit or change of owner.
@@ -184,6 +187,7 @@ impl SlotLog {
             first_sent_to: BTreeMap::new(),
             leases: BTreeMap::new(),
             namespaces: 0,
+            unreported_evictions: 0,
             branches: Branches::default(),
             rewrites: Rewrites::default(),
             saved_head: None,
@@ -194,8 +198,7 @@ impl SlotLog {
     pub(crate) fn resume(from: Resume, newest_ms: u64) -> SlotLog {
         let term = TermId { number: 1, lineage: from.lineage };
         let rooms = from.rooms.into_iter();
-        let rooms =
-            rooms.map(|(room, last)| (room, SlotRoom { last, last_assigned: last, newest_ms, ..SlotRoom::default() }));
+        let rooms = rooms.map(|(room, last)| (room, Box::new(SlotRoom { newest_ms, ..SlotRoom::after(last) })));
         SlotLog { rooms: rooms.collect(), watermark: from.watermark, ..SlotLog::new(term, from.n, term) }
     }
 
@@ -215,11 +218,7 @@ impl SlotLog {
     /// `rooms` first.
     pub(crate) fn room(&mut self, key: &RoomKey) -> &mut SlotRoom {
         let last = self.watermark;
-        self.rooms.entry(key.detached()).or_insert_with(|| SlotRoom {
-            last,
-            last_assigned: last,
-            ..SlotRoom::default()
-        })
+        self.rooms.entry(key.detached()).or_insert_with(|| Box::new(SlotRoom::after(last)))
     }
 
     /// The epoch, the commit offset and the room's last offset, against which history requests are evaluated.

@@ -18,7 +18,7 @@ use super::{
     replica::{BackfillStep, ReplicaState},
 };
 use crate::{
-    slot::log::SlotLog,
+    slot::log::{Resume, SlotLog},
     wire::term::{Incarnation, ReplicaSet, Term, TermId},
 };
 
@@ -85,6 +85,15 @@ impl TermState {
             Role::Replica(copy) => copy.slot_log.as_mut(),
             Role::Observer(kept) => kept.as_deref_mut(),
             Role::Owner(_) => None,
+        }
+    }
+
+    /// Drops the rooms that the owner has evicted, unless a backfill is still adding rooms.
+    pub(crate) fn follow_evictions(&mut self, remaining: &Resume) {
+        if self.contiguous_copy().is_some()
+            && let Some(copy) = self.any_copy_mut()
+        {
+            copy.follow_evictions(remaining);
         }
     }
 

@@ -188,9 +188,19 @@ pub(in crate::wire) fn config() -> impl bincode::config::Config {
 
 /// Decodes a value that must span all of `bytes`.
 pub(in crate::wire) fn decode_whole<'a, T: BorrowDecode<'a, ()>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
+    match decode_start(bytes)? {
+        (value, []) => Ok(value),
+        _ => Err(DecodeError::MalformedControl),
+    }
+}
+
+/// Decodes a value, and returns the bytes after it.
+pub(in crate::wire) fn decode_start<'a, T: BorrowDecode<'a, ()>>(
+    bytes: &'a [u8],
+) -> Result<(T, &'a [u8]), DecodeError> {
     match bincode::borrow_decode_from_slice(bytes, config()) {
-        Ok((value, used)) if used == bytes.len() => Ok(value),
+        Ok((value, used)) => Ok((value, &bytes[used..])),
         Err(bincode::error::DecodeError::UnexpectedVariant { .. }) => Err(DecodeError::UnknownControl),
-        Ok(_) | Err(_) => Err(DecodeError::MalformedControl),
+        Err(_) => Err(DecodeError::MalformedControl),
     }
 }

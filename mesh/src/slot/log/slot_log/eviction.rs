@@ -1,15 +1,18 @@
 //! Removes what has expired from a slot's log, on its owner and on the nodes that hold a copy.
 //!
 //! Invariant: only the owner raises the watermark. A copy does not know which rooms have members, and after a takeover
-//! the members of a quiet room would take a higher watermark for a gap.
+//! the members of a quiet room would take a higher watermark for a gap. So a copy keeps the last offsets of expired
+//! rooms until the owner sends it the watermark, together with the rooms that remain below it.
 
 use std::time::Instant;
 
-use super::SlotLog;
-use crate::slot::log::limits::Limits;
+use super::{SlotLog, SlotRoom};
+use crate::slot::log::{limits::Limits, resume::Resume};
 
 /// Frames stay in memory for at most five minutes. Older ones are read from the store.
 const LOG_AGE_MS: u64 = 300_000;
+/// A report lists at most this many remaining rooms for each evicted one, which bounds its cost.
+const REMAINING_PER_EVICTED: usize = 4;
 
 impl SlotLog {
     /// On the owner: evicts frames, rooms, leases and deduplication entries that have expired.
@@ -21,6 +24,33 @@ impl SlotLog {
     /// As [`SlotLog::sweep`], for a copy. It keeps the last offset of each room that can have members.
     pub(crate) fn sweep_copy(&mut self, limits: &Limits, now: Instant, now_ms: u64) {
         self.evict(false, limits, now, now_ms);
+    }
+
+    /// On the owner: returns the report for [`SlotLog::follow_evictions`], once enough rooms have been evicted.
+    pub(crate) fn take_evictions(&mut self) -> Option<Resume> {
+        let is_below =
+            |room: &SlotRoom| room.last < self.watermark || (room.last == self.watermark && room.newest_ms > 0);
+        let remaining = self.rooms.iter().filter(|(_, room)| is_below(room));
+        if self.unreported_evictions == 0
+            || remaining.clone().count() > REMAINING_PER_EVICTED * self.unreported_evictions
+        {
+            return None;
+        }
+        let rooms = remaining.map(|(key, room)| (key.clone(), room.last)).collect();
+        self.unreported_evictions = 0;
+        Some(Resume { lineage: self.term.lineage, n: self.committed, rooms, watermark: self.watermark })
+    }
+
+    /// On a copy: takes the owner's watermark and its rooms below that. Each report makes up for any that was missed.
+    pub(crate) fn follow_evictions(&mut self, Resume { n, rooms, watermark, .. }: &Resume) {
+        if self.committed != *n || *watermark < self.watermark {
+            return;
+        }
+        self.watermark = *watermark;
+        self.rooms.retain(|key, room| room.last > *watermark || rooms.contains_key(key));
+        for (key, &last) in rooms {
+            self.rooms.entry(key.detached()).or_insert_with(|| Box::new(SlotRoom::after(last)));
+        }
     }
 
     fn evict(&mut self, is_owner: bool, limits: &Limits, now: Instant, now_ms: u64) {
@@ -39,6 +69,7 @@ impl SlotLog {
                 return !limits.is_store_only(key);
             }
             self.watermark = self.watermark.max(room.last);
+            self.unreported_evictions += usize::from(room.newest_ms > 0 && !limits.is_store_only(key));
             false
         });
         // A burst must not leave its capacity behind in each of thousands of slots.

@@ -31,6 +31,11 @@ pub(crate) struct SlotRoom {
 }
 
 impl SlotRoom {
+    /// A room without members or cached frames, whose last offset is at most `last`.
+    pub(super) fn after(last: u64) -> SlotRoom {
+        SlotRoom { last, last_assigned: last, ..SlotRoom::default() }
+    }
+
     /// Whether the room has members on any node.
     pub(crate) fn is_occupied(&self) -> bool {
         !self.nodes.is_empty() || !self.shards.is_empty()

@@ -170,13 +170,13 @@ impl RoomsPage {
         };
         page.resent.extend(page.published.drain(..).filter(is_recent));
         let rooms = slot_log.rooms.iter().filter(|(_, room)| room.last > slot_log.watermark || room.newest_ms > 0);
-        let part = |(key, room): (&RoomKey, &SlotRoom)| RoomPart {
+        let part = |key: &RoomKey, room: &SlotRoom| RoomPart {
             key: key.clone(),
             last: room.last,
             newest_ms: room.newest_ms,
             frames: Vec::new(),
         };
-        page.rooms = rooms.map(part).collect();
+        page.rooms = rooms.map(|(key, room)| part(key, room)).collect();
         page
     }
 
