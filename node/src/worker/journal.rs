@@ -8,10 +8,12 @@
 //! - An [`Excerpt`] states what it covers, so a dropped entry fails a recovery instead of going missing from it.
 //! - Memory is bounded. Rooms without known sessions are cut first, and large logs before small ones. Only the sessions
 //!   that need a dropped entry's room fail.
+//! - An operation locks only the stripes of its rooms, so the shards write at the same time. A reader locks everything.
 
 mod demand;
 mod entry;
 mod evictions;
+mod heads;
 mod logs;
 #[cfg(test)]
 mod tests;
@@ -28,7 +30,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::entry::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED, names, source_of};
 use self::{
     demand::Demand,
-    logs::{BYTES_MAX, Class, Logs, SavedLogs},
+    heads::Heads,
+    logs::{BYTES_MAX, Class, LockedLogs, Logs, SavedLogs},
 };
 use crate::{
     formats::positions::Positions, logging::log_limit::warn_limited, policy::recovery::WorkerRetention, runtime::clock,
@@ -39,7 +42,6 @@ const EXCERPT_BYTES_MAX: usize = 6 << 20;
 
 #[derive(Debug, Default)]
 struct State {
-    logs: Logs,
     /// What the journal covers for a room that has lost no entries. It lists none.
     coverage: Excerpt,
     /// The last positions of the workers in the node's previous process.
@@ -63,6 +65,8 @@ pub(crate) struct Snapshot {
 /// The journal of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
+    logs: Logs,
+    heads: Heads,
     state: Mutex<State>,
     retention: WorkerRetention,
     demand: Demand,
@@ -92,7 +96,7 @@ impl Journal {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.state().logs.bytes()
+        self.logs.bytes()
     }
 
     pub(crate) fn note_peer_linked(&self, now_us: u64) {
@@ -101,30 +105,38 @@ impl Journal {
 
     /// Starts the span of a link whose operations follow the position `after`.
     pub(crate) fn link(&self, source: u64, after: u64) {
-        self.state().coverage.spans.push(Span { source, after, upto: after, ended_us: None });
+        let mut state = self.state();
+        state.coverage.spans.push(Span { source, after, upto: after, ended_us: None });
+        self.heads.set(source, Some(after));
     }
 
     /// Ends the span of a worker's oldest link.
     pub(crate) fn unlink(&self, source: u64, now_us: u64) {
-        let spans = &mut self.state().coverage.spans;
+        let mut state = self.state();
+        let spans = &mut state.coverage.spans;
         if let Some(span) = spans.iter_mut().find(|span| span.source == source && span.ended_us.is_none()) {
             span.ended_us = Some(now_us);
+        }
+        if state.open_span(source).is_none() {
+            self.heads.set(source, None);
         }
     }
 
     /// Extends a link's span to an operation that every node receives. Its entry must have been appended.
     pub(crate) fn advance(&self, source: u64, position: u64) {
-        let mut state = self.state();
-        if let Some(span) = state.open_span(source) {
-            span.upto = span.upto.max(position);
-        }
+        self.heads.advance(source, position);
     }
 
     pub(crate) fn append(&self, namespace: &str, entry: Entry) {
-        let (now_us, State { logs, coverage, .. }) = (entry.time_us, &mut *self.state());
-        logs.append(namespace, entry);
-        if logs.bytes() > BYTES_MAX {
-            coverage.exclude(&logs.evict(|room| self.demand.has(room.namespace(), room.room(), now_us)));
+        let now_us = entry.time_us;
+        self.logs.append(namespace, entry);
+        if self.bytes() <= BYTES_MAX {
+            return;
+        }
+        let (mut logs, mut state) = self.lock();
+        // Another shard may have evicted meanwhile.
+        if self.bytes() > BYTES_MAX {
+            state.coverage.exclude(&logs.evict(|room| self.demand.has(room.namespace(), room.room(), now_us)));
             warn_limited!("the journal is full; the sessions that need its evicted entries will not be recovered");
         }
     }
@@ -138,7 +150,8 @@ impl Journal {
     /// Drops the entries that are older than the retention.
     pub(crate) fn expire(&self, now_us: u64) {
         let before_us = now_us.saturating_sub(clock::micros(self.retention()));
-        let State { logs, coverage, .. } = &mut *self.state();
+        let (mut logs, mut state) = self.lock();
+        let coverage = &mut state.coverage;
         coverage.spans.retain(|span| span.ended_us.is_none_or(|ended| ended >= before_us));
         let is_known = |source| source == UNNUMBERED || coverage.spans.iter().any(|span| span.source == source);
         let mut dropped = logs.expire(before_us, is_known);
@@ -148,20 +161,23 @@ impl Journal {
 
     /// Takes the contents of a node that has stopped serving. Returns `None` if no session can need them.
     pub(crate) fn take_snapshot(&self, now_us: u64) -> Option<Snapshot> {
-        let State { logs, mut coverage, .. } = std::mem::take(&mut *self.state());
+        let (mut logs, mut state) = self.lock();
+        let mut coverage = std::mem::take(&mut state.coverage);
         coverage.spans.iter_mut().for_each(|span| _ = span.ended_us.get_or_insert(now_us));
         let retention_us = clock::micros(self.retention());
         // Otherwise every later process would keep a journal, also for an application that no longer recovers sessions.
         let is_needed = self.demand.has_any(now_us) || logs.has_sockets();
-        is_needed.then(|| Snapshot { retention_us, coverage, logs: SavedLogs::of(logs) })
+        is_needed.then(|| Snapshot { retention_us, coverage, logs: logs.take() })
     }
 
     /// Continues the journal of the node's previous process, before any worker links. Returns whether it was valid.
     pub(crate) fn restore(&self, Snapshot { retention_us, coverage, logs }: Snapshot) -> bool {
-        let Some(logs) = logs.restore() else { return false };
+        if self.logs.lock().restore(logs).is_none() {
+            return false;
+        }
         let restored = coverage.spans.iter().map(|span| (span.source, span.upto)).collect();
         self.retention.raise(Duration::from_micros(retention_us));
-        *self.state() = State { logs, coverage, restored };
+        *self.state() = State { coverage, restored };
         true
     }
 
@@ -172,7 +188,7 @@ impl Journal {
 
     /// Returns `None` if the journal is off, or if the query selects more than a session may miss.
     pub(crate) fn excerpt(&self, query: &Query) -> Option<Excerpt> {
-        let state = self.is_enabled().then(|| self.state())?;
+        let (logs, state) = self.is_enabled().then(|| self.lock())?;
         let mut excerpt = state.coverage.clone();
         let mut seen: HashSet<&str> = query.rooms.iter().map(String::as_str).collect();
         let logs_of =
@@ -182,8 +198,8 @@ impl Journal {
         let mut bytes = 0;
         while let Some((room, class, after)) = unread.pop() {
             let key = (RoomKey::new(&query.namespace, room), class);
-            excerpt.exclude(&state.logs.missing(&key, after));
-            for entry in state.logs.entries(&key) {
+            excerpt.exclude(&logs.missing(&key, after));
+            for entry in logs.entries(&key) {
                 // A client can receive broadcasts after its worker has parked the socket.
                 if entry.position <= after.of(entry.source) && !matches!(entry.effect, Effect::Park(_)) {
                     continue;
@@ -201,7 +217,15 @@ impl Journal {
         Some(excerpt)
     }
 
+    /// Stops all writers. The logs come first, so that the spans are read when no entry can be added.
+    fn lock(&self) -> (LockedLogs<'_>, MutexGuard<'_, State>) {
+        (self.logs.lock(), self.state())
+    }
+
+    /// The state, with the open spans extended to their present ends.
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        self.heads.for_each(|source, head| state.open_span(source).into_iter().for_each(|span| span.upto = head));
+        state
     }
 }

@@ -5,7 +5,10 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::Arc,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use mesh::room::RoomKey;
@@ -27,6 +30,8 @@ const LOG_BYTES_MAX: usize = 6 << 20;
 /// A full journal cuts no log below this size. If that is not enough, it drops the oldest entries.
 const LOG_BYTES_MIN: usize = 4 << 10;
 const LOG_OVERHEAD_BYTES: usize = 256;
+/// The number of locks among which the rooms are divided.
+const STRIPES: usize = 32;
 
 /// A room has a log for each class, because a session needs them from different positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -41,6 +46,14 @@ type Key = (RoomKey, Class);
 
 fn hash((room, class): &Key) -> u64 {
     room_hash(room, *class as u64)
+}
+
+fn stripe_of((room, _): &Key) -> usize {
+    usize::from(room.slot()) % STRIPES
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]
@@ -106,21 +119,18 @@ fn size_of_all(logs: &[&mut Log]) -> usize {
 /// The logs of all rooms.
 #[derive(Debug, Default)]
 pub(super) struct Logs {
-    logs: HashMap<Key, Log>,
-    bytes: usize,
-    evictions: Evictions,
+    stripes: [Mutex<HashMap<Key, Log>>; STRIPES],
+    /// Changes only while a stripe is locked.
+    bytes: AtomicUsize,
+    evictions: Mutex<Evictions>,
 }
 
 impl Logs {
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes.load(Relaxed)
     }
 
-    pub(super) fn has_sockets(&self) -> bool {
-        self.logs.keys().any(|(_, class)| *class == Class::Socket)
-    }
-
-    pub(super) fn append(&mut self, namespace: &str, entry: Entry) {
+    pub(super) fn append(&self, namespace: &str, entry: Entry) {
         let class = match entry.effect {
             Effect::Broadcast(_) => Class::Broadcasts,
             Effect::Join(_) | Effect::Leave(_) | Effect::Disconnect => Class::Changes,
@@ -128,16 +138,43 @@ impl Logs {
         };
         let (share, entry) = (share(&entry), Arc::new(entry));
         for room in &entry.rooms {
-            let log = self.logs.entry((RoomKey::new(namespace, room), class)).or_default();
-            self.bytes -= log.size();
+            let key = (RoomKey::new(namespace, room), class);
+            let mut stripe = lock(&self.stripes[stripe_of(&key)]);
+            let log = stripe.entry(key).or_default();
+            let before = log.size();
             log.push(entry.clone(), share);
             log.cut_to(LOG_BYTES_MAX);
-            self.bytes += log.size();
+            self.bytes.fetch_add(log.size().wrapping_sub(before), Relaxed);
         }
     }
 
+    pub(super) fn lock(&self) -> LockedLogs<'_> {
+        LockedLogs { evictions: lock(&self.evictions), stripes: self.stripes.each_ref().map(lock), bytes: &self.bytes }
+    }
+}
+
+/// All logs, while nothing is appended.
+pub(super) struct LockedLogs<'a> {
+    stripes: [MutexGuard<'a, HashMap<Key, Log>>; STRIPES],
+    bytes: &'a AtomicUsize,
+    evictions: MutexGuard<'a, Evictions>,
+}
+
+impl LockedLogs<'_> {
+    fn get(&self, key: &Key) -> Option<&Log> {
+        self.stripes[stripe_of(key)].get(key)
+    }
+
+    fn iter_mut(&mut self) -> impl Iterator<Item = (&Key, &mut Log)> {
+        self.stripes.iter_mut().flat_map(|stripe| stripe.iter_mut())
+    }
+
+    pub(super) fn has_sockets(&self) -> bool {
+        self.stripes.iter().flat_map(|stripe| stripe.keys()).any(|(_, class)| *class == Class::Socket)
+    }
+
     pub(super) fn entries(&self, key: &Key) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
-        self.logs.get(key).into_iter().flat_map(|log| &log.entries).map(|(entry, _)| entry)
+        self.get(key).into_iter().flat_map(|log| &log.entries).map(|(entry, _)| entry)
     }
 
     /// The positions up to which a log may lack entries that a session needs after the positions `after`.
@@ -147,14 +184,14 @@ impl Logs {
             // A session needs only its last `Park`, but from any position.
             return evicted.collect();
         }
-        let dropped = self.logs.get(key).into_iter().flat_map(|log| log.dropped.iter());
+        let dropped = self.get(key).into_iter().flat_map(|log| log.dropped.iter());
         evicted.chain(dropped).filter(|(source, position)| *position > after.of(*source)).collect()
     }
 
     /// Frees a quarter of a full journal, first in the rooms that are not wanted.
     pub(super) fn evict(&mut self, is_wanted: impl Fn(&RoomKey) -> bool) -> Positions {
         let (mut wanted, mut others) = (Vec::new(), Vec::new());
-        for ((room, class), log) in &mut self.logs {
+        for ((room, class), log) in self.iter_mut() {
             if *class == Class::Socket || is_wanted(room) { wanted.push(log) } else { others.push(log) }
         }
         let before_us = shrink(&mut others, BYTES_GOAL.saturating_sub(size_of_all(&wanted)).max(UNWANTED_BYTES_MIN));
@@ -166,7 +203,7 @@ impl Logs {
 
     /// Drops the entries from before `before_us`, and what is recorded about the sources that are no longer known.
     pub(super) fn expire(&mut self, before_us: u64, is_known: impl Fn(u64) -> bool) -> Positions {
-        for log in self.logs.values_mut() {
+        for (_, log) in self.iter_mut() {
             log.drop_while(|_, oldest| oldest.time_us < before_us);
             log.dropped.retain(&is_known);
         }
@@ -177,17 +214,21 @@ impl Logs {
 
     /// Returns the hashes of the removed logs, and the positions that they have dropped.
     fn remove_empty(&mut self) -> (Vec<u64>, Positions) {
-        let (mut removed, mut dropped) = (Vec::new(), Positions::default());
-        self.bytes = 0;
-        self.logs.retain(|key, log| {
-            log.entries.shrink_to(2 * log.entries.len());
-            self.bytes += log.size();
-            if log.entries.is_empty() && !log.dropped.is_empty() {
-                removed.push(hash(key));
-                dropped.merge(&log.dropped);
-            }
-            !log.entries.is_empty()
-        });
+        let (mut removed, mut dropped, mut bytes) = (Vec::new(), Positions::default(), 0);
+        for stripe in &mut self.stripes {
+            stripe.retain(|key, log| {
+                log.entries.shrink_to(2 * log.entries.len());
+                bytes += log.size();
+                if log.entries.is_empty() && !log.dropped.is_empty() {
+                    removed.push(hash(key));
+                    dropped.merge(&log.dropped);
+                }
+                !log.entries.is_empty()
+            });
+            let logs = stripe.len();
+            stripe.shrink_to(2 * logs);
+        }
+        self.bytes.store(bytes, Relaxed);
         (removed, dropped)
     }
 }
@@ -211,8 +252,9 @@ struct SavedLog {
     dropped: Positions,
 }
 
-impl SavedLogs {
-    pub(super) fn of(Logs { logs, evictions, .. }: Logs) -> SavedLogs {
+impl LockedLogs<'_> {
+    pub(super) fn take(&mut self) -> SavedLogs {
+        self.bytes.store(0, Relaxed);
         let (mut entries, mut indexes) = (Vec::new(), HashMap::new());
         let mut index_of = |(entry, _): (Arc<Entry>, usize)| {
             *indexes.entry(Arc::as_ptr(&entry)).or_insert_with(|| {
@@ -220,28 +262,32 @@ impl SavedLogs {
                 entries.len() - 1
             })
         };
-        let logs = logs.into_iter().map(|((room, class), log)| SavedLog {
+        let logs = self.stripes.iter_mut().flat_map(|stripe| stripe.drain()).map(|((room, class), log)| SavedLog {
             namespace: room.namespace().to_owned(),
             room: room.room().to_owned(),
             class,
             entries: log.entries.into_iter().map(&mut index_of).collect(),
             dropped: log.dropped,
         });
-        SavedLogs { logs: logs.collect(), entries, evictions }
+        SavedLogs { logs: logs.collect(), entries, evictions: std::mem::take(&mut self.evictions) }
     }
 
-    /// Returns `None` if a log names an entry that does not exist.
-    pub(super) fn restore(self) -> Option<Logs> {
-        let shares: Vec<usize> = self.entries.iter().map(|entry| share(entry)).collect();
-        let mut restored = Logs { evictions: self.evictions, ..Logs::default() };
-        for SavedLog { namespace, room, class, entries, dropped } in self.logs {
+    /// Returns `None`, and changes nothing, if a log names an entry that does not exist.
+    pub(super) fn restore(&mut self, saved: SavedLogs) -> Option<()> {
+        let shares: Vec<usize> = saved.entries.iter().map(|entry| share(entry)).collect();
+        let mut restored = Vec::new();
+        for SavedLog { namespace, room, class, entries, dropped } in saved.logs {
             let mut log = Log { dropped, ..Log::default() };
             for index in entries {
-                log.push(self.entries.get(index)?.clone(), shares[index]);
+                log.push(saved.entries.get(index)?.clone(), shares[index]);
             }
-            restored.bytes += log.size();
-            restored.logs.insert((RoomKey::new(&namespace, &room), class), log);
+            restored.push(((RoomKey::new(&namespace, &room), class), log));
         }
-        Some(restored)
+        for (key, log) in restored {
+            self.bytes.fetch_add(log.size(), Relaxed);
+            self.stripes[stripe_of(&key)].insert(key, log);
+        }
+        *self.evictions = saved.evictions;
+        Some(())
     }
 }

@@ -27,6 +27,30 @@ fn coverage(journal: &Journal, room: &str) -> (u64, usize) {
 }
 
 #[test]
+fn an_excerpt_has_all_that_it_covers_while_several_links_append() {
+    let (journal, rooms) = (&journal(), &Vec::from_iter((0..20).map(|room| room.to_string())));
+    let query = Query { namespace: "/".into(), rooms: rooms.clone(), ..Query::default() };
+    let append = |source| {
+        journal.link(source, 0);
+        for (position, room) in (1..=2_000).zip(rooms.iter().cycle()) {
+            let entry = Entry::new(&[room.as_str().into()], &[], Effect::Broadcast(Bytes::new()));
+            journal.append("/", Entry { source, position, ..entry });
+            journal.advance(source, position);
+        }
+    };
+    std::thread::scope(|scope| {
+        (1..=3).for_each(|source| _ = scope.spawn(move || append(source)));
+        let mut covered = 0;
+        while covered < 6_000 {
+            let Excerpt { spans, entries, .. } = journal.excerpt(&query).unwrap();
+            let is_covered = |it: &Entry| spans.iter().any(|span| span.source == it.source && it.position <= span.upto);
+            covered = spans.iter().map(|span| span.upto).sum();
+            assert_eq!(entries.iter().filter(|entry| is_covered(entry)).count() as u64, covered);
+        }
+    });
+}
+
+#[test]
 fn busy_rooms_fill_the_journal_without_displacing_a_quiet_one() {
     let (journal, payload) = (journal(), Bytes::from(vec![0; 100_000]));
     broadcast(&journal, 1, "quiet", &payload);
