@@ -13,6 +13,7 @@
 //! - Cluster-wide requests have a deadline, and their responses list the nodes that did not reply.
 
 mod access;
+mod all_peers;
 pub(crate) mod backup;
 mod body;
 mod cluster;

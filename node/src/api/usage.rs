@@ -8,10 +8,9 @@ pub(crate) mod events;
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use mesh::{MemberState, wire::request::Request};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use super::all_peers;
 use crate::{
     metrics::Metrics,
     runtime::{clock, time::sleep},
@@ -50,20 +49,10 @@ pub(crate) fn reply(node: &NodeState, request: &[u8]) -> Option<Vec<u8>> {
 /// Returns the replies of the other nodes, and the names of those without one.
 async fn request_all<T: DeserializeOwned>(node: &NodeState, request: &PeerRequest) -> (Vec<T>, Vec<String>) {
     let (mut replies, mut missing) = (Vec::new(), Vec::new());
-    let Some(mesh) = &node.mesh else { return (replies, missing) };
-    let (view, said) = (mesh.view(), &serde_json::to_vec(request).unwrap_or_default());
     let timeout = if matches!(request, PeerRequest::FromClients(_)) { NAMES_TIMEOUT } else { REQUEST_TIMEOUT };
-    let (mut names, mut requests) = (Vec::new(), Vec::new());
-    for peer in view.members.iter().chain(&view.outside).filter(|member| member.node != node.node && !member.left) {
-        if peer.state == MemberState::Down {
-            missing.push(peer.name.clone());
-        } else {
-            names.push(peer.name.clone());
-            requests.push(mesh.request(peer.node, Request::Facts { kind: KIND, said }.encode(), timeout));
-        }
-    }
-    for (body, name) in join_all(requests).await.into_iter().zip(names) {
-        match body.ok().and_then(|body| serde_json::from_slice(&body).ok()) {
+    let json = serde_json::to_vec(request).unwrap_or_default();
+    for (name, body) in all_peers::request(node, KIND, &json, timeout).await {
+        match body.and_then(|body| serde_json::from_slice(&body).ok()) {
             Some(reply) => replies.push(reply),
             None => missing.push(name),
         }

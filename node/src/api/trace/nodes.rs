@@ -2,12 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
-use mesh::{MemberState, Responder, wire::request};
+use mesh::Responder;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
 use crate::{
+    api::all_peers,
     runtime::clock,
     state::NodeState,
     trace::{Entry, Search, Subscription, Trace},
@@ -59,18 +59,9 @@ async fn reply(trace: Arc<Trace>, request: Request) -> Option<Vec<u8>> {
 
 /// Returns the name of every node that has not left, with its reply if it has sent one.
 pub(super) async fn send<T: DeserializeOwned>(node: &NodeState, request: &Request) -> Vec<(String, Option<T>)> {
-    let mut peers = Vec::new();
-    if let Some(mesh) = &node.mesh {
-        let (view, json) = (mesh.view(), serde_json::to_vec(request).unwrap_or_default());
-        let body = request::Request::Facts { kind: KIND, said: &json }.encode();
-        for member in view.members.iter().chain(&view.outside).filter(|member| member.node != node.node && !member.left)
-        {
-            let (id, name, body, is_down) =
-                (member.node, member.name.clone(), body.clone(), member.state == MemberState::Down);
-            peers.push(async move { (name, if is_down { None } else { mesh.request(id, body, TIMEOUT).await.ok() }) });
-        }
-    }
-    let (own, mut replies) = tokio::join!(reply(node.trace.clone(), request.clone()), join_all(peers));
+    let json = serde_json::to_vec(request).unwrap_or_default();
+    let peers = all_peers::request(node, KIND, &json, TIMEOUT);
+    let (own, mut replies) = tokio::join!(reply(node.trace.clone(), request.clone()), peers);
     replies.push((node.settings().config.cluster.node.clone(), own.map(Into::into)));
     replies.into_iter().map(|(name, body)| (name, body.and_then(|it| serde_json::from_slice(&it).ok()))).collect()
 }

@@ -201,8 +201,7 @@ impl<G: Host> Restorer<'_, G> {
         let Some(Admitted { socket, session, offered }) = attempt.and_then(Attempt::handle_admit) else { return };
         let result = self.attempt(reserved).and_then(|attempt| self.replay(attempt));
         if let Some(key) = self.holder_of(&socket.socket, session.claim) {
-            self.gateway.clients_mut().explain(key, causes::replaced());
-            close(self.gateway, key, CloseReason::TransportClose, self.now);
+            self.close_replaced(key);
         }
         let is_free = self.gateway.clients().connection_of_socket(&socket.socket).is_none();
         match result.and_then(|replay| if is_free { Ok(replay) } else { Err(RecoveryResult::Taken) }) {
@@ -260,9 +259,13 @@ impl<G: Host> Restorer<'_, G> {
         if let Some(key) = self.holder_of(id, claim)
             && self.gateway.workers().connections.parks_after(key).is_none()
         {
-            self.gateway.clients_mut().explain(key, causes::replaced());
-            close(self.gateway, key, CloseReason::TransportClose, self.now);
+            self.close_replaced(key);
         }
+    }
+
+    fn close_replaced(&mut self, key: ConnKey) {
+        self.gateway.clients_mut().explain(key, causes::replaced());
+        close(self.gateway, key, CloseReason::TransportClose, self.now);
     }
 
     /// The connection that has a socket, or is about to get it, under a claim before `claim`.
