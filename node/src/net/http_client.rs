@@ -8,6 +8,7 @@
 //! - A request is repeated once, on a new connection, if a pooled connection breaks before the response begins.
 
 mod connect;
+mod pool;
 mod resolver;
 pub(crate) mod streaming;
 mod trust;

@@ -26,10 +26,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prometheus_client::metrics::gauge::Gauge;
 
-use self::{
-    target::Target,
-    upload::{SharedUpload, Upload},
-};
+use self::{target::Target, upload::Upload};
 pub(super) use self::{
     timeouts::{header_timeout, suit_pages},
     tunnel::Tunnel,
@@ -98,7 +95,7 @@ impl Upstream {
         headers::rewrite_request(&mut head.headers, &visitor, &settings.config, is_websocket);
         head.version = Version::HTTP_11;
         let (upload, mut upload_failure) = Upload::new(body, timeouts::upload_pause(&settings.config));
-        let sent = self.target.deliver(node, &visitor, head, SharedUpload::new(upload)).await;
+        let sent = self.target.deliver(node, &visitor, Request::from_parts(head, upload.boxed_unsync())).await;
         let (mut response, mut at_worker) =
             sent.map_err(|error| upload_failure.try_recv().map_or_else(|_| failed(&error), refused))?;
         // A stopping worker waits for its responses, but an event stream never ends, and its client reconnects.
@@ -134,7 +131,7 @@ impl Upstream {
             AdmissionError::Full
         } else if node.pressure.level() >= Level::Newcomers {
             AdmissionError::Memory
-        } else if !self.has_free_descriptor() {
+        } else if !self.target.has_idle_connection() && !self.has_free_descriptor() {
             AdmissionError::Descriptors
         } else {
             return Ok(());

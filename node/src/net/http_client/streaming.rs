@@ -3,32 +3,27 @@
 //! Invariants:
 //! - Of a request's URI only the path and the query are used, so no other host is ever contacted.
 //! - Only a request with a safe method and no body is repeated: once, if a pooled connection breaks before the response.
-//! - A connection is reused only for `POOL_LIFETIME`. A server that is closing waits for its connections to end, which
-//!   steady traffic would otherwise prevent.
 
-use std::{
-    cell::RefCell,
-    io,
-    time::{Duration, Instant},
-};
+use std::{io, net::SocketAddr, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use http::{Request, Response, Uri};
+use http::{HeaderValue, Request, Response, Uri, header};
 use http_body_util::combinators::UnsyncBoxBody;
-use hyper::body::{Body, Incoming};
-use hyper_util::{
-    client::legacy,
-    rt::{TokioExecutor, TokioTimer},
+use hyper::{
+    body::{Body, Incoming},
+    client::conn::http1,
 };
+use tokio::task::spawn_local;
+use tower_service::Service as _;
 
-use super::{Cause, HEAD_BYTES_MAX, HttpError, connect::Connector, failed, was_pooled};
+use super::{
+    Cause, HEAD_BYTES_MAX, HttpError,
+    connect::Connector,
+    pool::{Connection, Pool},
+};
 use crate::{net::url::Url, runtime::clock};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Below gunicorn's two seconds: a request with a body fails if the server closes the connection at the same moment.
-const IDLE_MAX: Duration = Duration::from_secs(1);
-const IDLE_CONNECTIONS_MAX: usize = 64;
-const POOL_LIFETIME: Duration = Duration::from_secs(2);
 /// The most headers of a response. `HEAD_BYTES_MAX` limits their size.
 const HEADERS_MAX: usize = 2_000;
 /// How long a connection may be quiet before TCP probes it. Load balancers and NAT forget one after a few minutes.
@@ -53,18 +48,40 @@ impl Origin {
         Ok(Origin { uri: url.uri().clone(), connector })
     }
 
-    pub(crate) fn uri(&self) -> &Uri {
-        &self.uri
+    pub(crate) fn destination(&self) -> Destination {
+        Destination::Origin(Rc::new(self.uri.clone()))
     }
 }
 
-type Pool = legacy::Client<Connector, Stream>;
+/// The server that gets a request.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Destination {
+    Origin(Rc<Uri>),
+    /// Without TLS.
+    Address(SocketAddr),
+}
 
-/// The connections of one runtime.
+impl Destination {
+    fn uri(&self) -> Uri {
+        match self {
+            Destination::Origin(uri) => Uri::clone(uri),
+            // The connector refuses the default, which has no host.
+            Destination::Address(address) => format!("http://{address}").parse().unwrap_or_default(),
+        }
+    }
+
+    fn host(&self) -> Option<HeaderValue> {
+        HeaderValue::from_str(self.uri().authority()?.as_str()).ok()
+    }
+}
+
+/// Why a request has no response, with the request if it may be sent again.
+pub(crate) type Unanswered = (HttpError, Option<Box<Request<Stream>>>);
+
+/// The connections of one thread, which must have a `LocalSet`.
 pub(crate) struct StreamingClient {
     connector: Connector,
-    /// The current pool, and when it was created.
-    pool: RefCell<(Pool, Instant)>,
+    pool: Rc<Pool<Destination, Stream>>,
 }
 
 impl StreamingClient {
@@ -81,40 +98,68 @@ impl StreamingClient {
     }
 
     fn over(connector: Connector) -> StreamingClient {
-        StreamingClient { pool: RefCell::new((pool(&connector, IDLE_CONNECTIONS_MAX), clock::now())), connector }
+        StreamingClient { connector, pool: Pool::new() }
+    }
+
+    pub(crate) fn has_idle_connection(&self) -> bool {
+        self.pool.has_idle(clock::now())
     }
 
     /// Sends a request and waits for the head of its response. Dropping the future closes the connection.
     ///
     /// # Errors
-    /// After [`HttpError::Unreachable`] the body has not been read, and the request may be sent again.
-    pub(crate) async fn send(&self, origin: &Uri, request: Request<Stream>) -> Result<Response<Incoming>, HttpError> {
-        let ((mut head, body), mut uri) = (request.into_parts(), origin.clone().into_parts());
-        uri.path_and_query = head.uri.path_and_query().cloned();
-        head.uri = Uri::from_parts(uri).map_err(|error| HttpError::Broken(Cause::of(&error)))?;
-        let (repeatable, begun) = ((head.method.is_safe() && body.is_end_stream()).then(|| head.clone()), clock::now());
-        let sent = self.current_pool(begun).request(Request::from_parts(head, body));
-        let response = match (sent.await, repeatable) {
-            (Err(error), Some(head)) if was_pooled(&error, begun) => {
-                pool(&self.connector, 0).request(Request::from_parts(head, Stream::default())).await
-            }
-            (response, _) => response,
-        };
-        response.map_err(|error| failed(&error))
+    /// The request is returned if the server is unreachable.
+    pub(crate) async fn send(
+        &self,
+        to: Destination,
+        mut request: Request<Stream>,
+    ) -> Result<Response<Incoming>, Unanswered> {
+        if request.uri().authority().is_some() {
+            *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+        }
+        if !request.headers().contains_key(header::HOST) {
+            request.headers_mut().extend(to.host().map(|host| (header::HOST, host)));
+        }
+        if let Some(mut connection) = self.pool.take(&to, clock::now()) {
+            let (head, body) = request.into_parts();
+            let copy = (head.method.is_safe() && body.is_end_stream()).then(|| head.clone());
+            let mut failure = match connection.sender.try_send_request(Request::from_parts(head, body)).await {
+                Ok(response) => {
+                    self.pool.put(to, connection, clock::now());
+                    return Ok(response);
+                }
+                Err(failure) => failure,
+            };
+            request = match (failure.take_message(), failure.into_error(), copy) {
+                (Some(unsent), ..) => unsent,
+                (None, error, Some(head)) if !error.is_parse() => Request::from_parts(head, Stream::default()),
+                (None, error, _) => return Err(broken(&error)),
+            };
+        }
+        Box::pin(self.send_on_new_connection(to, request)).await
     }
 
-    /// Replaces an old pool. Its connections close when their responses have ended.
-    fn current_pool(&self, now: Instant) -> Pool {
-        let mut current = self.pool.borrow_mut();
-        if now >= current.1 + POOL_LIFETIME {
-            *current = (pool(&self.connector, IDLE_CONNECTIONS_MAX), now);
-        }
-        current.0.clone()
+    async fn send_on_new_connection(
+        &self,
+        to: Destination,
+        request: Request<Stream>,
+    ) -> Result<Response<Incoming>, Unanswered> {
+        let stream = match self.connector.clone().call(to.uri()).await {
+            Ok(stream) => stream,
+            Err(error) => return Err((HttpError::Unreachable(Cause::of(&*error)), Some(Box::new(request)))),
+        };
+        let (mut http, opened) = (http1::Builder::new(), clock::now());
+        let handshake = http.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX).handshake(stream);
+        let (mut sender, driver) = handshake.await.map_err(|error| broken(&error))?;
+        // Its errors also reach the request or the body that they concern.
+        #[expect(clippy::disallowed_methods, reason = "a stop waits for the task of the request")]
+        spawn_local(driver.with_upgrades());
+        let response = sender.send_request(request).await.map_err(|error| broken(&error))?;
+        self.pool.put(to, Connection { sender, opened }, clock::now());
+        Ok(response)
     }
 }
 
-fn pool(connector: &Connector, idle_connections: usize) -> Pool {
-    let mut builder = legacy::Client::builder(TokioExecutor::new());
-    builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).pool_max_idle_per_host(idle_connections);
-    builder.http1_max_buf_size(HEAD_BYTES_MAX).http1_max_headers(HEADERS_MAX).build(connector.clone())
+fn broken(error: &hyper::Error) -> Unanswered {
+    (HttpError::Broken(Cause::of(error)), None)
 }

@@ -1,6 +1,7 @@
 //! The headers that change between a client and the upstream (RFC 9110, 7.6).
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use smallvec::SmallVec;
 
 use crate::{
     config::NodeConfig,
@@ -36,12 +37,16 @@ pub(super) fn rewrite_request(headers: &mut HeaderMap, client: &ClientInfo, conf
     headers.append(LOOP, HeaderValue::from_static(OWN_NAME));
 }
 
-/// States the request's peer and scheme to the worker that has this token.
-pub(super) fn add_peer(headers: &mut HeaderMap, client: &ClientInfo, token: PeerToken) {
-    let peer = format!(" {} {}", client.peer(), if client.is_secure() { "https" } else { "http" });
-    if let Ok(value) = HeaderValue::try_from([token.as_bytes(), peer.as_bytes()].concat()) {
-        headers.insert(forwarding_headers::PEER, value);
-    }
+/// States the request's peer and scheme to the worker that has this token, and to no other.
+pub(super) fn set_peer(headers: &mut HeaderMap, client: &ClientInfo, token: Option<PeerToken>) {
+    let value = token.and_then(|token| {
+        let scheme: &[u8] = if client.is_secure() { b"https" } else { b"http" };
+        HeaderValue::try_from([token.as_bytes(), client.peer().to_string().as_bytes(), scheme].join(&b' ')).ok()
+    });
+    match value {
+        Some(value) => headers.insert(forwarding_headers::PEER, value),
+        None => headers.remove(forwarding_headers::PEER),
+    };
 }
 
 /// Removes the headers of the previous connection, and adds those that a WebSocket handshake needs on the next.
@@ -49,9 +54,12 @@ pub(super) fn replace_hop_by_hop(headers: &mut HeaderMap, is_websocket: bool) {
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
     }
-    let listed = items(headers, header::CONNECTION).filter(|name| !name.eq_ignore_ascii_case("host"));
-    let listed: Vec<String> = listed.map(str::to_owned).collect();
-    for name in listed.iter().map(String::as_str).chain(HOP_BY_HOP) {
+    let listed: SmallVec<[&str; 2]> = items(headers, header::CONNECTION).collect();
+    let is_listed = |name: &str| name != "host" && listed.iter().any(|item| item.eq_ignore_ascii_case(name));
+    let names = headers.keys().filter(|name| HOP_BY_HOP.contains(&name.as_str()) || is_listed(name.as_str()));
+    let names: SmallVec<[HeaderName; 4]> = names.cloned().collect();
+    drop(listed);
+    for name in names {
         headers.remove(name);
     }
     if is_websocket {

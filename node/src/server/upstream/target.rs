@@ -13,23 +13,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::{Request, Response, Uri, request::Parts};
-use http_body_util::BodyExt;
+use http::{Request, Response};
 use tokio::time::sleep;
 
 use super::{
     Open,
     download::{CUT, Download},
-    headers::add_peer,
-    upload::SharedUpload,
+    headers::set_peer,
 };
 use crate::{
     config::Server,
     logging::log_limit::warn_limited,
-    net::http_client::{
-        HttpError,
-        streaming::{Origin, StreamingClient},
-    },
+    net::http_client::streaming::{Destination, Origin, Stream, StreamingClient},
     runtime::clock,
     server::remote_addr::ClientInfo,
     state::NodeState,
@@ -49,7 +44,7 @@ const OUTAGE_GAP: Duration = Duration::from_secs(6);
 pub(super) struct Target {
     client: StreamingClient,
     /// `None` if the workers serve HTTP.
-    fixed: Option<Uri>,
+    fixed: Option<Destination>,
     /// The first and the last failed attempt since the last response.
     outage: Cell<Option<(Instant, Instant)>>,
     rotation: Cell<usize>,
@@ -60,22 +55,26 @@ pub(super) type Delivered = (Response<Download>, Option<Open>);
 
 /// The server that gets a request.
 struct Choice {
-    origin: Uri,
+    to: Destination,
     link: Option<Arc<Link>>,
     token: Option<PeerToken>,
 }
 
 impl Target {
     pub(super) fn fixed(origin: &Origin) -> Target {
-        Target::new(StreamingClient::new(origin), Some(origin.uri().clone()))
+        Target::new(StreamingClient::new(origin), Some(origin.destination()))
     }
 
     pub(super) fn workers() -> Result<Target, String> {
         Ok(Target::new(StreamingClient::plain()?, None))
     }
 
-    fn new(client: StreamingClient, fixed: Option<Uri>) -> Target {
+    fn new(client: StreamingClient, fixed: Option<Destination>) -> Target {
         Target { client, fixed, outage: Cell::new(None), rotation: Cell::new(0) }
+    }
+
+    pub(super) fn has_idle_connection(&self) -> bool {
+        self.client.has_idle_connection()
     }
 
     /// Sends a request, and waits while the application is unreachable. Fails with a reason for the log.
@@ -83,21 +82,16 @@ impl Target {
         &self,
         node: &NodeState,
         visitor: &ClientInfo,
-        head: Parts,
-        body: SharedUpload,
+        mut request: Request<Stream>,
     ) -> Result<Delivered, String> {
         let (wait, mut pause) = (node.settings().config.upstream_wait, PAUSE_MIN);
         let deadline = clock::now() + wait;
         loop {
-            let mut unreachable = Vec::new();
-            let mut reason = "no worker serves HTTP (workers.serve_http)".to_owned();
-            while let Some(Choice { origin, link, token }) = self.choose(node, &unreachable) {
-                let mut request = Request::from_parts(head.clone(), body.clone().boxed_unsync());
-                if let Some(token) = token {
-                    add_peer(request.headers_mut(), visitor, token);
-                }
+            let (mut unreachable, mut reason) = (Vec::new(), None);
+            while let Some(Choice { to, link, token }) = self.choose(node, &unreachable) {
+                set_peer(request.headers_mut(), visitor, token);
                 let open = link.as_ref().map(|link| Open::count(link.page_requests()));
-                let (sending, cut) = (self.client.send(&origin, request), link.as_deref().map(Link::pages_cut));
+                let (sending, cut) = (self.client.send(to, request), link.as_deref().map(Link::pages_cut));
                 let sent = match cut {
                     Some(cut) => cut.run_until_cancelled(sending).await.ok_or(CUT)?,
                     None => sending.await,
@@ -107,8 +101,8 @@ impl Target {
                         self.outage.set(None);
                         return Ok((response.map(|body| Download::new(body, cut)), open));
                     }
-                    Err(error @ HttpError::Unreachable(_)) => reason = error.to_string(),
-                    Err(error) => return Err(error.to_string()),
+                    Err((error, Some(unsent))) => (reason, request) = (Some(error.to_string()), *unsent),
+                    Err((error, None)) => return Err(error.to_string()),
                 }
                 let Some(link) = link.filter(|_| clock::now() < deadline || wait.is_zero()) else { break };
                 unreachable.push(link.id());
@@ -116,7 +110,7 @@ impl Target {
             let now = clock::now();
             let is_late = now >= deadline.min(self.note_failure(now) + wait) && !node.reloads.is_restarting();
             if is_late || node.shutdown.last_call().is_cancelled() {
-                return Err(reason);
+                return Err(reason.unwrap_or_else(|| "no worker serves HTTP (workers.serve_http)".to_owned()));
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -133,13 +127,13 @@ impl Target {
     /// The fixed origin, or else a worker, or else a process that has no worker yet.
     fn choose(&self, node: &NodeState, unreachable: &[LinkId]) -> Option<Choice> {
         if let Some(origin) = &self.fixed {
-            return Some(Choice { origin: origin.clone(), link: None, token: None });
+            return Some(Choice { to: origin.clone(), link: None, token: None });
         }
         let (address, token, link) = match self.choose_worker(node, unreachable) {
             Some((address, link)) => (address, link.read_profile(Profile::peer_token).flatten(), Some(link)),
             None => node.application.early_pages().map(|pages| (pages.address, Some(pages.token), None))?,
         };
-        Some(Choice { origin: format!("http://{address}").parse().ok()?, link, token })
+        Some(Choice { to: Destination::Address(address), link, token })
     }
 
     /// The ready worker with the fewest open requests. Equal workers are taken in turn.

@@ -1,13 +1,10 @@
 //! The body of a request on its way to the upstream.
 //!
-//! Invariants:
-//! - Only the time spent waiting for the client counts as a pause, not the time that the application takes.
-//! - An attempt that cannot connect reads nothing, so the next one gets the whole body.
+//! Invariant: only the time spent waiting for the client counts as a pause, not the time that the application takes.
 
 use std::{
     io,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -68,36 +65,5 @@ impl Body for Upload {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-/// An upload that several attempts may offer, one after the other.
-#[derive(Clone)]
-pub(super) struct SharedUpload(Arc<Mutex<Upload>>);
-
-impl SharedUpload {
-    pub(super) fn new(upload: Upload) -> SharedUpload {
-        SharedUpload(Arc::new(Mutex::new(upload)))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Upload> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Body for SharedUpload {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        Pin::new(&mut *self.lock()).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.lock().is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.lock().size_hint()
     }
 }

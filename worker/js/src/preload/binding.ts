@@ -32,7 +32,7 @@ export function servesPlainHttp(server: Server): boolean {
 
 /** A visitor's address as a server at the requested address would report it. */
 export function asSeenAt({ host = "::" }: Address, address: string): string {
-  return host === "::" && !isIPv6(address) ? `::ffff:${address}` : address;
+  return host === "::" && !address.includes(":") ? `::ffff:${address}` : address;
 }
 
 export function isLoopback(host: string | undefined): boolean {

@@ -4,7 +4,7 @@
 
 import { timingSafeEqual } from "node:crypto";
 import http, { type IncomingMessage, ServerResponse } from "node:http";
-import { isIPv6, type Server, type Socket } from "node:net";
+import { type Server, type Socket } from "node:net";
 import { isBlocked } from "../engine/listeners.js";
 import { isReplay } from "../engine/memory_socket.js";
 import { type Address, asSeenAt } from "./binding.js";
@@ -21,11 +21,32 @@ export interface VisitorRules {
   reroute(event: string, args: unknown[], isForwarded: boolean): boolean;
 }
 
-/** The last request on each connection of a node, and its peer. */
-const latest = new WeakMap<Socket, { request: IncomingMessage; peer: string }>();
+/** The properties of a socket that describe its visitor. */
+interface Peer {
+  readonly remoteAddress: string;
+  readonly remoteFamily: string;
+  readonly encrypted: true | undefined;
+}
+
+/** The last request on each connection of a node, with its header and the peer in that. */
+interface Visit {
+  request: IncomingMessage;
+  header: string;
+  peer: Peer;
+}
+
+const visits = new WeakMap<Socket, Visit>();
 
 export function receiveVisitors(server: Server, { token, requested, reroute }: VisitorRules): void {
   const secret = Buffer.from(token);
+  /** Returns whether the request is from a node. A connection that has shown the token once is that of a node. */
+  const identify = (request: IncomingMessage, last: Visit | undefined): boolean => {
+    const header = takeHeader(request);
+    if (header === undefined || !(last ? header.startsWith(token) : hasSecret(header, secret))) return false;
+    if (last?.header === header) last.request = request;
+    else setPeer({ request, header, peer: peerIn(header, requested) }, last);
+    return true;
+  };
   /** The connections that the application's `connection` listeners get once the visitor is known. */
   const unannounced = new WeakSet<Socket>();
   intercept(server, (event, args) => {
@@ -41,44 +62,50 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
     const [request, output] = args as [IncomingMessage, unknown];
     const { socket } = request;
     // The application may emit a request again, or one of its own making.
-    if (!request.rawHeaders || !socket || isReplay(socket) || latest.get(socket)?.request === request) return false;
-    const peer = takePeer(request, secret)?.replace(/^\S+/, (address) => asSeenAt(requested, address));
-    if (peer) setPeer(request, peer);
-    if (peer && isBlocked(server, socket.remoteAddress!)) socket.destroy();
+    const last = visits.get(socket);
+    if (!request.rawHeaders || !socket || isReplay(socket) || last?.request === request) return false;
+    const isForwarded = identify(request, last);
+    if (isForwarded && isBlocked(server, socket.remoteAddress!)) socket.destroy();
     if (unannounced.delete(socket)) {
       // The listeners may decide by the address, so the node must not reuse the connection for another visitor.
-      if (peer && output instanceof ServerResponse) output.shouldKeepAlive = false;
+      if (isForwarded && output instanceof ServerResponse) output.shouldKeepAlive = false;
       for (const listener of server.rawListeners("connection"))
         if (listener !== readHttp) listener.call(server, socket);
     }
-    return (Boolean(peer) && !socket.writable) || reroute(event, args, Boolean(peer));
+    return (isForwarded && !socket.writable) || reroute(event, args, isForwarded);
   });
 }
 
-/** Removes the header, and returns its address and scheme. */
-function takePeer({ headers, rawHeaders }: IncomingMessage, secret: Buffer): string | undefined {
+function takeHeader({ headers, rawHeaders }: IncomingMessage): string | undefined {
   const value = headers[HEADER];
   if (typeof value !== "string") return undefined;
   delete headers[HEADER];
   // Node.js keeps the number of raw headers apart, so the entry must stay.
   const index = rawHeaders.lastIndexOf(value);
   if (index >= 0) rawHeaders[index] = "";
-  const token = Buffer.from(value.slice(0, secret.length));
-  return token.length === secret.length && timingSafeEqual(token, secret) ? value.slice(secret.length + 1) : undefined;
+  return value;
 }
 
-function setPeer(request: IncomingMessage, peer: string): void {
-  const { socket } = request;
-  const before = latest.get(socket);
-  latest.set(socket, { request, peer });
-  if (before?.peer === peer) return;
+function hasSecret(header: string, secret: Buffer): boolean {
+  const token = Buffer.from(header.slice(0, secret.length));
+  return token.length === secret.length && timingSafeEqual(token, secret);
+}
+
+function peerIn(header: string, requested: Address): Peer {
+  const remoteAddress = asSeenAt(requested, header.slice(header.indexOf(" ") + 1, header.lastIndexOf(" ")));
+  const remoteFamily = remoteAddress.includes(":") ? "IPv6" : "IPv4";
+  return { remoteAddress, remoteFamily, encrypted: header.endsWith(" https") || undefined };
+}
+
+function setPeer(visit: Visit, last: Visit | undefined): void {
+  const { socket } = visit.request;
+  visits.set(socket, visit);
   // The handler of the previous request may read its address after the response.
-  if (before) before.request.socket = Object.create(socket, propertiesOf(before.peer)) as Socket;
-  Object.defineProperties(socket, propertiesOf(peer));
+  if (last) last.request.socket = withPeer(socket, last.peer);
+  Object.defineProperties(socket, Object.getOwnPropertyDescriptors(visit.peer));
 }
 
-function propertiesOf(peer: string): PropertyDescriptorMap {
-  const [remoteAddress = "", scheme] = peer.split(" ");
-  const remoteFamily = isIPv6(remoteAddress) ? "IPv6" : "IPv4";
-  return Object.getOwnPropertyDescriptors({ remoteAddress, remoteFamily, encrypted: scheme === "https" || undefined });
+/** An object that inherited from the socket would give each socket a shape of its own, which slows all HTTP code. */
+function withPeer(socket: Socket, peer: Peer): Socket {
+  return new Proxy(socket, { get: (_, key): unknown => Reflect.get(Object.hasOwn(peer, key) ? peer : socket, key) });
 }
