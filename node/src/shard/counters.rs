@@ -16,6 +16,7 @@ use crate::{
     runtime::clock,
 };
 use mesh::wire::message::DecodeError;
+use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 /// The metric changes that a shard has accumulated in the current turn.
 #[derive(Debug, Default)]
@@ -80,27 +81,30 @@ impl Tally {
         self.by_name = turn.by_name;
         self.skipped = turn.skipped.saturating_sub(turn.deliveries);
         turn.deliveries = turn.deliveries.saturating_sub(turn.skipped);
-        metrics.deliveries.inc_by(turn.deliveries);
-        metrics.fanout_writes.inc_by(turn.writes);
-        metrics.bytes_sent.inc_by(turn.bytes_sent);
-        metrics.bytes_received.inc_by(turn.bytes_received);
+        // Most are zero in a short turn, and each addition takes a cache line from the other shards.
+        let add = |counter: &Counter, amount| _ = (amount != 0).then(|| counter.inc_by(amount));
+        let adjust = |gauge: &Gauge, amount| _ = (amount != 0).then(|| gauge.inc_by(amount));
+        add(&metrics.deliveries, turn.deliveries);
+        add(&metrics.fanout_writes, turn.writes);
+        add(&metrics.bytes_sent, turn.bytes_sent);
+        add(&metrics.bytes_received, turn.bytes_received);
         for (source, events) in Source::ALL.iter().zip(turn.published) {
-            metrics.events_published.of(*source).inc_by(events);
+            add(metrics.events_published.of(*source), events);
         }
         for (packet, packets) in Sent::ALL.iter().zip(turn.sent) {
-            metrics.packets_sent.of(*packet).inc_by(packets);
+            add(metrics.packets_sent.of(*packet), packets);
         }
-        metrics.packets_sent.of(Sent::Event).inc_by(turn.deliveries);
-        metrics.packets_received.of(PacketType::Event).inc_by(turn.events);
-        metrics.history_appends.inc_by(turn.appends);
-        metrics.history_reads.inc_by(turn.reads);
-        metrics.room_memberships.inc_by(turn.memberships);
-        metrics.sockets.inc_by(turn.sockets);
-        metrics.lagging_members.inc_by(turn.lagging);
-        metrics.rooms.inc_by(turn.rooms);
-        metrics.interest_rooms.inc_by(turn.interest);
-        metrics.dropped.of(DropReason::Unreached).inc_by(turn.unreached);
-        metrics.dropped.of(DropReason::Volatile).inc_by(turn.missed);
+        add(metrics.packets_sent.of(Sent::Event), turn.deliveries);
+        add(metrics.packets_received.of(PacketType::Event), turn.events);
+        add(&metrics.history_appends, turn.appends);
+        add(&metrics.history_reads, turn.reads);
+        adjust(&metrics.room_memberships, turn.memberships);
+        adjust(&metrics.sockets, turn.sockets);
+        adjust(&metrics.lagging_members, turn.lagging);
+        adjust(&metrics.rooms, turn.rooms);
+        adjust(&metrics.interest_rooms, turn.interest);
+        add(metrics.dropped.of(DropReason::Unreached), turn.unreached);
+        add(metrics.dropped.of(DropReason::Volatile), turn.missed);
         for (path, oldest_event_ms) in Path::ALL.iter().zip(turn.oldest_event_ms) {
             if let Some(oldest_event_ms) = oldest_event_ms {
                 // Another node's clock may be ahead of ours.

@@ -5,6 +5,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::{Buf, BytesMut};
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     runtime::Handle,
@@ -83,18 +84,23 @@ impl Transport {
         let (mut input, mut output) = tokio::io::split(&mut self.stream);
         let ((edits, edit_queue), (queries, query_queue)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let mut dispatcher = Dispatcher::new(context, link.clone(), edits, queries);
+        let write = async {
+            let end = broken(&self.writer.run(link, &mut output, &context.metrics).await);
+            // The last frames of a worker that has just ended may still be unread.
+            sleep(FAREWELL_TIMEOUT).await;
+            end
+        };
+        // In this set they are polled only when they are due, and not at every read.
+        let others = FuturesUnordered::from_iter([
+            link.ended().map(|(reason, message)| (reason, message.to_owned())).boxed(),
+            ping(link).boxed(),
+            write.boxed(),
+            edits::run(context, link, edit_queue).boxed(),
+            queries::run(context, link, query_queue).boxed(),
+        ]);
         let (reason, message) = tokio::select! {
             biased;
-            (reason, message) = link.ended() => (reason, message.to_owned()),
-            end = ping(link) => end,
-            end = async {
-                let end = broken(&self.writer.run(link, &mut output, &context.metrics).await);
-                // The last frames of a worker that has just ended may still be unread.
-                sleep(FAREWELL_TIMEOUT).await;
-                end
-            } => end,
-            end = edits::run(context, link, edit_queue) => end,
-            end = queries::run(context, link, query_queue) => end,
+            (Some(end), _) = others.into_future() => end,
             end = self.reader.run(context, link, &mut input, &mut dispatcher) => end,
         };
         link.end(reason, message);

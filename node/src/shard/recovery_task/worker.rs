@@ -10,7 +10,11 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use futures_util::{StreamExt as _, future::try_join_all};
-use mesh::{NodeId, room::RoomKey, slot::{History, Want}};
+use mesh::{
+    NodeId,
+    room::RoomKey,
+    slot::{History, Want},
+};
 
 use super::records::{Claim, RETRY, Result, Target};
 use crate::{
@@ -155,7 +159,8 @@ impl<'a> Worker<'a> {
         let reaches_join = |it: &History| it.frames.first().is_some_and(|oldest| oldest.time_ms < joined_us / 1_000);
         let limits = self.shard.context().settings().policy.history(room.namespace(), room.room());
         let has_all = history.complete && history.frames.len() < limits.size.min(MISSED_MAX as usize);
-        if reaches_join(&history) || (has_all && clock::wall_us() < joined_us.saturating_add(clock::micros(limits.ttl))) {
+        if reaches_join(&history) || (has_all && clock::wall_us() < joined_us.saturating_add(clock::micros(limits.ttl)))
+        {
             return Ok(());
         }
         // A room retains more for recoveries than it shows as its history.

@@ -66,7 +66,7 @@ impl Tcp {
 
     /// Wraps a TLS connection whose handshake is complete.
     pub(crate) fn tls(socket: TcpStream, connection: ServerConnection) -> Tcp {
-        let tls = Tls { connection, encrypted: 0 };
+        let tls = Tls { connection, encrypted: 0, has_emptied_socket: false };
         Tcp { socket: Socket::Kernel(socket), tls: Some(Box::new(RefCell::new(tls))) }
     }
 
@@ -114,7 +114,8 @@ impl Tcp {
     /// buffer is.
     pub(crate) fn has_tls_input(&self) -> bool {
         let in_kernel = || rustix::io::ioctl_fionread(self.socket.kernel()).is_ok_and(|bytes| bytes > 0);
-        self.tls.as_ref().is_some_and(|tls| !tls.borrow().connection.wants_read() || in_kernel())
+        let has_input = |tls: &Tls| !tls.connection.wants_read() || (!tls.has_emptied_socket && in_kernel());
+        self.tls.as_ref().is_some_and(|tls| has_input(&tls.borrow()))
     }
 
     /// Has `registry` report the socket under the waker's token whenever it becomes readable or writable. Input that
@@ -141,6 +142,8 @@ struct Tls {
     connection: ServerConnection,
     /// The number of bytes at the start of the next write that are already encrypted and buffered.
     encrypted: usize,
+    /// The last read from the socket did not fill its buffer.
+    has_emptied_socket: bool,
 }
 
 impl Tls {
@@ -167,7 +170,7 @@ impl Tls {
     /// Writes buffered ciphertext to the socket. Returns whether all of it was written.
     fn flush_ciphertext(&mut self, socket: &Socket) -> io::Result<bool> {
         while self.connection.wants_write() {
-            match self.connection.write_tls(&mut SocketIo(socket)) {
+            match self.connection.write_tls(&mut Output(socket)) {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),
@@ -184,7 +187,7 @@ impl Tls {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
-            self.connection.read_tls(&mut SocketIo(socket))?;
+            self.connection.read_tls(&mut Input { socket, is_emptied: &mut self.has_emptied_socket })?;
             let state = self.connection.process_new_packets();
             // Flush what TLS itself sends, such as an alert. If the socket is full, it is sent before the next write.
             let pushed = self.flush_ciphertext(socket);
@@ -200,22 +203,31 @@ impl Tls {
     }
 }
 
-/// Adapts a socket to the `Read` and `Write` traits that rustls requires.
-struct SocketIo<'a>(&'a Socket);
+/// A socket as rustls reads it.
+struct Input<'a> {
+    socket: &'a Socket,
+    is_emptied: &'a mut bool,
+}
 
-impl Read for SocketIo<'_> {
+impl Read for Input<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer)
+        self.socket.read(buffer).inspect(|read| *self.is_emptied = *read < buffer.len())
     }
 }
 
-impl Write for SocketIo<'_> {
+/// A socket as rustls writes it.
+struct Output<'a>(&'a Socket);
+
+impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes)
     }
 
     fn write_vectored(&mut self, bytes: &[IoSlice<'_>]) -> io::Result<usize> {
-        SockRef::from(self.0.kernel()).send_vectored(bytes)
+        match bytes {
+            [record] => self.0.write(record),
+            records => SockRef::from(self.0.kernel()).send_vectored(records),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {

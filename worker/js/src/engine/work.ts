@@ -75,6 +75,7 @@ export class Work {
   /** Counts a piece of work. The caller must pass the result to `end` at most once. */
   begin(kind: WorkKind): Group {
     const now = performance.now();
+    if (this.#groups.length === 0) return (this.#groups = [{ kind, since: now, unfinished: 1 }])[0]!;
     let group = this.#groups.find((it) => it.kind === kind && now - it.since < GROUP_MS);
     if (!group) {
       const kept = this.#groups.filter((it) => now - it.since < AGE_MS_MAX);
@@ -86,9 +87,9 @@ export class Work {
 
   end(group: Group | undefined): void {
     if (!group || --group.unfinished > 0) return;
-    const others = this.#groups.filter((it) => it !== group);
-    this.#groups = others.length > 0 ? others : NO_GROUPS;
-    for (const wake of this.#waiters ?? []) wake();
+    const isOnly = this.#groups.length === 1 && this.#groups[0] === group;
+    this.#groups = isOnly ? NO_GROUPS : this.#groups.filter((it) => it !== group);
+    if (this.#waiters) for (const wake of this.#waiters) wake();
   }
 
   /** Emits an event, and counts the listeners that return a promise. */
