@@ -3,7 +3,8 @@
 //! `acceptor` accepts a connection and completes TLS (`tls`), and `connection` reads its requests through `raw_url`.
 //! `site` serves the health check and the `assets`, and `upstream` forwards unknown paths to the application.
 //!
-//! `delegation` selects the requests for `engine_io`. `own_port` is a second listener under `starling run`.
+//! `delegation` selects the requests for `engine_io`. `own_port` is a second listener under `starling run`, and
+//! `packing` chooses the shard of a connection there.
 //!
 //! Invariants:
 //! - Every response of the node's own carries the CORS headers that apply to the request's origin.
@@ -22,6 +23,7 @@ mod forwarding_headers;
 mod handover;
 mod home;
 mod own_port;
+mod packing;
 mod raw_url;
 mod refusals;
 mod remote_addr;
@@ -42,6 +44,7 @@ use crate::{metrics::RejectReason, net::http_client::streaming::Origin, shard::S
 
 pub(crate) use acceptor::accept;
 pub(crate) use cors::grants::Grants;
+pub(crate) use packing::Packing;
 
 /// The `Retry-After` value for a refused client, in seconds.
 const RETRY_AFTER: &str = "5";
@@ -53,6 +56,8 @@ pub(crate) struct ClientPort {
     /// `server.upstream`, if it is configured.
     pub(crate) upstream: Option<Origin>,
     pub(crate) grants: Grants,
+    /// For this port, and for the application's own.
+    pub(crate) packing: [Packing; 2],
 }
 
 /// Refuses a request whose headers break the protocol. The connection closes, since the rest of it cannot be trusted.

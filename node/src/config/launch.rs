@@ -33,6 +33,12 @@ impl NodeConfig {
         self.origins.get(path).map(is_default) == Some(false)
     }
 
+    /// Whether the first shard has the application's link, and the shards get their clients one after another.
+    pub(crate) fn packs_shards(&self) -> bool {
+        let has_one_process = self.launch.as_ref().is_some_and(|launch| launch.processes == 1);
+        has_one_process && self.cluster.seeds.is_empty() && !self.is_set_by_operator("server.shards")
+    }
+
     /// Whether a caller may be the proxy that stood before the application already. The node does not trust its
     /// forwarding headers, but leaves them to the application.
     pub(crate) fn is_presumed_proxy(&self, caller: IpAddr) -> bool {

@@ -9,7 +9,7 @@
 use std::{
     cell::{Cell, LazyCell},
     io,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     os::fd::AsRawFd,
     pin::pin,
     rc::Rc,
@@ -84,6 +84,15 @@ impl Acceptor {
         self.port.tls.as_ref().filter(|_| !self.is_own)
     }
 
+    /// Returns the connection unless another shard has taken it. One that uses the reserve must not wait for that.
+    fn place(&self, shard: &Shard, tcp: TcpStream, peer: SocketAddr) -> io::Result<Option<TcpStream>> {
+        let is_served = self.reserve.verdict(tcp.as_raw_fd().unsigned_abs().into()) == Verdict::Serve;
+        if is_served && shard.context().shutdown.is_accepting() {
+            return self.port.packing[usize::from(self.is_own)].place(shard.number(), tcp, peer);
+        }
+        Ok(Some(tcp))
+    }
+
     fn warn_exhausted(&self, why: &str, now: Instant) {
         if self.last_warning.get().is_none_or(|last| now.saturating_duration_since(last) >= WARN_INTERVAL) {
             self.last_warning.set(Some(now));
@@ -109,9 +118,12 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
             () = &mut closed => return shard.context().application.set_own_port(None),
             accepted = listener.accept() => (accepted, &for_clients),
             accepted = own.accept() => (accepted, &*for_own),
+            passed = port.packing[0].accept(shard.number()) => (passed, &for_clients),
+            passed = port.packing[1].accept(shard.number()) => (passed, &*for_own),
         };
-        match accepted {
-            Ok((tcp, peer)) => {
+        match accepted.and_then(|(tcp, peer)| Ok((acceptor.place(&shard, tcp, peer)?, peer))) {
+            Ok((None, _)) => {}
+            Ok((Some(tcp), peer)) => {
                 set_socket_options(&tcp, user_timeout(shard.context()));
                 if acceptor.upstream.is_some() {
                     suit_pages(&tcp, user_timeout(shard.context()));

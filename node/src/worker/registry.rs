@@ -55,11 +55,11 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// The registry of a node that accepts workers.
-    pub(crate) fn new(shards: usize) -> Registry {
+    /// The registry of a node that accepts workers. The first `link_shards` of its shards read the links.
+    pub(crate) fn new(shards: usize, link_shards: usize) -> Registry {
         Registry {
             room_index: Arc::new(RoomIndex::new(shards)),
-            placement: Placement::new(shards),
+            placement: Placement::new(link_shards),
             ..Registry::default()
         }
     }

@@ -26,7 +26,7 @@ use crate::{
         pressure::Pressure,
     },
     server::{
-        ClientPort, Grants,
+        ClientPort, Grants, Packing,
         assets::{Assets, Options},
         tls::Tls,
     },
@@ -105,7 +105,8 @@ pub(super) fn assemble(
     let behind = backend::start(config, opened.generation, &metrics, health.clone());
     let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
-    let workers = if config.workers.enabled { Registry::new(shards) } else { Registry::default() };
+    let link_shards = if config.packs_shards() { 1 } else { shards };
+    let workers = if config.workers.enabled { Registry::new(shards, link_shards) } else { Registry::default() };
     settings.policy.retain_for_workers(workers.journal().shared_retention());
     let live = SharedSettings::new(ArcSwap::from_pointee(settings));
     let Layers { handler, headers, api_keys, visits } =
@@ -154,6 +155,7 @@ fn client_port(config: &NodeConfig) -> anyhow::Result<ClientPort> {
     let upstream = config.upstream.as_ref().map(Origin::new).transpose();
     Ok(ClientPort {
         grants: Grants::default(),
+        packing: [if config.packs_shards() { config.server.shards } else { 0 }; 2].map(Packing::new),
         assets,
         tls: tls.map_err(|error| anyhow::anyhow!("server.tls: {error}"))?,
         upstream: upstream.map_err(|error| anyhow::anyhow!("server.upstream: {error}"))?,
