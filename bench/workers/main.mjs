@@ -4,10 +4,13 @@
 
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { io } from "socket.io-client";
+import { starling } from "../../tests/support/cluster.mjs";
 import { pause, until } from "../../tests/support/wait.mjs";
 import { indexBy } from "../../tests/chaos/workers/check/record.mjs";
 import { now } from "../../tests/chaos/workers/clock.mjs";
 import { ROOMS, Servers, WAIT_MS, sum } from "./servers.mjs";
+import { PACKAGE } from "./setup.mjs";
+import { Site } from "./site.mjs";
 
 const PROCESSES = 3;
 /** The shards of each node. A node that is pinned to one core has one by default. */
@@ -67,8 +70,8 @@ async function costOfConnects(count) {
   await servers.commandAll("heap");
   if (server !== "streams") await pause(RELEASE_MS);
   const [applications, others] = ["applications", "others"].map((side) => (servers.usage()[side].bytes - before[side].bytes) / count);
-  const cpuMs = sum(["applications", "others"].map((side) => connected[side].ms - before[side].ms)) / count;
-  return { bytes: applications + others, applications, others, cpuMs };
+  const added = (measure) => sum(["applications", "others"].map((side) => connected[side][measure] - before[side][measure])) / count;
+  return { bytes: applications + others, applications, others, bytesAtOnce: added("bytes"), cpuMs: added("ms") };
 }
 
 /** The first clients also pay for fixed costs. Fewer follow, so that 10,000 fit a limit of 20,000 open files. */
@@ -134,12 +137,29 @@ async function presence(count) {
 async function identities(count) {
   process.env._RJEM_MALLOC_CONF = "tcache:false";
   await gather(count);
+  const first = await costOfIdentities(count);
+  await connectUpTo(1.8 * count);
+  return { ...first, next: await costOfIdentities(0.8 * count) };
+}
+
+async function costOfIdentities(count) {
   const heaps = async () => ({ nodes: await servers.heap(), workers: sum(await servers.commandAll("heap")) });
   await pause(SETTLE_MS);
   const before = await heaps();
   await identify(count);
   const after = await heaps();
   return { nodes: (after.nodes - before.nodes) / count, workers: (after.workers - before.workers) / count };
+}
+
+/** The CPU time for the loads of an ordinary site. A stock server runs behind nginx. */
+async function site(count) {
+  const [running, costs] = [new Site(PACKAGE), {}];
+  await (server === "worker" ? running.startStarling(starling()) : running.startNginx());
+  await running.connect(count);
+  const loads = { page: () => running.pages(3), request: () => running.requests(30 * count), delivery: () => running.messages(10 * count) };
+  for (const [name, load] of Object.entries(loads)) costs[name] = await load().then(() => running.cost(load));
+  await running.stop();
+  return costs;
 }
 
 function spread(values) {
@@ -231,7 +251,7 @@ async function reconnects(count) {
   return { ...results, away: spread(clients.map(({ longestAway }) => longestAway)), newSessions: sum(clients.map(({ newSessions }) => newSessions)) };
 }
 
-const results = await { memory, deploy, reconnects, presence, identities, connects, bystanders }[kind](Number(size));
+const results = await { memory, deploy, reconnects, presence, identities, connects, bystanders, site }[kind](Number(size));
 // The CPU time of a process that ends after this one would count as background load.
 await servers.kill();
 process.stdout.write(`${JSON.stringify(results)}\n`, () => process.exit(0));

@@ -9,7 +9,7 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 
-const PACKAGE = join(process.env.BENCH_WORKERS ?? fileURLToPath(new URL("../../worker", import.meta.url)), "js/");
+export const PACKAGE = join(process.env.BENCH_WORKERS ?? fileURLToPath(new URL("../../worker", import.meta.url)), "js/");
 const require = createRequire(PACKAGE);
 
 /** Whether the package has this option of `useStarling`. It would ignore an option that it lacks. */

@@ -1,5 +1,5 @@
 // `cargo xtask trial expired-rooms`: publishes one message to each of many rooms on three nodes, and waits until the nodes
-// have given back the memory. Owners and replicas remember each publish for up to 21 minutes, to recognize a resend.
+// have given back the memory. Owners and replicas remember each publish for up to half an hour, to recognize a resend.
 
 import assert from "node:assert/strict";
 import { parseArgs } from "node:util";
@@ -13,7 +13,7 @@ const SETTINGS = { STARLING_STORE__HISTORY__TTL: "10s" };
 const BATCH = 1000;
 /** Enough to open every slot, whose state a node keeps. */
 const FIRST_ROOMS = 50_000;
-const MINUTES_MAX = 25;
+const MINUTES_MAX = 35;
 const GROWTH_MAX = 1.25;
 
 /** @typedef {import("../support/cluster.mjs").Node} Node */

@@ -104,7 +104,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         for scenario in &scenarios {
             let mut peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
             if let Some(folder) = earlier_build {
-                peers = before::with_earlier(scenario, peers, folder);
+                peers = before::with_earlier(peers, folder);
             }
             let one_by_one = matches!(scenario.sharing, Sharing::Alone | Sharing::Cluster);
             for group in peers.chunks(if one_by_one { 1 } else { peers.len().max(1) }) {

@@ -3,8 +3,7 @@
 //! Invariant: the earlier build's results are printed, and never written to a page.
 
 use super::peers::Peer;
-use super::script::SCRIPT;
-use super::suite::{Measurement, Scenario};
+use super::suite::Measurement;
 use crate::install;
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
@@ -27,16 +26,11 @@ pub(super) fn prepare(folder: &Path, peers: &[&Peer]) -> Result<&'static Path> {
     Ok(Box::leak(folder.into()))
 }
 
-/// The peers of a scenario, with the build in `folder` after each one that is Starling. The scenarios for presence are
-/// left out, because no release has it.
-pub(super) fn with_earlier(
-    scenario: &Scenario,
-    peers: Vec<&'static Peer>,
-    folder: &'static Path,
-) -> Vec<&'static Peer> {
-    let needs_presence = matches!(scenario.load, [SCRIPT, "presence" | "identities", ..]);
+/// The peers of a scenario, with the build in `folder` after each one that is Starling.
+pub(super) fn with_earlier(peers: Vec<&'static Peer>, folder: &'static Path) -> Vec<&'static Peer> {
     let earlier = |peer: &Peer| -> Option<&'static Peer> {
-        (peer.program.is_node() && !needs_presence)
+        peer.program
+            .is_node()
             .then(|| &*Box::leak(Box::new(Peer { name: name(peer).leak(), earlier_build: Some(folder), ..*peer })))
     };
     peers.into_iter().flat_map(|peer| [Some(peer), earlier(peer)]).flatten().collect()
@@ -54,7 +48,7 @@ pub(super) fn is_earlier(measurement: &Measurement) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::workers::SUITE;
+    use crate::bench::{suite::Scenario, workers::SUITE};
 
     fn peers(scenario: &Scenario) -> Vec<&'static Peer> {
         SUITE.peers.iter().filter(|peer| scenario.is_for(peer)).collect()
@@ -63,7 +57,7 @@ mod tests {
     #[test]
     fn only_starling_has_an_earlier_build_and_that_has_its_own_worker_packages() {
         let scenario = SUITE.scenarios.iter().find(|scenario| scenario.name == "Recovery deploy").unwrap();
-        let all = with_earlier(scenario, peers(scenario), Path::new("old"));
+        let all = with_earlier(peers(scenario), Path::new("old"));
         let earlier = all.iter().map(|peer| is_earlier(&Measurement::of(scenario, peer, &().into())));
         assert_eq!(earlier.collect::<Vec<_>>(), [false, false, true]);
         assert_eq!(all[2].worker_packages(), Path::new("old/worker"));

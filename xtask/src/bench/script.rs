@@ -1,10 +1,10 @@
 //! Measures the scenarios that need stock clients. A Node.js script starts their servers and prints the results as JSON.
 //!
-//! Invariant: as in the other scenarios, the servers share core 0 and the clients run on core 1.
+//! Invariant: as in the other scenarios, the servers share core 0 and the clients run on core 1, unless they share all.
 
 use super::background::BackgroundLoad;
 use super::peers::{Level, Peer, Program, WORKER_PACKAGES, on_core};
-use super::suite::{Measurement, SMOKE_DIVISOR, Scenario};
+use super::suite::{Measurement, SMOKE_DIVISOR, Scenario, Sharing};
 use crate::{install, run};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -25,13 +25,15 @@ pub(super) fn measure(scenario: &Scenario, peer: &Peer, binaries: &Path, smoke: 
     let [script, kind, clients] = *scenario.load else { bail!("{} needs a kind and a size", scenario.name) };
     let clients = clients.parse::<u32>()? / if smoke { SMOKE_DIVISOR } else { 1 };
     install::npm()?;
-    if !peer.program.is_node() {
+    if kind == "site" {
+        install::programs(&[("nginx", "nginx"), ("wrk", "wrk"), ("openssl", "openssl")])?;
+    } else if !peer.program.is_node() {
         install::redis()?;
     }
     let server = SERVERS.iter().find(|(program, _)| *program == peer.program).map(|(_, server)| *server);
     let server = server.with_context(|| format!("{} does not run the application of {}", peer.name, scenario.name))?;
     let background = BackgroundLoad::now()?;
-    let mut node = on_core(Some("1"), "node");
+    let mut node = on_core((scenario.sharing != Sharing::Cluster).then_some("1"), "node");
     node.args([script, kind, server, &clients.to_string()]).env(WORKER_PACKAGES, peer.worker_packages());
     node.env("STARLING_BIN", peer.earlier_build.unwrap_or(binaries).join("starling"));
     let results: Value = serde_json::from_str(&run::output(&mut node)?).context("cannot read the script's results")?;

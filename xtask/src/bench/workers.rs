@@ -9,6 +9,8 @@ use super::wire::Wire;
 
 const STOCK: &str = "stock";
 const WORKER: &str = "node and worker";
+const NGINX: &str = "nginx and stock";
+const RUN: &str = "starling run";
 const REDIS: &str = "stock with Redis";
 const STREAMS: &str = "stock with Redis Streams and recovery";
 const RECOVER: &str = "with recover";
@@ -22,50 +24,14 @@ const REQUEST_RATE: Metric = Metric { heading: "requests/s", pointer: "/message/
 const REQUEST_CPU: Metric = Metric { heading: "CPU µs per request", pointer: "/message/cpu_us" };
 const ACK_P50: Metric = Metric { heading: "p50 ms", pointer: "/step/latency/publish/p50_ms" };
 const ACK_P99: Metric = Metric { heading: "p99 ms", pointer: "/step/latency/publish/p99_ms" };
+const FIRST_RATE: Metric = Metric { heading: "in the first 3 s", pointer: "/first/deliveries_per_second" };
 const SATURATED: &[Metric] = &[RATE, CPU, CORES, LOST, REORDERED];
 
 pub(super) static SUITE: Suite = Suite {
     title: "Worker benchmarks",
-    summary: "What a Socket.IO application gains and loses behind a node. Broadcasts to large rooms are much cheaper, \
-            because the node does the fan-out. In small rooms with recovery, Node.js workers are no faster than \
-            stock servers. A single request is slower, because it takes an extra hop; under load the link batches \
-            requests and acks. Memory falls only a little, because the worker still holds socket.io's objects for \
-            each client. With resume a deploy disconnects no client, but pauses some for up to about half a second \
-            on a busy core.",
+    summary: include_str!("workers_summary.txt").trim_ascii_end(),
     charts: &["Broadcast", "Ack latency"],
-    method: "[One Socket.IO application](../bench/workers/server.mjs) runs as a stock server and as a \
-            [worker](how-to/workers.md) behind one node. The stock server gets core 0, node and worker share that \
-            core, and the load generator runs on core 1, with WebSocket clients over loopback. CPU time and resident \
-            memory are the sum of node and worker. Payloads have 128 B, and no room has history. `link B per \
-            broadcast` is what the node received from the worker (`starling_worker_bytes_total`) divided by the \
-            broadcasts, so it includes a share of the clients' handshakes and joins.\n\n\
-            `Resume memory` and `Resume deploy` use [another application](../bench/workers/application.mjs) \
-            and stock clients with their default reconnection delays. In the deploy, each of three processes stops \
-            when its replacement is ready: a stock server with `io.close()`, a worker with `starling.close()`. All of \
-            them share core 0 with Redis or the node. Each client sends a request every 10 s, and each process \
-            broadcasts five times a second to a hundredth of the clients. `lost` counts the requests and deliveries \
-            that never arrived. `pause` is a client's longest time between two acks; it is sampled on a hundredth of \
-            the clients, which send a request 50 ms after each ack, and includes those 50 ms. `handover` covers all \
-            clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.\n\n\
-            `Recovery deploy` is the same deploy with three nodes, and without the requests for `pause`. Each client \
-            has received an event before it starts, because a stock server recovers no other client. `away` is a \
-            client's longest time from its `disconnect` to its next `connect`. It includes the client's first \
-            reconnection delay of 0.5 to 1.5 s. A client discards what it emits between the close frame and its \
-            `disconnect` event. `of those, written` counts the other lost requests. A round has no values if \
-            clients are still away two minutes after a replacement.\n\n\
-            `Recovery cost`, `Broadcast to one user` and `Presence` use that application too, with all servers on core \
-            0. The memory is resident memory after a garbage collection, and for nodes 12 s later. The first 10,000 \
-            connections include fixed costs: V8 compiles code and grows its young generation, and the nodes open their \
-            slots. The next 8,000 show the cost of one more connection. In `Broadcast to one user`, each of four nodes \
-            has 300 users, and the first has all recipients. The result is a node's CPU time during 3 s of \
-            broadcasts, less its idle cost. In `Presence`, the stock servers get their users from `fetchSockets()`. \
-            Each socket has a different user, and each time is the median of the calls in 3 s.\n\n\
-            `Single threads`, `Recovery rate` and the Python scenarios run three nodes with three workers, or three \
-            stock servers with Redis. They share all cores with the load generator. The first two follow 3 s of warm-up. \
-            `Single threads` divides the CPU time of a thread by that of the nodes alone. [The Python \
-            application](../bench/workers/server.py) runs on aiohttp, and has no recovery as a stock \
-            server.\n\n\
-            [The notation](benchmarks.md#method) is that of the other benchmarks.",
+    method: include_str!("workers_method.txt").trim_ascii_end(),
     file: "docs/benchmarks-workers.md",
     options: " --workers",
     scenarios: SCENARIOS,
@@ -73,6 +39,8 @@ pub(super) static SUITE: Suite = Suite {
         Peer::new(STOCK, Program::Application { recover: false }, &[]),
         Peer::new(WORKER, Program::Worker(Level::Default), &[]),
         Peer { options: &["--shards", "4"], ..Peer::new(FOUR_SHARDS, Program::Worker(Level::Default), &[]) },
+        Peer::new(NGINX, Program::Application { recover: false }, &[]),
+        Peer::new(RUN, Program::Worker(Level::Default), &[]),
         Peer::new(REDIS, Program::Application { recover: false }, &[]),
         Peer::new(STREAMS, Program::Application { recover: true }, &[]),
         Peer::new(RECOVER, Program::Worker(Level::Recover), &[]),
@@ -80,7 +48,14 @@ pub(super) static SUITE: Suite = Suite {
         Peer::new(PYTHON, Program::Python, &[]),
         Peer::new(PYTHON_WORKERS, Program::PythonWorker, &[]),
     ],
-    ratios: &[(WORKER, STOCK), (WORKER, REDIS), (RESUME, REDIS), (RECOVER, STREAMS), (PYTHON_WORKERS, PYTHON)],
+    ratios: &[
+        (WORKER, STOCK),
+        (RUN, NGINX),
+        (WORKER, REDIS),
+        (RESUME, REDIS),
+        (RECOVER, STREAMS),
+        (PYTHON_WORKERS, PYTHON),
+    ],
 };
 
 /// The load of that many members, rooms and publishers, each of which keeps `outstanding` messages in flight. The
@@ -168,6 +143,22 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[REQUEST_RATE, REQUEST_CPU, CORES, ACK_P50],
     },
     Scenario {
+        name: "Site",
+        shows: "the CPU time of proxy and application for pages, requests and small rooms over TLS",
+        peers: &[NGINX, RUN],
+        sharing: Sharing::Cluster,
+        wire: Wire::Tls,
+        load: &[SCRIPT, "site", "200"],
+        metrics: &[
+            Metric { heading: "µs per page", pointer: "/page/total" },
+            Metric { heading: "of that, proxy", pointer: "/page/proxy" },
+            Metric { heading: "µs per request", pointer: "/request/total" },
+            Metric { heading: "of that, proxy", pointer: "/request/proxy" },
+            Metric { heading: "µs per delivery", pointer: "/delivery/total" },
+            Metric { heading: "of that, proxy", pointer: "/delivery/proxy" },
+        ],
+    },
+    Scenario {
         name: "Idle",
         shows: "10,000 idle members of 1,000 rooms",
         peers: &[STOCK, WORKER],
@@ -242,6 +233,7 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "memory per connection, B", pointer: "/bytes" },
             Metric { heading: "in the application, B", pointer: "/applications" },
             Metric { heading: "in the nodes or Redis, B", pointer: "/others" },
+            Metric { heading: "at once, B", pointer: "/bytesAtOnce" },
             Metric { heading: "CPU ms per connect", pointer: "/cpuMs" },
             Metric { heading: "next 8,000: memory, B", pointer: "/next/bytes" },
             Metric { heading: "next 8,000: CPU ms", pointer: "/next/cpuMs" },
@@ -253,8 +245,17 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[STREAMS, RECOVER],
         sharing: Sharing::Cluster,
         wire: Wire::Plain,
-        load: &saturated(["10000,10000", "1000", "64"], "1", "3s"),
-        metrics: SATURATED,
+        load: &saturated(["10000,10000,10000", "1000", "64"], "1", "3s"),
+        metrics: &[RATE, FIRST_RATE, CPU, CORES, LOST, REORDERED],
+    },
+    Scenario {
+        name: "Recovery bursts",
+        shows: "the same with four messages in flight in each of those rooms",
+        peers: &[STREAMS, RECOVER],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: &saturated(["10000,10000,10000", "1000", "64"], "4", "3s"),
+        metrics: &[RATE, FIRST_RATE, CPU, CORES, LOST, REORDERED],
     },
     Scenario {
         name: "Recovery deploy",
@@ -353,6 +354,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[
             Metric { heading: "nodes, B", pointer: "/nodes" },
             Metric { heading: "workers, B", pointer: "/workers" },
+            Metric { heading: "next 8,000: nodes, B", pointer: "/next/nodes" },
         ],
     },
 ];
