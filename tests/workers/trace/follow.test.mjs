@@ -49,6 +49,21 @@ describe("the trace of a worker's clients", () => {
     });
   }
 
+  test("shows the events that a polling client has not fetched as dropped", async (t) => {
+    const worker = await harness.startWorker(nodes);
+    const [client, socket] = await harness.connectTo(worker, nodes[0], { transports: ["polling"] });
+    const { shows } = await follow(t, nodes[1], "--socket", socket.id);
+    const { transport } = client.io.engine;
+    transport.doPoll = () => {};
+    socket.emit("fetched");
+    await shows({ kind: "written", event: "fetched" });
+    socket.emit("direct", Buffer.alloc(3));
+    worker.io.emit("broadcast");
+    await worker.io.fetchSockets();
+    transport.doWrite("1", () => {});
+    for (const event of ["direct", "broadcast"]) await shows({ kind: "dropped", event });
+  });
+
   test("a tap shows each kind of broadcast once, also in a room without members", async () => {
     const { io } = await harness.startWorker(nodes);
     const tap = async (room) => {

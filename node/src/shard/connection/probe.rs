@@ -35,6 +35,7 @@ const NAME_BYTES: usize = 256;
 const UNWRITTEN_BYTES: usize = 1 << 20;
 /// An empty final block, which completes a compressed message as a DEFLATE stream.
 const LAST_BLOCK: [u8; 5] = [1, 0, 0, 0xff, 0xff];
+const ENDED: &str = ": the connection ended first";
 
 pub(crate) struct Probe {
     connection: ConnectionId,
@@ -102,6 +103,11 @@ impl Probe {
                 self.decode(message).inspect(|entry| self.show(kind, entry, why));
             }
         }
+    }
+
+    /// Shows the messages that were waiting for a poll when the connection ended.
+    pub(crate) fn show_unfetched(&self, messages: impl Iterator<Item = Message>) {
+        messages.filter_map(|message| self.decode(message)).for_each(|entry| self.show(Kind::Dropped, &entry, ENDED));
     }
 
     fn decode(&self, message: Message) -> Option<Entry> {
@@ -185,7 +191,7 @@ impl Probe {
         let Unwritten { packets, written, is_cut, .. } = &mut *self.unwritten.borrow_mut();
         *is_cut = true;
         for (_, entry) in packets.split_off(packets.partition_point(|(end, _)| *end <= *written + rest as u64)) {
-            self.show(Kind::Dropped, &entry, ": the connection ended first");
+            self.show(Kind::Dropped, &entry, ENDED);
         }
     }
 }

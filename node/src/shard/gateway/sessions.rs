@@ -233,9 +233,15 @@ impl Gateway {
                     lifecycle::close_websocket(connection, code, &self.env, &mut self.rooms, &mut self.tally, now);
                     wrote = true;
                 }
-                // Input that arrived before the client left is still processed.
-                Output::Closed(reason) if lifecycle::keeps_input(reason) && connection.limiter.linger(reason, now) => {}
-                Output::Closed(reason) => return self.end_input(key, reason, now),
+                Output::Closed(reason) => {
+                    // Input that arrived before the client left is still processed.
+                    let lingers = lifecycle::keeps_input(reason) && connection.limiter.linger(reason, now);
+                    let unfetched = connection.session.take_unfetched();
+                    self.clients.traced().probe(key).inspect(|probe| probe.show_unfetched(unfetched));
+                    if !lingers {
+                        return self.end_input(key, reason, now);
+                    }
+                }
             }
         }
         // Only now, because the packets that the session had buffered precede those that its rooms still hold.

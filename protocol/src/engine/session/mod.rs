@@ -22,7 +22,7 @@ use bytestring::ByteString;
 use self::{
     graceful::GracefulClose,
     heartbeat::Heartbeat,
-    polling::Polling,
+    polling::{Buffer, Polling},
     upgrade::{Candidate, Step},
 };
 pub use self::{
@@ -46,7 +46,8 @@ enum Phase {
     Graceful(Box<GracefulClose>),
     /// The server closed the session. The remaining packets wait for a poll until this deadline.
     Closing(CloseReason, Box<Instant>),
-    Closed,
+    /// The session has ended, with the packets that no poll has fetched.
+    Closed(Option<Box<Buffer>>),
 }
 
 /// One Engine.IO session.
@@ -136,7 +137,7 @@ impl Session {
         match self.phase {
             Phase::Open | Phase::Graceful(_) => {}
             Phase::Closing(..) => return Ok(()),
-            Phase::Closed => return Err(Refusal::UNKNOWN_SID),
+            Phase::Closed(_) => return Err(Refusal::UNKNOWN_SID),
         }
         let limits = Limits { bytes: self.config.max_payload, packets: self.config.packets_per_payload };
         let packets = self.revision.decode_body(body, limits).map_err(|_| {
@@ -158,7 +159,7 @@ impl Session {
     pub fn handle_websocket_opened(&mut self, now: Instant) -> Result<(), UpgradeRefused> {
         match self.phase {
             Phase::Open => {}
-            Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed => return Err(UpgradeRefused::Closed),
+            Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed(_) => return Err(UpgradeRefused::Closed),
         }
         if self.has_websocket() {
             return Err(UpgradeRefused::Occupied);
@@ -178,7 +179,7 @@ impl Session {
                 self.handle_candidate_packet(&message, now);
                 return self.send_close_unless_upgrading(now);
             }
-            (Phase::Closing(..), Transport::WebSocket) | (Phase::Closed, _) => return,
+            (Phase::Closing(..), Transport::WebSocket) | (Phase::Closed(_), _) => return,
         }
         let Ok(packet) = self.revision.decode_frame(message) else { return self.finish(CloseReason::ParseError) };
         // An error has already closed the session, and there is no request to respond to.
@@ -203,7 +204,7 @@ impl Session {
             }
             Phase::Graceful(_) => {}
             Phase::Closing(reason, deadline) if **deadline <= now => return self.finish(*reason),
-            Phase::Closing(..) | Phase::Closed => return,
+            Phase::Closing(..) | Phase::Closed(_) => return,
         }
         if self.candidate.as_ref().is_some_and(|candidate| candidate.is_late(now)) {
             self.drop_candidate();
@@ -222,7 +223,7 @@ impl Session {
             Phase::Open => self.heartbeat.poll_timeout(),
             Phase::Graceful(close) => close.deadline(self.polling.post_open),
             Phase::Closing(_, deadline) => return Some(**deadline),
-            Phase::Closed => return None,
+            Phase::Closed(_) => return None,
         };
         Some(self.candidate.as_ref().map_or(own, |it| own.min(it.poll_timeout(self.polling.has_idle_poll()))))
     }
@@ -259,13 +260,13 @@ impl Session {
             }
             (Phase::Open, Transport::Polling | Transport::WebSocket) => self.finish(reason),
             (Phase::Graceful(_), _) => self.end_graceful_close(reason.lets_client_poll(), now),
-            (Phase::Closing(..) | Phase::Closed, Transport::Polling | Transport::WebSocket) => {}
+            (Phase::Closing(..) | Phase::Closed(_), Transport::Polling | Transport::WebSocket) => {}
         }
     }
 
     /// Whether the session has ended. False while a closing session waits for its last poll.
     pub fn is_closed(&self) -> bool {
-        matches!(self.phase, Phase::Closed)
+        matches!(self.phase, Phase::Closed(_))
     }
 
     /// The close reason, from when the session ends until `poll_output` returns `Output::Closed`.
@@ -283,7 +284,7 @@ impl Session {
                 Phase::Graceful(close) if self.polling.is_empty() && !close.is_upgrading() => {
                     close.note_close_packet_fetched();
                 }
-                Phase::Open | Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed => {}
+                Phase::Open | Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed(_) => {}
             }
             return Some(Output::PollAnswer(body));
         }
@@ -369,7 +370,7 @@ impl Session {
         match &self.phase {
             Phase::Open => {}
             Phase::Graceful(close) if close.is_upgrading() => {}
-            Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed => return,
+            Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed(_) => return,
         }
         if self.is_buffered_beyond(BUFFERED_BYTES_MAX) {
             self.finish(CloseReason::SlowConsumer);
@@ -385,13 +386,13 @@ impl Session {
     /// Checks that the session can accept a polling request.
     fn admit_request(&self) -> Result<(), Refusal> {
         match (&self.phase, self.transport) {
-            (Phase::Closed, Transport::Polling | Transport::WebSocket) => Err(Refusal::UNKNOWN_SID),
+            (Phase::Closed(_), Transport::Polling | Transport::WebSocket) => Err(Refusal::UNKNOWN_SID),
             (Phase::Open | Phase::Graceful(_) | Phase::Closing(..), Transport::WebSocket) => Err(Refusal::BAD_REQUEST),
             (Phase::Open | Phase::Graceful(_) | Phase::Closing(..), Transport::Polling) => Ok(()),
         }
     }
 
-    /// Ends the session immediately: completes the pending poll, closes the WebSocket and drops the buffer.
+    /// Ends the session immediately: completes the pending poll, and closes the WebSocket.
     fn finish(&mut self, reason: CloseReason) {
         self.release_poll(if reason == CloseReason::ClientClose { &Packet::Noop } else { &Packet::Close });
         if self.has_websocket() {
@@ -406,11 +407,10 @@ impl Session {
             Phase::Open => reason,
             Phase::Graceful(close) => close.reason(),
             Phase::Closing(first, _) => *first,
-            Phase::Closed => return,
+            Phase::Closed(_) => return,
         };
-        self.phase = Phase::Closed;
+        self.phase = Phase::Closed(std::mem::take(&mut self.polling).into_buffer());
         self.candidate = None;
-        self.polling = Polling::default();
         self.outputs.push_back(Output::Closed(reason));
     }
 }

@@ -9,8 +9,8 @@ use std::{collections::VecDeque, time::Instant};
 
 use bytestring::ByteString;
 
-use super::{CloseReason, Output, Session};
-use crate::engine::{Packet, Revision, burst_allowance};
+use super::{CloseReason, Output, Phase, Session};
+use crate::engine::{Message, Packet, Revision, burst_allowance};
 
 /// The default maximum number of packets per poll response, because python-engineio rejects more than 16. The remaining
 /// packets go in the next response.
@@ -51,6 +51,13 @@ impl Session {
         }
     }
 
+    /// Takes the messages that were waiting for a poll when the session ended. Otherwise they are freed with the session.
+    pub fn take_unfetched(&mut self) -> impl Iterator<Item = Message> + use<> {
+        let buffer = if let Phase::Closed(buffer) = &mut self.phase { buffer.take() } else { None };
+        let packets = buffer.into_iter().flat_map(|buffer| buffer.packets);
+        packets.filter_map(|packet| if let Packet::Message(message) = packet { Some(message) } else { None })
+    }
+
     /// Completes the pending poll, if any, with `packet` instead of the buffered packets.
     pub(super) fn release_poll(&mut self, packet: &Packet) {
         if std::mem::take(&mut self.polling.get_open) {
@@ -75,7 +82,7 @@ pub(super) struct Polling {
 }
 
 #[derive(Default)]
-struct Buffer {
+pub(super) struct Buffer {
     packets: VecDeque<Packet>,
     bytes: usize,
     /// The encoded length of the largest packet since the buffer was last empty.
@@ -121,6 +128,10 @@ impl Polling {
             revision.encode_body(buffer.packets.iter().take(count).map(|packet| as_sent(packet, self.omits_close)));
         buffer.bytes -= buffer.packets.drain(..count).map(|packet| packet.encoded_len()).sum::<usize>();
         Some(body)
+    }
+
+    pub(super) fn into_buffer(self) -> Option<Box<Buffer>> {
+        self.buffer
     }
 
     /// Takes all buffered packets, oldest first.

@@ -174,7 +174,17 @@ fn a_client_that_never_polls_is_closed_when_its_buffer_overflows() {
     assert!(!rig.session.is_closed(), "a burst of large messages has an allowance");
     (0..6).for_each(|_| rig.session.send(text(&chunk)));
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::SlowConsumer)]);
-    assert_eq!(rig.session.buffered_bytes(), 0, "the buffer is freed");
+    assert_eq!(rig.session.buffered_bytes(), 0, "nothing waits for a poll");
+}
+
+#[test]
+fn the_messages_that_no_poll_has_fetched_can_be_taken_once_the_session_has_ended() {
+    let mut rig = Rig::polling();
+    ["a", "b"].into_iter().for_each(|message| rig.session.send(text(message)));
+    assert_eq!(rig.session.take_unfetched().count(), 0);
+    assert_eq!(rig.post("1"), Ok(()));
+    assert_eq!(Vec::from_iter(rig.session.take_unfetched()), [text("a"), text("b")]);
+    assert_eq!(rig.session.take_unfetched().count(), 0);
 }
 
 #[test]
