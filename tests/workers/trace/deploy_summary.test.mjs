@@ -19,6 +19,16 @@ test("restart counts the clients, their refusals and the failed requests, and th
   assert.match((await app.command(["trace", ...app.admin, "--socket", id])).output, /close +by the application: a deploy/);
 });
 
+test("the summary waits for a client that a slow middleware has not admitted yet", async (t) => {
+  const app = await Application.create(t);
+  app.write("server.js", server());
+  await app.start(["--", "node", "server.js"]).serving();
+  const client = app.client({ transports: ["websocket"] });
+  await app.until(() => client.connected);
+  app.write("server.js", server("io.use((_, next) => setTimeout(next, 4000));"));
+  assert.match(await app.deploy("restart"), /clients: 1 before, 1 after/);
+});
+
 for (const [flag, figure] of [["--recover", "recovered"], ["--resume", "resumed"]]) {
   test(`reload counts the clients that are ${figure}`, async (t) => {
     const app = await Application.create(t);
