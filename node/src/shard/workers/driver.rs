@@ -237,7 +237,7 @@ impl<'a, G: Host> Driver<'a, G> {
             self.review_order();
         }
         let Workers { sessions, order, .. } = self.gateway.workers_mut();
-        sessions.wake_caught_up(order);
+        sessions.wake_caught_up(|received, attempt| order.applied(received, |room| attempt.watches(room)));
         let has_old_nodes = self.gateway.env().context.old_peers.any();
         if self.gateway.workers_mut().stickiness.note_old_nodes(has_old_nodes) {
             Mover::new(self.gateway, self.now).reroute();

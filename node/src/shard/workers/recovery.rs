@@ -33,7 +33,6 @@ pub(super) use self::{
     tracked::{RoomState, Tracked},
 };
 use self::{connects::Connects, progress::Received};
-use super::order::Order;
 use crate::{
     formats::{conn_key::ConnKey, positions::Positions},
     metrics::RecoveryResult,
@@ -106,22 +105,18 @@ impl Sessions {
         self.waiters.push(waiter);
     }
 
-    /// Continues the attempts for which this shard has applied the workers' operations.
-    pub(super) fn wake_caught_up(&mut self, order: &Order) {
+    /// Continues the attempts for which this shard has applied the workers' operations. `applied` returns how far it has
+    /// applied those on an attempt's rooms, given how far it has received them.
+    pub(super) fn wake_caught_up(&mut self, applied: impl Fn(&Positions, &Attempt) -> Positions) {
         for waiter in std::mem::take(&mut self.waiters) {
             self.received.refresh();
             let Some(attempt) = self.attempts.get(&waiter.socket) else { continue };
-            if self.received.has_reached(&self.applied(attempt, order), &waiter.positions) {
+            if self.received.has_reached(&applied(&self.received.all(), attempt), &waiter.positions) {
                 _ = waiter.done.send(());
             } else {
                 self.waiters.push(waiter);
             }
         }
-    }
-
-    /// The positions up to which this shard has applied the operations on an attempt's rooms.
-    pub(super) fn applied(&self, attempt: &Attempt, order: &Order) -> Positions {
-        order.applied(&self.received.all(), |room| attempt.watches(room))
     }
 
     pub(super) fn handle_failure(&mut self, socket: &SocketRef, why: RecoveryResult) -> Failure {

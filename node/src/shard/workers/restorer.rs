@@ -189,7 +189,8 @@ impl<'a, G: Host> Restorer<'a, G> {
     fn replay(&self, attempt: &Attempt) -> Result<Replay> {
         let (Workers { order, sessions, .. }, context) = (self.gateway.workers(), &self.gateway.env().context);
         let first_live = |room: &RoomKey| order.sequencer().oldest_offset(room);
-        attempt.replay(context.workers.journal(), &sessions.applied(attempt, order), first_live)
+        let applied = order.applied(&sessions.received.all(), |room| attempt.watches(room));
+        attempt.replay(context.workers.journal(), &applied, first_live)
     }
 }
 
