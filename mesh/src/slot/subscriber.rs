@@ -5,7 +5,9 @@
 //! - Frames that arrive before the owner's reply to the subscription are not delivered, because the reply starts the
 //!   stream.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::time::Instant;
+
+use litemap::LiteMap;
 
 use super::{
     api::Answer,
@@ -38,8 +40,8 @@ pub(crate) use stream::Subscribed;
 pub(crate) struct Subscriber {
     slot: u16,
     owner: Option<NodeId>,
-    /// Boxed, because a tree node has space for eleven values, and most slots have one or two.
-    rooms: BTreeMap<RoomKey, Box<Subscription>>,
+    /// A sorted vector, because a tree node has space for eleven rooms, and most slots have one or two.
+    rooms: LiteMap<RoomKey, Box<Subscription>>,
     retry_at: Option<Instant>,
     /// The owner did not receive or accept a message. All pending requests are resent at the next retry, and no publish
     /// is sent before then.
@@ -54,7 +56,7 @@ impl Subscriber {
         Subscriber {
             slot,
             owner,
-            rooms: BTreeMap::new(),
+            rooms: LiteMap::with_capacity(1),
             retry_at: None,
             resend_all: false,
             leases: Leases::default(),
@@ -92,7 +94,7 @@ impl Subscriber {
         std::mem::replace(&mut self.owner, owner) != owner
     }
 
-    pub(crate) fn rooms(&self) -> &BTreeMap<RoomKey, Box<Subscription>> {
+    pub(crate) fn rooms(&self) -> &LiteMap<RoomKey, Box<Subscription>> {
         &self.rooms
     }
 
@@ -205,7 +207,7 @@ impl Subscriber {
     }
 
     fn break_streams(&mut self) {
-        for room in self.rooms.values_mut() {
+        for (_, room) in &mut self.rooms {
             room.stream = Stream::Subscribing { requested_at: None, contiguous: false };
         }
     }
@@ -251,7 +253,7 @@ impl Subscriber {
     /// Removes the publishes and joins that have timed out, and returns their replies.
     fn expire_requests(&mut self, now: Instant) -> Vec<(RequestId, Answer)> {
         let mut answers = self.pending.expire(now);
-        for room in self.rooms.values_mut() {
+        for (_, room) in &mut self.rooms {
             let (over, waiting): (Vec<PendingJoin>, Vec<PendingJoin>) =
                 std::mem::take(&mut room.joins).into_iter().partition(|join| join.deadline <= now);
             room.joins = waiting;
@@ -262,13 +264,14 @@ impl Subscriber {
 
     /// Removes and returns the subscriptions that have had no local member for `Limits::linger`.
     fn end_lingers(&mut self, now: Instant) -> Vec<RoomKey> {
-        let over = self.rooms.iter().filter(|(_, room)| {
+        let mut rooms = std::mem::take(&mut self.rooms).into_tuple_vec();
+        let over = rooms.extract_if(.., |(_, room)| {
             room.shards.is_empty() && room.joins.is_empty() && room.linger_until.is_some_and(|until| until <= now)
         });
-        let over: Vec<RoomKey> = over.map(|(key, _)| key.clone()).collect();
-        for room in &over {
-            self.rooms.remove(room);
-        }
+        let over = over.map(|(key, _)| key).collect();
+        // A burst must not leave its capacity behind in each of thousands of slots.
+        rooms.shrink_to(2 * rooms.len());
+        self.rooms = LiteMap::from_sorted_store_unchecked(rooms);
         over
     }
 

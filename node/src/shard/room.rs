@@ -23,9 +23,10 @@ use std::{
 
 use bytes::Bytes;
 use mesh::room::RoomKey;
-use protocol::socketio::{Parser, TranscodeError, transcode};
+use protocol::socketio::TranscodeError;
 use slab::Slab;
 use smallvec::SmallVec;
+use thin_vec::ThinVec;
 
 use self::{head::Head, listeners::ListenerTx};
 use crate::{
@@ -52,17 +53,15 @@ pub(crate) struct UserSummary {
     pub(crate) hashes: Vec<u64>,
 }
 
-/// The members and streams of one room on this shard.
+/// The members and streams of one room on this shard. It is small, because each user and each session has a room.
 #[derive(Debug)]
 pub(crate) struct Room {
     pub(crate) key: RoomKey,
     /// The number of pending joins. The shard does not unsubscribe from the room while there are any.
     pub(crate) joining: usize,
     pub(crate) head: Head,
-    /// The stream for the default encoding, which most clients use.
-    plain: Stream,
-    /// The streams for other encodings. Each is kept while it has members, or a lagging client still reads its log.
-    others: Vec<(Encoding, Stream)>,
+    /// Each stream is kept while it has members, or a lagging client still reads its log.
+    streams: ThinVec<(Encoding, Stream)>,
     /// The recoverable members, if there are any.
     recoverable: Option<Box<RecoverableMembers>>,
     /// When the presence notices that are held back must be delivered.
@@ -70,7 +69,7 @@ pub(crate) struct Room {
     /// Present from a count of the room until its members or their users change.
     users: Option<Box<UserSummary>>,
     /// Listeners, which receive the room's frames without being members.
-    pub(crate) listeners: Vec<ListenerTx>,
+    pub(crate) listeners: ThinVec<ListenerTx>,
 }
 
 impl Room {
@@ -79,12 +78,11 @@ impl Room {
             key,
             joining: 0,
             head: Head::default(),
-            plain: Stream::default(),
-            others: Vec::new(),
+            streams: ThinVec::new(),
             recoverable: None,
             notices_due: None,
             users: None,
-            listeners: Vec::new(),
+            listeners: ThinVec::new(),
         }
     }
 
@@ -115,11 +113,11 @@ impl Room {
     }
 
     fn streams(&self) -> impl Iterator<Item = &Stream> {
-        std::iter::once(&self.plain).chain(self.others.iter().map(|(_, stream)| stream))
+        self.streams.iter().map(|(_, stream)| stream)
     }
 
     pub(crate) fn encodings(&self) -> SmallVec<[Encoding; 4]> {
-        std::iter::once(Encoding::default()).chain(self.others.iter().map(|(encoding, _)| *encoding)).collect()
+        self.streams.iter().map(|(encoding, _)| *encoding).collect()
     }
 
     /// Whether the room has neither members nor listeners.
@@ -132,9 +130,8 @@ impl Room {
     }
 
     pub(crate) fn encoding_of(&self, member: &ConnKey) -> Option<Encoding> {
-        let other = self.others.iter().find(|(_, stream)| stream.contains(member)).map(|(encoding, _)| *encoding);
-        let recoverable = || self.recoverable.as_ref()?.encoding_of(member);
-        other.or_else(recoverable).or_else(|| self.plain.contains(member).then(Encoding::default))
+        let of_stream = self.streams.iter().find(|(_, stream)| stream.contains(member)).map(|(encoding, _)| *encoding);
+        of_stream.or_else(|| self.recoverable.as_ref()?.encoding_of(member))
     }
 
     /// Adds a member with this encoding, and returns whether it is new. A member that once requested positions or
@@ -147,7 +144,8 @@ impl Room {
             self.remove(&member);
         }
         if self.stream(encoding).is_none() {
-            self.others.push((encoding, Stream::default()));
+            self.streams.reserve_exact(1);
+            self.streams.push((encoding, Stream::default()));
         }
         self.stream_mut(encoding).is_some_and(|stream| stream.insert(member)) && before.is_none()
     }
@@ -176,35 +174,28 @@ impl Room {
     /// Removes a connection, and returns whether it was a member.
     pub(crate) fn remove(&mut self, member: &ConnKey) -> bool {
         self.forget_user_summary();
-        let mut streams = std::iter::once(&mut self.plain).chain(self.others.iter_mut().map(|(_, stream)| stream));
-        let was = streams.any(|stream| stream.remove(member));
+        let was = self.streams.iter_mut().any(|(_, stream)| stream.remove(member));
         let recoverable = self.recoverable.as_mut().is_some_and(|recoverable| recoverable.remove(member));
         self.end_unused_streams();
         was || recoverable
     }
 
-    /// The stream for this encoding. Only the stream for the default encoding exists while it is unused.
+    /// The stream for this encoding, if it is in use.
     pub(crate) fn stream(&self, encoding: Encoding) -> Option<&Stream> {
-        if encoding == Encoding::default() {
-            return Some(&self.plain);
-        }
-        self.others.iter().find(|(other, _)| *other == encoding).map(|(_, stream)| stream)
+        self.streams.iter().find(|(other, _)| *other == encoding).map(|(_, stream)| stream)
     }
 
     fn stream_mut(&mut self, encoding: Encoding) -> Option<&mut Stream> {
-        if encoding == Encoding::default() {
-            return Some(&mut self.plain);
-        }
-        self.others.iter_mut().find(|(other, _)| *other == encoding).map(|(_, stream)| stream)
+        self.streams.iter_mut().find(|(other, _)| *other == encoding).map(|(_, stream)| stream)
     }
 
     fn end_unused_streams(&mut self) {
-        self.others.retain(|(_, stream)| !stream.is_unused());
+        self.streams.retain(|(_, stream)| !stream.is_unused());
         self.recoverable.take_if(|recoverable| recoverable.keys().len() == 0);
     }
 
     fn is_unused(&self) -> bool {
-        self.joining == 0 && self.is_empty() && self.plain.cursors == 0 && self.others.is_empty()
+        self.joining == 0 && self.is_empty() && self.streams.is_empty()
     }
 }
 
@@ -284,7 +275,7 @@ impl Rooms {
     /// requested it.
     ///
     /// # Errors
-    /// The payload is malformed and cannot be transcoded for another parser. JSON members still get it.
+    /// The payload is malformed and cannot be transcoded for another parser. Members with the other parsers still get it.
     pub(crate) fn append(
         &mut self,
         id: RoomId,
@@ -301,14 +292,8 @@ impl Rooms {
                 self.dirty_recoverable.push(id);
             }
         }
-        if room.plain.append(payload, delivery) {
-            self.behind.push_back(StreamId { room: id, encoding: Encoding::default() });
-        }
-        let mut positioned: Option<Bytes> = None;
-        for (encoding, stream) in &mut room.others {
-            if stream.members().next().is_none() {
-                continue;
-            }
+        let (mut positioned, mut result) = (None::<Bytes>, Ok(()));
+        for (encoding, stream) in room.streams.iter_mut().filter(|(_, stream)| stream.members().len() > 0) {
             // A notice such as `room:gap` is neither ordered nor volatile, and has no position.
             let json = if encoding.positions && (delivery.at.is_some() || delivery.volatile) {
                 // Concatenated, so that the event directly follows its notice and both are skipped together.
@@ -316,16 +301,13 @@ impl Rooms {
             } else {
                 payload
             };
-            let bytes = match encoding.parser {
-                Parser::Json => json.clone(),
-                Parser::MsgPack | Parser::Old => transcode(json, encoding.parser)?,
-            };
-            let compressed = encoding.window.and_then(|window| self.deflater.compress_frames(&bytes, window, 0));
-            if stream.append(compressed.as_deref().unwrap_or(&bytes), delivery) {
-                self.behind.push_back(StreamId { room: id, encoding: *encoding });
-            }
+            result = result.and(encoding.with_encoded(json, &self.deflater, |bytes| {
+                if stream.append(bytes, delivery) {
+                    self.behind.push_back(StreamId { room: id, encoding: *encoding });
+                }
+            }));
         }
-        Ok(())
+        result
     }
 
     /// Takes the list of rooms with undelivered messages for recoverable members. The caller must call

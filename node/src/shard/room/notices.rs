@@ -9,7 +9,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::socketio::{Parser, TranscodeError, transcode};
+use protocol::socketio::TranscodeError;
 
 use super::{QueuedMessage, RoomId, Rooms, StreamId};
 
@@ -31,16 +31,9 @@ impl Rooms {
             recipients += recoverable.keys().len();
             recoverable.push(QueuedMessage { payload: payload.clone(), is_presence: true, ..QueuedMessage::default() });
         }
-        for (encoding, stream) in room.others.iter_mut().filter(|(encoding, _)| encoding.presence) {
+        for (encoding, stream) in room.streams.iter_mut().filter(|(encoding, _)| encoding.presence) {
             recipients += stream.members().len();
-            let bytes = match encoding.parser {
-                Parser::Json => Ok(payload.clone()),
-                Parser::MsgPack | Parser::Old => transcode(payload, encoding.parser),
-            };
-            result = result.and(bytes.map(|bytes| {
-                let compressed = encoding.window.and_then(|window| self.deflater.compress_frames(&bytes, window, 0));
-                stream.append_notice(compressed.as_deref().unwrap_or(&bytes));
-            }));
+            result = result.and(encoding.with_encoded(payload, &self.deflater, |bytes| stream.append_notice(bytes)));
         }
         if recipients <= UNDELAYED_MEMBERS {
             self.mark_due(id);
@@ -73,7 +66,7 @@ impl Rooms {
         if room.recoverable.as_mut().is_some_and(|recoverable| recoverable.mark_due()) {
             self.dirty_recoverable.push(id);
         }
-        for (encoding, stream) in &mut room.others {
+        for (encoding, stream) in &mut room.streams {
             if stream.mark_due() {
                 self.behind.push_back(StreamId { room: id, encoding: *encoding });
             }

@@ -10,14 +10,22 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use bytestring::ByteString;
 use indexmap::{IndexMap, map::Entry};
 use mesh::slot::{Position, Want};
-use protocol::{engine::burst_allowance, socketio::Parser};
+use protocol::{
+    engine::burst_allowance,
+    socketio::{Parser, TranscodeError, transcode},
+};
 use serde::{Deserialize, Serialize};
+use thin_vec::ThinVec;
 
 use super::RoomId;
-use crate::{formats::conn_key::ConnKey, shard::transport::deflate::Window};
+use crate::{
+    formats::conn_key::ConnKey,
+    shard::transport::deflate::{Deflater, Window},
+};
 
 /// The capacity that an empty log retains.
 const BYTES_KEPT: usize = 16 * 1024;
@@ -78,6 +86,22 @@ impl Encoding {
             window: self.window.or(earlier.window),
             ..self
         }
+    }
+
+    /// Passes frames of the default parser to `take`, transcoded and compressed as this encoding requires.
+    pub(super) fn with_encoded(
+        self,
+        json: &Bytes,
+        deflater: &Deflater,
+        take: impl FnOnce(&[u8]),
+    ) -> Result<(), TranscodeError> {
+        let bytes = match self.parser {
+            Parser::Json => json,
+            Parser::MsgPack | Parser::Old => &transcode(json, self.parser)?,
+        };
+        let compressed = self.window.and_then(|window| deflater.compress_frames(bytes, window, 0));
+        take(compressed.as_deref().unwrap_or(bytes));
+        Ok(())
     }
 }
 
@@ -160,12 +184,12 @@ pub(crate) struct Stream {
     /// The position after the newest presence notice.
     notices_end: u64,
     log: Log,
-    skips: Vec<Skip>,
+    skips: ThinVec<Skip>,
     /// The byte ranges of the volatile frames in the log.
-    volatile: Vec<Range<u64>>,
+    volatile: ThinVec<Range<u64>>,
     /// The number of frames appended since the last call to `lend`, for the delivery metric.
     frames: u64,
-    pub(super) cursors: usize,
+    cursors: usize,
     /// The largest message since the log was last empty.
     largest: usize,
     /// Whether the stream is in the queue of streams to serve.
@@ -191,6 +215,8 @@ impl Stream {
 
     /// Adds a member, and returns whether it is new.
     pub(super) fn insert(&mut self, member: ConnKey) -> bool {
+        // The room of a user seldom has a second member.
+        self.members.reserve_exact(usize::from(self.members.is_empty()));
         let Entry::Vacant(place) = self.members.entry(member) else { return false };
         place.insert(self.log.end());
         true
@@ -201,11 +227,8 @@ impl Stream {
         self.members.swap_remove(member).is_some()
     }
 
-    /// Appends a frame if there are members. Returns whether the caller must queue the stream to be served.
+    /// Appends a frame. Returns whether the caller must queue the stream to be served.
     pub(super) fn append(&mut self, payload: &[u8], delivery: DeliveryOptions<'_>) -> bool {
-        if self.members.is_empty() {
-            return false;
-        }
         self.push(payload, delivery);
         self.mark_due()
     }

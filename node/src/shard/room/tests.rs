@@ -2,7 +2,7 @@
 //!
 //! Members are only keys here; nothing is written to a connection.
 
-use protocol::socketio::{Args, Packet};
+use protocol::socketio::{Args, Packet, Parser};
 
 use bytestring::ByteString;
 use mesh::slot::Position;
@@ -187,7 +187,7 @@ fn every_parser_in_use_has_its_own_stream() {
     for (packet, except) in packets.iter().zip([vec![], vec!["me".into()]]) {
         append(&mut rooms, id, &frames(std::slice::from_ref(packet), Parser::Json), &except);
     }
-    assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), Some(msgpack(id))));
+    assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(msgpack(id)), Some(json(id))));
     for stream in [json(id), msgpack(id)] {
         let (bytes, deliveries) = pending(&mut rooms, stream).unwrap();
         let members = if stream == json(id) { 1 } else { 2 };
@@ -221,6 +221,18 @@ fn a_malformed_payload_is_skipped_only_for_msgpack() {
     append(&mut rooms, id, &frames(&[event(r#"["e"]"#)], Parser::Json), &[]);
     assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), Some(msgpack(id))));
     assert_eq!(pending(&mut rooms, msgpack(id)).unwrap().0, frames(&[event(r#"["e"]"#)], Parser::MsgPack));
+}
+
+#[test]
+fn a_malformed_payload_reaches_json_members_that_joined_after_a_msgpack_member() {
+    let (mut rooms, id) = room(1024, &[Parser::MsgPack, Parser::Json]);
+    rooms.append(id, &Bytes::from_static(b"\x81\x024?"), DeliveryOptions::default(), position_notice).unwrap_err();
+    assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), None));
+}
+
+#[test]
+fn a_room_without_a_stream_is_small() {
+    assert!(size_of::<Room>() <= 128, "{} bytes", size_of::<Room>());
 }
 
 #[test]
