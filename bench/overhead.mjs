@@ -1,4 +1,5 @@
-// `cargo xtask trial overhead`: what this build costs beyond an earlier one, as a node with one Node.js worker.
+// `cargo xtask trial overhead`: what this build costs beyond a baseline, as a node with one Node.js worker. The baseline
+// is an earlier build, or this one with the switch of `unobserved.patch`. Without either, the result shows the noise.
 //
 // Both run at once, and get the same work in alternating slices of a few milliseconds. A change in the machine's speed
 // therefore affects both, which resolves differences that separate runs cannot.
@@ -37,9 +38,9 @@ async function connect({ url }) {
   return client;
 }
 
-/** @type {(folder?: string) => Promise<Side>} */
-async function start(folder) {
-  const cluster = await startCluster(1, ["--shards", "1"], SETTINGS, folder ? resolve(folder, "starling") : starling());
+/** @type {(folder?: string, variables?: Record<string, string>) => Promise<Side>} */
+async function start(folder, variables) {
+  const cluster = await startCluster(1, ["--shards", "1"], { ...SETTINGS, ...variables }, folder ? resolve(folder, "starling") : starling());
   const [[node], script] = [cluster.nodes, fileURLToPath(new URL("workers/server.mjs", import.meta.url))];
   const env = { ...process.env, BENCH_WORKERS: folder && resolve(folder, "worker") };
   const worker = spawn(process.execPath, [script, "--listen", "127.0.0.1:0", "--starling", node.admin], { env, stdio: "inherit" });
@@ -82,7 +83,7 @@ async function heapPerClient({ node }) {
 /** @type {Record<string, number[]>} */
 const ratios = {};
 for (let round = 1; round <= Number(rounds); round++) {
-  const sides = await Promise.all([start(), start(before)]);
+  const sides = await Promise.all([start(), start(before, { UNOBSERVED: "1" })]);
   for (const [name, [slices, work]] of Object.entries(LOADS)) {
     await compare(sides, slices / 2, work);
     (ratios[name] ??= []).push(await compare(sides, slices, work));
@@ -90,7 +91,7 @@ for (let round = 1; round <= Number(rounds); round++) {
   if (round === Number(rounds)) {
     await fillRecord(sides);
     const [now, earlier] = (await Promise.all(sides.map(heapPerClient))).map(Math.round);
-    console.log(`the node's heap per idle client: ${now} B, and ${earlier} B before`);
+    console.log(`the node's heap per idle client: ${now} B, and ${earlier} B in the baseline`);
   }
   await Promise.all(sides.map((side) => side.stop()));
 }

@@ -202,6 +202,11 @@ mod tests {
     }
 
     #[test]
+    fn the_patch_of_the_overhead_trial_applies() {
+        apply(&run::root(), &run::root().join("bench/unobserved.patch"), &["--dry-run"]).unwrap();
+    }
+
+    #[test]
     fn every_patch_applies_and_names_an_existing_test() {
         let mut problems = Vec::new();
         for (folder, package) in FOLDERS {

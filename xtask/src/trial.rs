@@ -62,7 +62,7 @@ pub(crate) enum Trial {
     ExpiredRooms(scripts::ExpiredRooms),
     /// Measure the rate and the latency of publishes with and without a sync before the acknowledgement.
     SyncCost,
-    /// Measure small differences in CPU time and memory between this build and an earlier one, with a Node.js worker.
+    /// Measure small differences in CPU time and memory between this build and a baseline, with a Node.js worker.
     Overhead(scripts::Overhead),
 }
 

@@ -106,9 +106,11 @@ pub(crate) struct ExpiredRooms {
 /// Options of `cargo xtask trial overhead`.
 #[derive(Args, Serialize)]
 pub(crate) struct Overhead {
-    /// A folder with the earlier `starling`, and its `worker` folder with the npm package built.
+    /// A folder with the earlier `starling`, and its `worker` folder with the npm package built [default: this build,
+    /// with the switch of bench/unobserved.patch if that is applied].
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "FOLDER", value_parser = |path: &str| std::fs::canonicalize(path))]
-    before: std::path::PathBuf,
+    before: Option<std::path::PathBuf>,
     /// Each round starts new processes.
     #[arg(long, default_value_t = 5)]
     rounds: u32,

@@ -130,7 +130,7 @@ export class Work {
     const outer = running;
     const outerSince = runningSince;
     running = this.#timings?.of(event, listener);
-    runningSince = performance.now();
+    if (running) runningSince = performance.now();
     try {
       const result = listener.apply(emitter, args);
       if (result === undefined) return;
