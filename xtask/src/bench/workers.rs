@@ -184,15 +184,6 @@ const SCENARIOS: &[Scenario] = &[
         ],
     },
     Scenario {
-        name: "Resume cost",
-        shows: "100 clients saturate the server with requests, each of which changes `socket.data`",
-        peers: &[WORKER, RESUME],
-        sharing: Sharing::Alone,
-        wire: Wire::Plain,
-        load: &requests("100"),
-        metrics: &[REQUEST_RATE, REQUEST_CPU, CORES],
-    },
-    Scenario {
         name: "Resume memory",
         shows: "the node's heap for each of 5,000 idle clients, and the bytes that resume has to keep",
         peers: &[WORKER, RESUME],
