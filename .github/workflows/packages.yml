@@ -34,6 +34,17 @@ jobs:
           path: target/dist/starling
           if-no-files-found: error
 
+  # Runs, reloads and restarts an application on Linux with the fallbacks that macOS uses.
+  portable:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: cargo xtask check-macos --portable
+
   dist:
     needs: macos
     runs-on: ubuntu-24.04
