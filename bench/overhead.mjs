@@ -44,10 +44,11 @@ async function start(folder, variables) {
   const [[node], script] = [cluster.nodes, fileURLToPath(new URL("workers/server.mjs", import.meta.url))];
   const env = { ...process.env, BENCH_WORKERS: folder && resolve(folder, "worker") };
   const worker = spawn(process.execPath, [script, "--listen", "127.0.0.1:0", "--starling", node.admin], { env, stdio: "inherit" });
-  process.once("exit", () => worker.kill("SIGKILL"));
+  const killWorker = () => process.off("exit", killWorker) && worker.kill("SIGKILL");
+  process.on("exit", killWorker);
   const clients = await together(CLIENTS, () => connect(node));
   await together(CLIENTS, (index) => exchange(clients[index], `420["join","${Math.floor(index / ROOM_SIZE)}"]`));
-  const stop = () => Promise.all([worker.kill("SIGKILL"), node.stop("SIGKILL").then(cluster.stop)]);
+  const stop = () => Promise.all([killWorker(), node.stop("SIGKILL").then(cluster.stop)]);
   return { node, pids: [node.pid, worker.pid], clients, stop };
 }
 
