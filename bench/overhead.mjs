@@ -84,7 +84,9 @@ async function heapPerClient({ node }) {
 /** @type {Record<string, number[]>} */
 const ratios = {};
 for (let round = 1; round <= Number(rounds); round++) {
-  const sides = await Promise.all([start(), start(before, { UNOBSERVED: "1" })]);
+  // The side that starts first may have an advantage, so they take turns.
+  const inTurn = (pair) => (round % 2 ? pair : pair.toReversed());
+  const sides = inTurn(await Promise.all(inTurn([start, () => start(before, { UNOBSERVED: "1" })]).map((begin) => begin())));
   for (const [name, [slices, work]] of Object.entries(LOADS)) {
     await compare(sides, slices / 2, work);
     (ratios[name] ??= []).push(await compare(sides, slices, work));
