@@ -59,7 +59,8 @@ describe("the trace of a worker's clients", () => {
     await shows({ kind: "written", event: "fetched" });
     socket.emit("direct", Buffer.alloc(3));
     worker.io.emit("broadcast");
-    await worker.io.fetchSockets();
+    // A join completes when the node has applied it, which is after the events.
+    await socket.join("lobby");
     transport.doWrite("1", () => {});
     for (const event of ["direct", "broadcast"]) await shows({ kind: "dropped", event });
   });
