@@ -34,7 +34,7 @@ fn fan_out_to_a_hundred() -> impl FnMut() {
         rooms.append(room, &payload, DeliveryOptions::default(), |_| Bytes::new()).unwrap();
         rooms.next_behind();
         let (log, _) = rooms.lend(stream).unwrap();
-        while let Some((member, given)) = rooms.next_member(stream, log.end()) {
+        for (member, given) in rooms.next_members(stream, log.end()) {
             let bytes = log.get(given..log.end()).unwrap();
             let outbox = &mut outboxes[usize::try_from(member.index).unwrap()];
             assert_eq!(outbox.write_turn(&tcp, stream, given, bytes), (Progress::Done, false));

@@ -363,10 +363,11 @@ impl Rooms {
         self.stream_mut(id).filter(|stream| stream.pending_bytes() > 0).map(Stream::lend)
     }
 
-    /// The stream's next member to deliver to, with its log position, or `None` at the end of the current pass over the
-    /// members.
-    pub(crate) fn next_member(&mut self, id: StreamId, end: u64) -> Option<(ConnKey, u64)> {
-        self.stream_mut(id)?.next(end)
+    /// The rest of the current pass over a stream's members, each with its log position. A member that is taken counts
+    /// as served up to `end`.
+    pub(crate) fn next_members(&mut self, id: StreamId, end: u64) -> impl Iterator<Item = (ConnKey, u64)> {
+        let mut stream = self.stream_mut(id);
+        std::iter::from_fn(move || stream.as_mut()?.next(end))
     }
 
     /// Marks one member as having been sent the log up to `end`. Returns its previous log position if that was before

@@ -226,7 +226,7 @@ mod tests {
             .append(stream.room, &Bytes::copy_from_slice(bytes), DeliveryOptions::default(), |_| Bytes::new())
             .unwrap();
         let (log, _) = rooms.lend(stream).unwrap();
-        let (_, given) = rooms.next_member(stream, log.end()).unwrap();
+        let (_, given) = rooms.next_members(stream, log.end()).next().unwrap();
         let (progress, cursor) = outbox.write_turn(tcp, stream, given, log.get(given..log.end()).unwrap());
         rooms.give_back(stream, log, usize::from(cursor), true);
         progress

@@ -277,7 +277,7 @@ impl Fanout<'_> {
         let mut served = 0;
         let mut batch = SmallVec::<[_; BATCH_MEMBERS]>::new();
         loop {
-            let members = std::iter::from_fn(|| self.rooms.next_member(id, serving.log.end()));
+            let members = self.rooms.next_members(id, serving.log.end());
             batch.extend(members.take(BATCH_MEMBERS.min(limit - served)));
             if batch.is_empty() {
                 break;

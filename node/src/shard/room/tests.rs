@@ -43,9 +43,7 @@ fn append(rooms: &mut Rooms, id: RoomId, payload: &[u8], except: &[ByteString]) 
 fn serve(rooms: &mut Rooms, id: StreamId, limit: usize) -> Vec<(u32, String)> {
     let Some((log, _)) = rooms.lend(id) else { return Vec::new() };
     let mut served = Vec::new();
-    while served.len() < limit
-        && let Some((member, given)) = rooms.next_member(id, log.end())
-    {
+    for (member, given) in rooms.next_members(id, log.end()).take(limit) {
         served.push((member.index, String::from_utf8_lossy(log.get(given..log.end()).unwrap()).into_owned()));
     }
     rooms.give_back(id, log, 0, served.len() < limit);
@@ -55,7 +53,7 @@ fn serve(rooms: &mut Rooms, id: StreamId, limit: usize) -> Vec<(u32, String)> {
 /// Serves all members, and registers `cursors` new cursors as if that many lagged.
 fn end(rooms: &mut Rooms, id: StreamId, cursors: usize) {
     let (log, _) = rooms.lend(id).unwrap();
-    while rooms.next_member(id, log.end()).is_some() {}
+    rooms.next_members(id, log.end()).for_each(drop);
     rooms.give_back(id, log, cursors, true);
 }
 
