@@ -65,7 +65,8 @@ impl Waiting {
 #[derive(Debug, Default)]
 pub(super) struct AckTimer {
     places: Vec<Option<Waiting>>,
-    origin: Option<Instant>,
+    /// The first and the latest time that was passed. The start of a turn can be older than a time from that turn.
+    times: Option<(Instant, Instant)>,
 }
 
 impl AckTimer {
@@ -97,7 +98,9 @@ impl AckTimer {
 
     #[expect(clippy::cast_possible_truncation, reason = "differences are correct for 71 minutes")]
     fn micros(&mut self, now: Instant) -> u32 {
-        now.saturating_duration_since(*self.origin.get_or_insert(now)).as_micros() as u32
+        let (first, latest) = self.times.get_or_insert((now, now));
+        *latest = now.max(*latest);
+        latest.saturating_duration_since(*first).as_micros() as u32
     }
 }
 
@@ -119,5 +122,7 @@ mod tests {
         assert_eq!([0; 2].map(|_| timer.stop(key(0, 0), now + Duration::from_secs(5))), [true, false]);
         assert_eq!(row.read().received.acks.micros, 5_000_000);
         assert!(timer.start(key(0, 20_000), &row, now + TIMEOUT));
+        assert!(timer.stop(key(0, 20_000), now));
+        assert_eq!(row.read().received.acks.micros, 5_000_000, "an ack with an older time has taken no time");
     }
 }

@@ -1,8 +1,10 @@
 //! Counts a shard's events by name, and times their acks, whether a worker or the node handles them.
 //!
-//! Invariants: only a packet's header and name are read; a broadcast is counted once, with its number of recipients.
+//! Invariants:
+//! - Only a packet's header and name are read, and a broadcast is counted once, with its number of recipients.
+//! - `now` is called only for a packet with an ack id. A caller that has the time passes it instead of the clock.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, time::Instant};
 
 use prometheus_client::metrics::counter::Counter;
 use protocol::{engine::frame::next_frame, socketio::Packet};
@@ -92,13 +94,20 @@ impl Meter {
         (u64::from(self.shard) + 1) << 56 | u64::from(key.index) << 32 | u64::from(key.serial)
     }
 
-    fn count(&mut self, head: &Head<'_>, direction: Direction, connection: Option<ConnKey>, copies: u64) {
+    fn count(
+        &mut self,
+        head: &Head<'_>,
+        direction: Direction,
+        connection: Option<ConnKey>,
+        copies: u64,
+        now: impl FnOnce() -> Instant,
+    ) {
         let key = |id, direction| AckKey { connection, namespace: head.namespace, id, direction };
         match (head.is_ack, head.id, direction) {
             (true, None, _) => {}
-            (true, Some(id), Direction::Out) => _ = self.acks.stop(key(id, Direction::In), clock::now()),
+            (true, Some(id), Direction::Out) => _ = self.acks.stop(key(id, Direction::In), now()),
             (true, Some(id), Direction::In) => {
-                let (key, now) = (key(id, Direction::Out), clock::now());
+                let (key, now) = (key(id, Direction::Out), now());
                 if !self.acks.stop(key, now) {
                     self.acks.stop(AckKey { connection: None, ..key }, now);
                 }
@@ -107,7 +116,7 @@ impl Meter {
                 let sender = connection.filter(|_| direction == Direction::In).map(|key| self.sender(key));
                 let row = self.rows.row(&head.name(), sender);
                 row.flow(direction).add(copies, copies * head.bytes as u64);
-                if id.is_some_and(|id| !self.acks.start(key(id, direction), row, clock::now())) {
+                if id.is_some_and(|id| !self.acks.start(key(id, direction), row, now())) {
                     self.untimed.inc();
                 }
             }
@@ -126,16 +135,22 @@ impl ByName {
     }
 
     /// Counts a packet from or to one client.
-    pub(crate) fn note_packet(&mut self, direction: Direction, key: ConnKey, packet: &Packet) {
+    pub(crate) fn note_packet(
+        &mut self,
+        direction: Direction,
+        key: ConnKey,
+        packet: &Packet,
+        now: impl FnOnce() -> Instant,
+    ) {
         if let (Some(meter), Some(head)) = (&mut self.0, Head::of_packet(packet)) {
-            meter.count(&head, direction, Some(key), 1);
+            meter.count(&head, direction, Some(key), 1, now);
         }
     }
 
     /// Counts an encoded packet to one client.
-    pub(crate) fn note_frames(&mut self, key: ConnKey, frames: &[u8]) {
+    pub(crate) fn note_frames(&mut self, key: ConnKey, frames: &[u8], now: impl FnOnce() -> Instant) {
         if let (Some(meter), Some(head)) = (&mut self.0, Head::of_frames(frames)) {
-            meter.count(&head, Direction::Out, Some(key), 1);
+            meter.count(&head, Direction::Out, Some(key), 1, now);
         }
     }
 
@@ -144,7 +159,7 @@ impl ByName {
         if recipients > 0
             && let (Some(meter), Some(head)) = (&mut self.0, Head::of_frames(frames))
         {
-            meter.count(&head, Direction::Out, None, recipients as u64);
+            meter.count(&head, Direction::Out, None, recipients as u64, clock::now);
         }
     }
 

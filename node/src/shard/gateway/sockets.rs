@@ -39,7 +39,7 @@ use crate::{
 
 impl Gateway {
     pub(super) fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant) {
-        self.tally.by_name.note_packet(Direction::In, key, &packet);
+        self.tally.by_name.note_packet(Direction::In, key, &packet, || now);
         let packet = if self.workers.is_enabled() { Uplink::new(self, key, now).handle(packet) } else { Some(packet) };
         let Some(packet) = packet else { return };
         let counter = &self.env.context.metrics.packets_received;

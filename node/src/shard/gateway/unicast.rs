@@ -52,7 +52,7 @@ impl Unicast<'_> {
         if connection.socket(&socket_ref.namespace).is_some_and(|socket| socket.id == socket_ref.socket) {
             if connection.send_packet_with_token(packet) {
                 self.tally.note_sent(Sent::of(packet));
-                self.tally.by_name.note_packet(Direction::Out, socket_ref.key, packet);
+                self.tally.by_name.note_packet(Direction::Out, socket_ref.key, packet, clock::now);
             }
             self.clients.mark_dirty(socket_ref.key);
         }
@@ -73,7 +73,7 @@ impl Unicast<'_> {
     /// Sends a socket an event that is encoded as a room's members would receive it.
     pub(super) fn send_payload(&mut self, socket_ref: &SocketRef, payload: &Bytes) {
         if let Some(connection) = self.clients.get_mut(socket_ref.key) {
-            self.tally.by_name.note_frames(socket_ref.key, payload);
+            self.tally.by_name.note_frames(socket_ref.key, payload, clock::now);
             match connection.send_payload_with_token(&socket_ref.namespace, payload) {
                 Ok(()) => self.tally.deliveries += 1,
                 Err(error) => {

@@ -60,7 +60,7 @@ impl<'a, G: Host> Admission<'a, G> {
             gateway.env().context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
         }
         gateway.report_connected(socket);
-        gateway.delivery().send_packet(key, &admit.packet, Message::of(admit.packet.frames()));
+        gateway.delivery().send_packet(key, &admit.packet, Message::of(admit.packet.frames()), self.now);
         true
     }
 

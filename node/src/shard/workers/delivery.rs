@@ -155,11 +155,11 @@ impl<'a> Delivery<'a> {
     }
 
     /// Sends and counts a packet that a worker has addressed to this connection.
-    pub(super) fn send_packet(&mut self, key: ConnKey, packet: &Packet, message: Message<'_>) {
+    pub(super) fn send_packet(&mut self, key: ConnKey, packet: &Packet, message: Message<'_>, now: Instant) {
         let is_old = self.fanout.clients.get(key).is_some_and(|connection| connection.parser() == Parser::Old);
         let converted = is_old.then(|| for_old_client(packet)).flatten();
         self.send(key, packet.namespace(), converted.as_ref().map_or(message, Message::of));
-        self.fanout.tally.by_name.note_frames(key, message.frames);
+        self.fanout.tally.by_name.note_frames(key, message.frames, || now);
         self.fanout.tally.note_sent(match packet.kind() {
             Kind::Connect => Sent::Connect,
             Kind::Disconnect => Sent::Disconnect,

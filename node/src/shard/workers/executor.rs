@@ -92,7 +92,7 @@ impl<G: Host> Executor<'_, G> {
                     let source = self.link.hello().source();
                     Tracker::new(self.gateway, self.now).note_emit(&socket, source, previous, position);
                     let message = Message { source: Some((source, position)), ..Message::of(packet.frames()) };
-                    self.gateway.delivery().send_packet(key, &packet, message);
+                    self.gateway.delivery().send_packet(key, &packet, message, self.now);
                 }
             }
             Action::Save { namespace, state } => {
@@ -169,7 +169,12 @@ impl<G: Host> Executor<'_, G> {
             let acks = gateway.workers_mut().connections.saved_mut(key)?.acks(&socket)?;
             Some(acks.for_client(id)).filter(|for_client| *for_client != id).map(|id| packet.frames_with_ack_id(id))
         });
-        gateway.delivery().send_packet(key, packet, Message::of(translated.as_ref().unwrap_or(packet.frames())));
+        gateway.delivery().send_packet(
+            key,
+            packet,
+            Message::of(translated.as_ref().unwrap_or(packet.frames())),
+            self.now,
+        );
         if packet.kind() == Kind::ConnectError
             && let Some(socket) =
                 gateway.workers_mut().connections.get_mut(key).and_then(|it| it.take_reserved(namespace, ""))
