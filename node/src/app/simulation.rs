@@ -38,7 +38,7 @@ const SEEDS: Range<u64> = 0..32;
 const REPLAY_EVERY: u64 = 31;
 
 /// Seeds with schedules that only one in thousands has.
-const RARE: [(Scenario, u64); 6] = [
+const RARE: [(Scenario, u64); 8] = [
     // Three owners of one slot meet.
     (Scenario::Mixed, 2_983),
     // A replica takes over with a frame that is both backfilled and uncommitted.
@@ -50,6 +50,10 @@ const RARE: [(Scenario, u64); 6] = [
     (Scenario::Resets, 4_885),
     // A client is disconnected before its room has a position.
     (Scenario::Deploys, 3_055),
+    // A client recovers on the other side of a partition, where its record has no epoch for a room.
+    (Scenario::Partitions, 5_645),
+    // The first event of the HTTP API in a slot follows a gap.
+    (Scenario::Partitions, 5_655),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {

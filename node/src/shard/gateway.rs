@@ -289,8 +289,13 @@ impl Gateway {
 
     fn handle_slot_event(&mut self, event: SlotEvent) {
         match event {
-            SlotEvent::Deliver { frame } if self.workers.take_frame(&self.env, &frame, &mut self.rooms) => {}
-            SlotEvent::Deliver { frame } => self.fanout().append_frame(&frame, None),
+            SlotEvent::Deliver { frame } => {
+                let is_taken = self.workers.take_frame(&self.env, &frame, &mut self.rooms);
+                continuity::handle_message(self, frame.slot);
+                if !is_taken {
+                    self.fanout().append_frame(&frame, None);
+                }
+            }
             // Only in worker mode are the messages to a whole namespace stored.
             SlotEvent::Gap { room, .. } if room.room() == EVERYONE && !self.workers.is_enabled() => {}
             SlotEvent::Gap { room, stamp } => {

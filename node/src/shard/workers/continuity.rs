@@ -12,6 +12,7 @@ use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::WorkerGap,
+    runtime::clock,
     shard::room::RoomId,
     trace::{Actor, Cause},
     worker::external::Addressees,
@@ -28,6 +29,15 @@ pub(crate) fn handle_room_gap(gateway: &mut impl Host, id: RoomId, position: Pos
     } else {
         external.exchange_wanted().notify_one();
         gateway.workers_mut().doubts.insert(slot, members, now);
+    }
+}
+
+/// Must be called before a stored message of this slot is delivered. If that is the slot's first external event, the
+/// members of an earlier gap must not receive it: they could recover in the previous epoch, and get it again.
+pub(crate) fn handle_message(gateway: &mut impl Host, slot: u16) {
+    if !gateway.workers().doubts.is_empty() && gateway.env().context.workers.external().has_slot(slot) {
+        let now = clock::now();
+        gateway.workers_mut().doubts.take(slot, now).for_each(|key| close(gateway, key, WorkerGap::Room, now));
     }
 }
 

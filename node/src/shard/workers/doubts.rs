@@ -28,6 +28,11 @@ impl Doubts {
         keys.extend(members);
     }
 
+    /// Returns the connections to close, now that this slot is known to have had an external event.
+    pub(super) fn take(&mut self, slot: u16, now: Instant) -> impl Iterator<Item = ConnKey> + use<> {
+        self.0.remove(&slot).filter(|(until, _)| now < *until).into_iter().flat_map(|(_, keys)| keys)
+    }
+
     /// Returns the connections to close, given the slots that are now known to have had external events.
     pub(super) fn poll(&mut self, is_external: impl Fn(u16) -> bool, now: Instant) -> Vec<ConnKey> {
         self.0.retain(|_, (until, _)| now < *until);

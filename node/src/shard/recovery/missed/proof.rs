@@ -5,11 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use mesh::room::RoomKey;
+use mesh::{room::RoomKey, wire::message::Frame};
 
 use crate::{
     metrics::RecoveryResult,
-    shard::recovery::{Checkpoint, Departure, Fence, Kind, Positions, Record, Trail, room_hash},
+    shard::recovery::{Checkpoint, Departure, Fence, Kind, Positions, Record, Trail, room_hash, unordered_key},
     worker::journal::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED},
 };
 
@@ -193,6 +193,25 @@ impl ClaimedSession {
         let Fence { lineage, n } = joined.or(self.departures.get(room.room()).map(|it| it.fence))?;
         let key = room_hash(room, lineage);
         Some(Fence { lineage, n: n.max(self.trail.complete_upto(key, self.token.of(key))) })
+    }
+
+    /// The rooms whose stored messages the client may have received in another epoch than that of the room's newest
+    /// frame. The record has no epoch for these rooms, and the token has a position that nothing accounts for.
+    pub(super) fn rooms_of_unknown_epoch(&self, frames: &[Vec<Arc<Frame>>]) -> BTreeSet<&str> {
+        let rooms = &self.record.rooms;
+        let unfenced: BTreeSet<&str> = rooms.iter().filter(|it| it.fence.is_none()).map(|it| &*it.name).collect();
+        if unfenced.is_empty() {
+            return unfenced;
+        }
+        let mut known: BTreeSet<u64> =
+            frames.iter().filter_map(|room| room.last()).map(|it| room_hash(&it.room, it.lineage)).collect();
+        for room in rooms {
+            let key = RoomKey::new(&self.query.namespace, &room.name);
+            known.extend(room.fence.map(|fence| room_hash(&key, fence.lineage)));
+            known.extend(self.last.applied.iter().map(|(source, _)| unordered_key(&key, source)));
+        }
+        let has_unknown = self.token.iter().any(|(key, _)| !known.contains(&key) && !self.trail.names(key));
+        if has_unknown { unfenced } else { BTreeSet::new() }
     }
 
     /// The earliest time at which the socket can have joined a room of its record.

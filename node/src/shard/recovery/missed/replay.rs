@@ -81,6 +81,12 @@ impl Replay {
             }
         }
         let Run { replay, sent, .. } = run;
+        // A worker's position shows in every epoch whether the client has its message.
+        let in_doubt = claimed.rooms_of_unknown_epoch(rooms);
+        let mut of_api = replay.events.iter().filter(|it| it.source.is_none()).filter_map(|it| it.stored.as_ref());
+        if of_api.any(|(room, _)| in_doubt.contains(room.room())) {
+            return Err(RecoveryResult::Lineage);
+        }
         let bytes: usize = replay.events.iter().map(|event| event.frames.len()).sum();
         if replay.events.len() > MISSED_MAX as usize || bytes > MISSED_BYTES_MAX {
             return Err(RecoveryResult::TooMuch);
