@@ -38,7 +38,7 @@ const SEEDS: Range<u64> = 0..32;
 const REPLAY_EVERY: u64 = 31;
 
 /// Seeds with schedules that only one in thousands has.
-const RARE: [(Scenario, u64); 8] = [
+const RARE: [(Scenario, u64); 9] = [
     // Three owners of one slot meet.
     (Scenario::Mixed, 2_983),
     // A replica takes over with a frame that is both backfilled and uncommitted.
@@ -54,6 +54,8 @@ const RARE: [(Scenario, u64); 8] = [
     (Scenario::Partitions, 5_645),
     // The first event of the HTTP API in a slot follows a gap.
     (Scenario::Partitions, 5_655),
+    // A socket gets more events than the history of its room shows, before its paused node has subscribed to that.
+    (Scenario::Mixed, 10_879),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {

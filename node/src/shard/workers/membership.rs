@@ -32,7 +32,6 @@ use crate::{
     shard::{
         audience::EVERYONE,
         delivery::epochs,
-        recovery::MISSED_MAX,
         room::{JoinOptions, RoomId},
         socket_ref::SocketRef,
     },
@@ -45,6 +44,8 @@ use crate::{
 /// Messages that a subscription to a history room reads in addition, to find those that were committed before it but
 /// whose markers are still to come.
 const LOOK_BACK: u32 = 32;
+/// Every message that a room retains for recoveries, which can be more than its history shows. No epoch has this number.
+const ALL_RETAINED: Want = Want::Missed { after: 0, lineage: 0 };
 /// How soon a join that waits for a commit reads the room again. A commit takes about as long.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -84,7 +85,7 @@ impl<'a, G: Host> Membership<'a, G> {
         if self.has_session(socket) {
             let room = RoomKey::new(&socket.namespace, &socket.socket);
             self.add_member(socket, &room, false);
-            self.subscribe(room, Want::Last(MISSED_MAX), Purpose::OwnRoom(socket.clone()));
+            self.subscribe(room, ALL_RETAINED, Purpose::OwnRoom(socket.clone()));
         }
     }
 
@@ -220,7 +221,7 @@ impl<'a, G: Host> Membership<'a, G> {
                 if let Purpose::OwnRoom(socket) = &purpose
                     && self.gateway.clients().socket(socket).is_some()
                 {
-                    return self.subscribe(room, Want::Last(MISSED_MAX), purpose);
+                    return self.subscribe(room, ALL_RETAINED, purpose);
                 }
                 self.gateway.workers_mut().retries.note_failed(room.clone());
                 if let Purpose::Probe(join) | Purpose::Join(join) = purpose {
