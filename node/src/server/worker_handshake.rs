@@ -28,7 +28,8 @@ use crate::{
 
 /// How long a handshake waits for the remaining workers to link to a node that has just started.
 const LINK_WAIT: Duration = Duration::from_secs(4);
-/// How long a handshake waits for any worker, except in a restart. The JavaScript client gives an attempt 20 s.
+/// How long a handshake waits for a worker that is ready, except in a restart. The JavaScript client gives an
+/// attempt 20 s.
 const WORKER_WAIT: Duration = Duration::from_secs(10);
 /// The most handshakes that wait for that on a node.
 const WAITING_MAX: i64 = 10_000;
@@ -141,7 +142,7 @@ async fn begin(
     deadline: Instant,
 ) -> Result<(Offer, oneshot::Receiver<Verdict>), Box<Response<Body>>> {
     let context = shard.context();
-    let deadline = if context.reloads.is_restarting() { deadline } else { deadline.min(Instant::now() + WORKER_WAIT) };
+    let until = if context.reloads.is_restarting() { deadline } else { deadline.min(Instant::now() + WORKER_WAIT) };
     let (workers, mut waiting) = (&context.workers, None);
     loop {
         if !workers.is_complete()
@@ -151,19 +152,21 @@ async fn begin(
             warn_limited!("refusing a client with 503: some running workers have not linked to this node");
             return Err(unavailable("some workers have not linked to this node\n"));
         }
-        if let Some((conn, verdict)) = shard.with(|gateway| gateway.handshakes().begin(&describe, route, clock::now()))
-        {
+        let now = Instant::now();
+        let is_overdue = (until..deadline).contains(&now);
+        let offer = shard.with(|gateway| gateway.handshakes().begin(&describe, route, is_overdue, clock::now()));
+        if let Some((conn, verdict)) = offer {
             return Ok((Offer { shard: shard.clone(), conn }, verdict));
         }
         waiting = waiting.or_else(|| Waiting::begin(&context.metrics.worker_handshakes_waiting));
-        if waiting.is_none() || deadline <= Instant::now() || !context.shutdown.is_accepting() {
+        if waiting.is_none() || until <= now || !context.shutdown.is_accepting() {
             warn_limited!(
                 "refusing a client with 503: no worker that takes clients is linked to this node (workers.enabled is on)"
             );
             return Err(unavailable("no worker is linked to this node\n"));
         }
         let changed = shard.with(|gateway| gateway.handshakes().workers_changed());
-        let _ = timeout_at(deadline.min(Instant::now() + RECHECK_INTERVAL), changed.notified()).await;
+        let _ = timeout_at(until.min(now + RECHECK_INTERVAL), changed.notified()).await;
     }
 }
 

@@ -6,7 +6,7 @@ from harness import linked, until
 
 async def test_another_node_shows_that_the_application_has_disconnected_a_client(cluster, urls, clients):
     sio = socketio.AsyncServer(async_mode="aiohttp")
-    async with linked(cluster, sio, name="traced"):
+    async with linked(cluster, sio, name="traced", serve_clients=True):
         sid = (await clients.connect(urls[1])).id
         await sio.disconnect(sid)
 

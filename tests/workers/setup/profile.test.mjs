@@ -93,3 +93,28 @@ describe("a server on another path", () => {
     assert.equal(job.starling.nodes.length, 1);
   });
 });
+
+// A handshake that moved between workers would run the middleware twice, and spend a one-time ticket.
+describe("a worker that is still starting", () => {
+  const nodes = harness.sharedNodes(1);
+  const waiting = () => nodes[0].metric("starling_worker_handshakes_waiting");
+
+  test("leaves a handshake at the node, for the first worker that is ready", async () => {
+    await start(nodes, named("slow"), { ready: new Promise(() => {}) });
+    const served = whoServes(nodes[0]);
+    await eventually(async () => (await waiting()) === 1);
+    await start(nodes, named("fast"));
+    assert.equal(await served, "fast");
+  });
+
+  test("gets a handshake that would otherwise be refused, and keeps it", async () => {
+    let open;
+    await start(nodes, named("slow"), { ready: new Promise((resolve) => (open = resolve)) });
+    const client = harness.client(nodes[0]);
+    await eventually(async () => (await waiting()) === 1);
+    await eventually(async () => (await waiting()) === 0);
+    await harness.readyOnAllNodes(await start(nodes, named("fast")));
+    open();
+    assert.equal(await client.timeout(20_000).emitWithAck("who"), "slow");
+  });
+});

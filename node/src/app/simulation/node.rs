@@ -168,7 +168,8 @@ async fn turns(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
 async fn handshake(shard: Rc<Shard>, route: Option<RouteKey>, mut to: oneshot::Sender<PollReply>) {
     shard.context().workers.completed().await;
     while !to.is_closed() {
-        let Some((conn, verdict)) = shard.with(|it| it.handshakes().begin(|| json!({}), route, clock::now())) else {
+        let offer = shard.with(|it| it.handshakes().begin(|| json!({}), route, false, clock::now()));
+        let Some((conn, verdict)) = offer else {
             sleep(Duration::from_millis(100)).await;
             continue;
         };

@@ -68,13 +68,17 @@ impl<'a> Handshaker<'a> {
 
     /// Offers a client's handshake to a worker. Returns `None` if there is none. The caller must end every offer with
     /// [`Handshaker::withdraw`].
+    ///
+    /// A worker that is still starting gets only a handshake that `is_overdue`. Another worker may be ready sooner, and
+    /// the offer cannot move there: the first worker's middleware may already have spent a one-time ticket.
     pub(crate) fn begin(
         &mut self,
         describe: impl FnOnce() -> Value,
         route: Option<RouteKey>,
+        is_overdue: bool,
         now: Instant,
     ) -> Option<(ConnId, oneshot::Receiver<Verdict>)> {
-        let (link, request) = (self.choose(route)?.clone(), describe());
+        let (link, request) = (self.choose(route, is_overdue)?.clone(), describe());
         let (id, (verdict, decided)) = (self.connections.next_id(), oneshot::channel());
         // The connection may have to move once its first namespace is known.
         let may_move = link.hello().resume || self.peers.routes_by_namespace();
@@ -90,13 +94,13 @@ impl<'a> Handshaker<'a> {
         Some((id, decided))
     }
 
-    fn choose(&self, route: Option<RouteKey>) -> Option<&'a Arc<Link>> {
+    fn choose(&self, route: Option<RouteKey>, is_overdue: bool) -> Option<&'a Arc<Link>> {
         let (peers, rotation) = (self.peers, usize::from(self.env.context.node.0));
         let links = peers.links().map(Arc::as_ref);
         let least_loaded =
             || peers.get(link::choose(links.clone().filter(|link| !link.is_congested()), rotation)?.id());
         let link = route.and_then(|route| peers.worker_for(route)).or_else(least_loaded);
-        let link = link.filter(|link| !link.is_congested())?;
+        let link = link.filter(|link| !link.is_congested() && (is_overdue || !link.is_starting()))?;
         if route.is_none() {
             link::note_choice(links, link.id());
         }
@@ -120,9 +124,8 @@ impl<'a> Handshaker<'a> {
     /// Has the handshakes offered again that wait for a worker, or for one that should no longer get them.
     pub(super) fn review(&mut self) {
         let peers = self.peers;
-        let has_ready = peers.links().any(|link| link.takes_clients() && !link.hello().standby);
         for (id, Handshake { link, route, verdict, .. }) in &mut self.state.offered {
-            let may_take_clients = link.takes_clients() || (link.is_open() && link.is_starting() && !has_ready);
+            let may_take_clients = link.is_open() && (link.is_serving() || link.is_starting());
             if !may_take_clients || route.is_some_and(|route| peers.is_elsewhere(route, link)) {
                 *verdict = None;
                 self.connections.claims_mut().cancel(*id);
