@@ -51,3 +51,25 @@ describe("a node that its peers have given up for a while", () => {
     assert.deepEqual([await closes("room"), await closes("node_link")], [2, 1]);
   });
 });
+
+describe("the events for the id of a socket that its node has not subscribed to yet", () => {
+  const nodes = harness.sharedNodes(1, `store.history.size = ${KEPT}`);
+  const publishEarly = (io) =>
+    io.use(async ({ id, handshake: { auth } }, proceed) => {
+      for (const n of range(auth.count))
+        await post(nodes[0], "publish", { room: id, event: "n", args: [n, "x".repeat(auth.bytes)] });
+      proceed();
+    });
+
+  test("arrive, or close its client if one reply cannot hold them", async () => {
+    await harness.startWorker(nodes, publishEarly, { recover: true });
+    const whole = await connect(nodes[0], { auth: { count: 2 * KEPT, bytes: 1 } });
+    await eventually(() => whole.events.length === 2 * KEPT);
+    assert.deepEqual(received(whole, "n"), range(2 * KEPT));
+
+    const cut = harness.client(nodes[0], { auth: { count: 2 * KEPT, bytes: 900_000 } });
+    await harness.next(cut, "disconnect");
+    assert.deepEqual(received(cut, "n"), []);
+    assert.equal(await nodes[0].metric("starling_worker_gap_closes_total", { cause: "room" }), 1);
+  });
+});

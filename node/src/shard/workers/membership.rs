@@ -19,6 +19,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::{
+    continuity,
     delivery::Message,
     host::Host,
     selection::room_key,
@@ -28,7 +29,8 @@ use super::{
 use crate::{
     formats::envelope,
     logging::log_limit::warn_limited,
-    policy::refusal::Refused,
+    metrics::WorkerGap,
+    policy::{recovery::MISSED_MAX, refusal::Refused},
     shard::{
         audience::EVERYONE,
         delivery::epochs,
@@ -236,16 +238,7 @@ impl<'a, G: Host> Membership<'a, G> {
         }
         match purpose {
             Purpose::Members => {}
-            Purpose::OwnRoom(socket) if self.gateway.members().is_in(&socket, room.room()) => {
-                let members = self.gateway.members();
-                let frames: Vec<_> = history
-                    .frames
-                    .into_iter()
-                    .filter(|it| !it.is_removed() && !members.is_excluded(&socket, &it.except))
-                    .collect();
-                self.send_history(&socket, &room, &frames, false);
-            }
-            Purpose::OwnRoom(_) => {}
+            Purpose::OwnRoom(socket) => self.complete_own_room(&socket, &room, history),
             Purpose::Recovery(socket, to) => {
                 self.gateway.workers_mut().sessions.attempts.add_history(&socket, &history.frames);
                 // The recovery may have stopped waiting.
@@ -254,6 +247,21 @@ impl<'a, G: Host> Membership<'a, G> {
             Purpose::Probe(join) => self.complete_probe(room, join, &history),
             Purpose::Join(join) => self.replay(&room, &join, &history, past),
         }
+    }
+
+    /// Sends a new socket the events that were addressed to its id before its node had subscribed to them.
+    fn complete_own_room(&mut self, socket: &SocketRef, room: &RoomKey, history: History) {
+        let members = self.gateway.members();
+        if !members.is_in(socket, room.room()) {
+            return;
+        }
+        let History { mut frames, complete, .. } = history;
+        if !complete || frames.len() >= MISSED_MAX as usize {
+            Tracker::new(self.gateway, self.now).void(socket);
+            return continuity::close(self.gateway, socket.key, WorkerGap::Room, self.now);
+        }
+        frames.retain(|it| !it.is_removed() && !members.is_excluded(socket, &it.except));
+        self.send_history(socket, room, &frames, false);
     }
 
     fn complete_probe(&mut self, room: RoomKey, join: HistoryJoin, history: &History) {
