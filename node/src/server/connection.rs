@@ -55,6 +55,7 @@ pub(super) async fn serve(
     let is_proxy = settings.config.is_proxy(remote.address);
     let direct = site.upstream.map_or(limits.header_timeout, |_| header_timeout(&settings.config));
     let idle_timeout = if is_proxy { limits.keep_alive } else { direct }.saturating_sub(waited);
+    let keep_alive = &HeaderValue::try_from(format!("timeout={}", idle_timeout.as_secs())).ok();
     let (served, tunnel) = (Cell::new(false), &Cell::new(None));
     let service = service_fn(|request: Request<Incoming>| {
         served.set(true);
@@ -65,7 +66,7 @@ pub(super) async fn serve(
                 handle_request(&shard, site, remote, request, tunnel).await.ok_or("the application has stopped")?;
             // Close the connection during shutdown, so that the client's next request can reach another node.
             let stays_open = !is_last && !asks_to_close(response.headers()) && shard.context().shutdown.is_accepting();
-            announce_reuse(&mut response, stays_open.then_some(idle_timeout));
+            announce_reuse(&mut response, keep_alive.as_ref().filter(|_| stays_open));
             Ok::<_, &str>(response)
         }
     });
@@ -158,12 +159,12 @@ fn asks_to_close(headers: &HeaderMap) -> bool {
 
 /// States in a response how long the connection may stay idle, or with `None` that it closes. A client can then close
 /// an idle connection first, instead of sending a request just as this node closes it.
-fn announce_reuse<B>(response: &mut Response<B>, idle_timeout: Option<Duration>) {
+fn announce_reuse<B>(response: &mut Response<B>, keep_alive: Option<&HeaderValue>) {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return;
     }
-    match idle_timeout.and_then(|idle| HeaderValue::try_from(format!("timeout={}", idle.as_secs())).ok()) {
-        Some(timeout) => response.headers_mut().insert(KEEP_ALIVE, timeout),
+    match keep_alive {
+        Some(timeout) => response.headers_mut().insert(KEEP_ALIVE, timeout.clone()),
         None => response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close")),
     };
 }

@@ -53,7 +53,7 @@ pub(super) fn rewrite(headers: &mut HeaderMap, client: &ClientInfo, config: &Nod
         }
     }
     set(headers, FORWARDED_FOR, Some(&address));
-    set(headers, FORWARDED_PROTO, Some(scheme));
+    headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
     set(headers, FORWARDED_HOST, client.host());
 }
 

@@ -26,7 +26,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prometheus_client::metrics::gauge::Gauge;
 
-use self::{target::Target, upload::Upload};
+use self::target::Target;
 pub(super) use self::{
     timeouts::{header_timeout, suit_pages},
     tunnel::Tunnel,
@@ -94,10 +94,11 @@ impl Upstream {
         let visitor = ClientInfo::of(remote, &head.headers, &settings.config.server.trusted_proxies);
         headers::rewrite_request(&mut head.headers, &visitor, &settings.config, is_websocket);
         head.version = Version::HTTP_11;
-        let (upload, mut upload_failure) = Upload::new(body, timeouts::upload_pause(&settings.config));
-        let sent = self.target.deliver(node, &visitor, Request::from_parts(head, upload.boxed_unsync())).await;
-        let (mut response, mut at_worker) =
-            sent.map_err(|error| upload_failure.try_recv().map_or_else(|_| failed(&error), refused))?;
+        let (body, upload_failure) = upload::watch(body, timeouts::upload_pause(&settings.config));
+        let sent = self.target.deliver(node, &visitor, Request::from_parts(head, body)).await;
+        let (mut response, mut at_worker) = sent.map_err(|error| {
+            upload_failure.and_then(|mut reason| reason.try_recv().ok()).map_or_else(|| failed(&error), refused)
+        })?;
         // A stopping worker waits for its responses, but an event stream never ends, and its client reconnects.
         let kind = response.headers().get(header::CONTENT_TYPE);
         at_worker.take_if(|_| kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream")));

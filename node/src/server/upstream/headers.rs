@@ -1,5 +1,7 @@
 //! The headers that change between a client and the upstream (RFC 9110, 7.6).
 
+use std::io::Write;
+
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use smallvec::SmallVec;
 
@@ -17,6 +19,8 @@ const LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 const OWN_NAME: &str = "starling";
 /// An application may itself pass a request on to another cluster, so one earlier node does not prove a loop.
 const HOPS_MAX: usize = 4;
+/// The size of a token, an IPv6 address and a scheme.
+const PEER_BYTES_MAX: usize = 80;
 
 /// Whether the request has passed so many nodes that it must be circling.
 pub(super) fn is_looping(headers: &HeaderMap) -> bool {
@@ -40,8 +44,10 @@ pub(super) fn rewrite_request(headers: &mut HeaderMap, client: &ClientInfo, conf
 /// States the request's peer and scheme to the worker that has this token, and to no other.
 pub(super) fn set_peer(headers: &mut HeaderMap, client: &ClientInfo, token: Option<PeerToken>) {
     let value = token.and_then(|token| {
-        let scheme: &[u8] = if client.is_secure() { b"https" } else { b"http" };
-        HeaderValue::try_from([token.as_bytes(), client.peer().to_string().as_bytes(), scheme].join(&b' ')).ok()
+        let mut text = Vec::with_capacity(PEER_BYTES_MAX);
+        text.extend(token.as_bytes());
+        write!(text, " {} {}", client.peer(), if client.is_secure() { "https" } else { "http" }).ok()?;
+        HeaderValue::from_bytes(&text).ok()
     });
     match value {
         Some(value) => headers.insert(forwarding_headers::PEER, value),

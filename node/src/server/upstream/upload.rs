@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use http::StatusCode;
+use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::{
     sync::oneshot,
@@ -18,9 +19,19 @@ use tokio::{
 };
 
 use super::Failure;
+use crate::net::http_client::streaming::Stream;
+
+/// Returns the body to forward. The receiver gets the reason if the client causes the body to fail.
+pub(super) fn watch(body: Incoming, pause_max: Duration) -> (Stream, Option<oneshot::Receiver<Failure>>) {
+    if body.is_end_stream() {
+        return (Stream::default(), None);
+    }
+    let (failure, receiver) = oneshot::channel();
+    (Upload { body, pause_max, pause: None, failure: Some(failure) }.boxed_unsync(), Some(receiver))
+}
 
 /// A body that fails if its client pauses for too long.
-pub(super) struct Upload {
+struct Upload {
     body: Incoming,
     pause_max: Duration,
     pause: Option<Pin<Box<Sleep>>>,
@@ -28,12 +39,6 @@ pub(super) struct Upload {
 }
 
 impl Upload {
-    /// The receiver gets the reason if the client causes the body to fail.
-    pub(super) fn new(body: Incoming, pause_max: Duration) -> (Upload, oneshot::Receiver<Failure>) {
-        let (failure, receiver) = oneshot::channel();
-        (Upload { body, pause_max, pause: None, failure: Some(failure) }, receiver)
-    }
-
     fn fail(&mut self, status: StatusCode, text: &'static str) -> io::Error {
         if let Some(failure) = self.failure.take() {
             // The receiver is gone if the response has already begun.
