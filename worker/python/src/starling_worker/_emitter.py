@@ -70,11 +70,12 @@ class Emitter:
             if to_own_socket or (callback and ignore_queue):
                 self._write(self._members(namespace, room, skipped), payload, packet, callback)
                 return
-            skipped += self._former_members(namespace, rooms)
-            pending = self._pending_members(namespace, rooms, skipped)
-            self._write(pending, payload, packet, callback)
-            # A history event can reach the node after the admission of a socket that has just received it.
-            skipped += [socket.sid for socket in pending]
+            if self._sockets.pending():
+                skipped += self._former_members(namespace, rooms)
+                pending = self._pending_members(namespace, rooms, skipped)
+                self._write(pending, payload, packet, callback)
+                # A history event can reach the node after the admission of a socket that has just received it.
+                skipped += [socket.sid for socket in pending]
             target = Target(namespace, [] if room is None else [room_name(each) for each in rooms], skipped)
             if callback:
                 self._broadcast_with_ack(target, packet, callback)

@@ -18,7 +18,7 @@ class Lock:
         return os.getpid() != self._pid
 
     def __enter__(self) -> None:
-        if self.inherited:
+        if os.getpid() != self._pid:
             raise StarlingError("forked", "a forked child has no clients or history: call use_starling after fork")
         self._lock.acquire()
 

@@ -3,6 +3,7 @@
 python-socketio has no volatile emits, so that flag is never set. Only the nodes hold sessions, so every `seq` is zero.
 """
 
+import struct
 from collections.abc import Collection
 
 from ._wire import (
@@ -28,6 +29,8 @@ RESUBMIT = 8
 
 PING = frame(86)
 READY = frame(90)
+# A whole frame with one `u64`. Every broadcast needs two.
+_NUMBER = struct.Struct(">IBQ")
 
 FIRST_KIND_OF_REVISION_2 = 87
 
@@ -137,11 +140,11 @@ def resumed(conn: int, namespace: str) -> bytes:
 
 
 def position(value: int) -> bytes:
-    return frame(91, u64(value))
+    return _NUMBER.pack(9, 91, value)
 
 
 def resent(value: int) -> bytes:
-    return frame(105, u64(value))
+    return _NUMBER.pack(9, 105, value)
 
 
 def emit(conn: int, sid: str, previous: int, message: Packet) -> bytes:

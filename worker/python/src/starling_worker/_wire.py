@@ -1,12 +1,14 @@
 """The field types of the worker protocol, and the length prefix of its frames."""
 
 import json
+import struct
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, NamedTuple, TypeVar
 
 from ._errors import ProtocolError
 
 MAX_FRAME = 256 << 20
+_HEAD = struct.Struct(">IB")
 
 T = TypeVar("T")
 Json = dict[str, Any]
@@ -44,7 +46,7 @@ def u64(value: int) -> bytes:
 
 
 def blob(value: bytes) -> bytes:
-    return u32(len(value)) + value
+    return len(value).to_bytes(4, "big") + value
 
 
 def utf8(value: str) -> bytes:
@@ -57,7 +59,7 @@ def text(value: str) -> bytes:
 
 
 def texts(values: Collection[str]) -> bytes:
-    return u32(len(values)) + b"".join(map(text, values))
+    return u32(len(values)) + b"".join(map(text, values)) if values else b"\0\0\0\0"
 
 
 def document(value: Json) -> bytes:
@@ -76,7 +78,7 @@ def frame(kind: int, *fields: bytes) -> bytes:
     length = 1 + sum(map(len, fields))
     if length > MAX_FRAME:
         raise ValueError(f"a message of {length} bytes exceeds the limit of {MAX_FRAME} bytes")
-    return b"".join([u32(length), u8(kind), *fields])
+    return b"".join((_HEAD.pack(length, kind), *fields))
 
 
 class Reader:
