@@ -19,7 +19,7 @@ use quinn::{
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::{
-    BindError, ClusterKeys, Config, LANES, NodeId, Timings,
+    BindError, ClusterKeys, Config, LANES, NodeId, Timings, congestion,
     inline::InlineRuntime,
     pipe,
     reception::Reception,
@@ -49,11 +49,9 @@ const SEND_WINDOW: u64 = (3 << 20) + PIPE_WINDOWS as u64;
 const STREAMS: u32 = 16;
 /// The bytes of gossip packets waiting to be read; beyond this the oldest are dropped.
 const DATAGRAM_BUFFER: usize = 64 << 10;
-/// The initial congestion window, sized for a data centre network.
-const INITIAL_WINDOW: u64 = 96 << 10;
 /// The packets that a peer may receive before the next one needs an immediate ACK. With QUIC's default of one, the ACK
-/// often leaves in a packet of its own just before the reply that could have carried it. A congestion window below this
-/// many packets waits for delayed ACKs, so the number stays small.
+/// often leaves in a packet of its own just before the reply that could have carried it. The smallest congestion window
+/// must hold several times as many, or the sender waits for delayed ACKs.
 const UNACKED_PACKETS: u32 = 3;
 /// The number of pending handshakes above which clients must validate their address.
 pub(crate) const HALF_OPEN: usize = 100;
@@ -132,8 +130,6 @@ impl Transport {
     }
 
     fn transport_config(&self) -> TransportConfig {
-        let mut congestion = quinn::congestion::CubicConfig::default();
-        congestion.initial_window(INITIAL_WINDOW);
         let mut acks = AckFrequencyConfig::default();
         acks.ack_eliciting_threshold(UNACKED_PACKETS.into());
         let mut transport = TransportConfig::default();
@@ -148,7 +144,7 @@ impl Transport {
             .initial_rtt(Duration::from_millis(2))
             .send_fairness(true)
             .ack_frequency_config(Some(acks))
-            .congestion_controller_factory(Arc::new(congestion))
+            .congestion_controller_factory(Arc::new(congestion::Factory))
             .enable_segmentation_offload(self.segmentation_offload)
             // A timeout too large for a QUIC variable-length integer means no timeout.
             .max_idle_timeout(IdleTimeout::try_from(self.timings.idle).ok());

@@ -20,6 +20,7 @@ pub mod wire;
 mod clock;
 mod close;
 mod config;
+mod congestion;
 #[cfg(test)]
 mod counted;
 mod driver;
