@@ -60,6 +60,7 @@ describe("starling dev", () => {
       end = await dev.stop();
     }
     assert.deepEqual(end, { code: 0, signal: null }, dev.output);
+    assert.doesNotMatch(dev.output, /WARN .*reason="leaving"/);
     for (const url of [...urls, dev.demo]) await portIsFree(Number(new URL(url).port));
   });
 });

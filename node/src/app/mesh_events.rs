@@ -48,6 +48,7 @@ use crate::{
         workers::{audit, journals},
     },
     state::{
+        health::Condition,
         repair,
         replicated_set::{self, ReplicatedSet as _},
         tombstones::Tombstones,
@@ -265,7 +266,10 @@ impl Handler for Peers {
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkUp { node, generation }));
             }
             Event::LinkDown { node, generation, reason } => {
-                tracing::warn!(%node, generation, reason, "link down");
+                // A node that shuts down closes its links on purpose.
+                if !self.context.health.is(Condition::Draining) {
+                    tracing::warn!(%node, generation, reason, "link down");
+                }
                 self.context.workers.external().note_link_down(node, clock::now());
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkDown(node)));
             }
