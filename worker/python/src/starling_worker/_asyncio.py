@@ -4,9 +4,7 @@ import asyncio
 import contextlib
 import inspect
 import logging
-import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Hashable
-from contextvars import Context
+from collections.abc import AsyncIterator, Callable, Hashable
 from typing import overload
 
 from . import _forks, _signals, _users
@@ -15,6 +13,7 @@ from ._errors import StarlingError
 from ._history import History, Joined, parse_history, query
 from ._identity import parse_identity
 from ._link import LAZY_SECONDS, Link
+from ._loop import on_loop, spawn, wait_for
 from ._presence import (
     Count,
     Presence,
@@ -32,9 +31,6 @@ from ._worker import Worker
 log = logging.getLogger("starling_worker")
 
 _EXIT_SECONDS = 5
-
-# The event loop holds only weak references to its tasks.
-_tasks: set[asyncio.Task[None]] = set()
 
 
 class AsyncStarling:
@@ -165,7 +161,7 @@ class AsyncStarling:
 
 
 async def start(worker: Worker) -> AsyncStarling:
-    _spawn(_tick(worker))
+    spawn(_tick(worker))
     started = asyncio.wrap_future(worker.started)
     try:
         await asyncio.wait([started], timeout=_signals.AFTER_SECONDS)
@@ -180,17 +176,11 @@ async def start(worker: Worker) -> AsyncStarling:
     return AsyncStarling(worker)
 
 
-def _spawn(coroutine: Coroutine[object, None, None], context: Context | None = None) -> None:
-    task = asyncio.create_task(coroutine, context=context)
-    _tasks.add(task)
-    task.add_done_callback(_tasks.discard)
-
-
 def _advance(worker: Worker, jobs: list[Job]) -> None:
     for link in worker.new_links():
-        _spawn(_run_link(worker, link))
+        spawn(_run_link(worker, link))
     for job in jobs:
-        _spawn(_run_job(worker, job), job.scope.context)
+        spawn(_run_job(worker, job), job.scope.context)
 
 
 async def _tick(worker: Worker) -> None:
@@ -213,7 +203,7 @@ async def _run_job(worker: Worker, job: Job) -> None:
         await asyncio.wrap_future(worker.serving)
     for call in job.calls:
         for hold in worker.sockets.gate.before_packet(job.scope):
-            await asyncio.wrap_future(hold)
+            await wait_for(hold)
         try:
             result = call()
             if inspect.iscoroutine(result):
@@ -262,7 +252,7 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
                 writer.write(output)
                 await writer.drain()
 
-    link.on_output, link.on_failure = _on_loop(wake.set), _on_loop(writer.transport.abort)
+    link.on_output, link.on_failure = on_loop(wake.set), on_loop(writer.transport.abort)
     writer.write(link.upgrade_request)
     writing = asyncio.create_task(write())
     try:
@@ -277,12 +267,6 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
         link.on_output = link.on_failure = lambda: None
         writing.cancel()
         writer.transport.abort()
-
-
-def _on_loop(callback: Callable[[], object]) -> Callable[[], object]:
-    """Lets any thread run the callback on this event loop. Synchronous code often emits through a loop of its own."""
-    loop, thread = asyncio.get_running_loop(), threading.get_ident()
-    return lambda: callback() if threading.get_ident() == thread else loop.call_soon_threadsafe(callback)
 
 
 async def _flush_at_exit(

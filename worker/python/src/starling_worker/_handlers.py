@@ -1,6 +1,5 @@
 """Counts each connection's running event handlers. With `resume` it starts them in order, also after a move."""
 
-import asyncio
 import threading
 import time
 from collections.abc import Callable
@@ -8,6 +7,7 @@ from typing import Any
 
 from ._connection import Connection
 from ._endings import Endings
+from ._loop import wait_for
 from ._sockets import Sockets
 
 # The head start of a thread. Unlike one long wait, several short ones cannot all expire while the process is paused.
@@ -41,7 +41,7 @@ class Handlers:
 
     async def _run_task(self, connection: Connection, handler: Callable[[], Any]) -> None:
         for hold in self._sockets.gate.before_handler(connection.scope):
-            await asyncio.wrap_future(hold)
+            await wait_for(hold)
         await handler()
 
     def _start_thread(self, connection: Connection, handler: Callable[[], object]) -> Any:

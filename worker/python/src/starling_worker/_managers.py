@@ -12,6 +12,7 @@ import socketio
 from ._convert import is_socket_id, room_name
 from ._emitter import Emitter
 from ._jobs import Operations
+from ._loop import wait_for
 from ._sockets import Sockets
 
 T = TypeVar("T")
@@ -155,7 +156,7 @@ class AsyncManager(_Manager, socketio.AsyncManager):  # type: ignore[misc]
     async def _wait_for_node(self, sid: str, namespace: str) -> None:
         with self._applying(sid, namespace) as applied:
             if applied:
-                await asyncio.wait([asyncio.wrap_future(applied)], timeout=_APPLY_SECONDS)
+                await wait_for(applied, _APPLY_SECONDS)
 
     async def _call(self, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
         """In a forked child the method blocks until a node has replied."""

@@ -5,6 +5,7 @@ import base64
 import contextlib
 import http.client
 import io
+import re
 import secrets
 import socket
 import time
@@ -32,6 +33,8 @@ _MAX_BYTES = 64 << 10
 _DROPPED = {"content-length", "transfer-encoding", "expect", "script_name", "path_info", "remote_user"}
 _PROXY_PREFIXES = ("x-forwarded-", "x-real-ip")
 _HOP_HEADERS = {"connection", "keep-alive", "upgrade", "content-length", "transfer-encoding", "content-encoding"}
+_FIELD = re.compile(r"([\w-]+): *([^\r\n]*)", re.ASCII)
+_OK_BODIES = (b"OK", b"2\r\nOK\r\n0\r\n\r\n")
 
 
 @dataclass(frozen=True)
@@ -89,6 +92,8 @@ class Replay:
                     if isinstance(self._to, int):
                         await loop.sock_connect(stream, ports.local_address(self._to))
                     await loop.sock_sendall(stream, self._encode())
+                    while not self.response:
+                        self._receive(await loop.sock_recv(stream, _MAX_BYTES))
                 while wait := self._next_wait(deadline):
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(wait):
@@ -134,11 +139,11 @@ class Replay:
         self._received += data
         while self._received[9:12] in (b"100", b"102", b"103") and b"\r\n\r\n" in self._received:
             self._received = self._received.partition(b"\r\n\r\n")[2]
-        _, has_head, rest = self._received.partition(b"\r\n\r\n")
+        head, has_head, rest = self._received.partition(b"\r\n\r\n")
         is_last = not data or len(self._received) >= _MAX_BYTES
         self._has_ended = is_last or bool(rest)
         if has_head:
-            self.response = _parse(self._received, is_last)
+            self.response = _parse_acceptance(head, rest) or _parse(self._received, is_last)
         elif is_last:
             raise http.client.RemoteDisconnected("no complete response")
 
@@ -148,6 +153,15 @@ def _is_passed(name: str) -> bool:
     name = name.lower()
     prefixes = ("starling-peer", TICKET_HEADER, *(_PROXY_PREFIXES if "_" in name else ()))
     return name not in _DROPPED and not name.replace("_", "-").startswith(prefixes)
+
+
+def _parse_acceptance(head: bytes, body: bytes) -> Response | None:
+    """Reads Engine.IO's usual reply far faster than `http.client` does. Returns None for any other."""
+    status, *lines = head.decode("latin-1").split("\r\n")
+    fields = [field for line in lines if (field := _FIELD.fullmatch(line))]
+    if not status.startswith("HTTP/1.1 200 ") or len(fields) < len(lines) or body not in _OK_BODIES:
+        return None
+    return Response(200, [(field[1], field[2]) for field in fields if field[1].lower() not in _HOP_HEADERS], "OK")
 
 
 def _parse(received: bytes, is_last: bool) -> Response | None:

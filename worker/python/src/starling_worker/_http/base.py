@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
 from .. import _forks
+from .._loop import spawn_on
 from .._notices import Notices
 
 Environ = dict[str, Any]
@@ -77,7 +78,7 @@ class LoopServer(HttpServer):
         return [listener for server in servers for listener in server.sockets or ()]
 
     def accept(self, stream: socket.socket, address: str) -> None:
-        asyncio.run_coroutine_threadsafe(self._connect(stream), self._loop)
+        spawn_on(self._loop, self._connect(stream))
 
     async def _connect(self, stream: socket.socket) -> None:
         try:
