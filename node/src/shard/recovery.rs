@@ -74,6 +74,13 @@ pub(crate) fn is_workers_pid(pid: &str) -> bool {
     decodes_to(pid, WORKERS_PID_BYTES)
 }
 
+/// Whether a worker has created this id within the last three seconds, or a second ahead of this node's clock. Such an
+/// id begins with the low 16 bits of the Unix time in seconds. An id that is all random rarely matches.
+pub(crate) fn is_recent_pid(pid: &str, now_us: u64) -> bool {
+    let Ok(&[high, low, ..]) = URL_SAFE_NO_PAD.decode(pid).as_deref() else { return false };
+    (now_us / 1_000_000 + 1).wrapping_sub(u16::from_be_bytes([high, low]).into()) % (1 << 16) <= 4
+}
+
 fn decodes_to(pid: &str, length: usize) -> bool {
     URL_SAFE_NO_PAD.decode(pid).is_ok_and(|bytes| bytes.len() == length)
 }

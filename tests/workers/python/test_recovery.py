@@ -1,7 +1,9 @@
 """Connection state recovery. The nodes may still hold connections of earlier tests, which the handlers tolerate."""
 
 import asyncio
+import base64
 import secrets
+import time
 
 import flask
 import flask_socketio
@@ -138,6 +140,14 @@ async def test_refused_client_gets_no_missed_event(cluster, urls, clients, alway
         again = recovering(clients)
         again.recovery = client.recovery
         assert await (await again.open(urls[2])).received(1) == [("private",)]
+
+
+async def test_private_id_begins_with_the_time(cluster, urls, clients):
+    async with linked(cluster, socketio.AsyncServer(), **OPTIONS):
+        before = int(time.time())
+        client = await recovering(clients).open(urls[1])
+        created = int.from_bytes(base64.urlsafe_b64decode(client.recovery["pid"] + "==")[:2])
+        assert created in [second & 0xFFFF for second in range(before, int(time.time()) + 1)]
 
 
 async def test_version_without_recover_hides_only_its_own_private_ids(cluster, urls, clients):

@@ -52,6 +52,21 @@ describe("a slow recovery", () => {
     assert.equal(evict.mock.callCount(), 1);
   });
 
+  test("waits for the first record of a session that has only just begun", async () => {
+    let first;
+    // Delaying the admission also delays the record.
+    const hold = (socket, admit) => (first ? admit() : (first = { id: socket.id, pid: socket.pid, admit }));
+    await harness.startWorker(nodes, (io) => io.use(hold), { recover: true });
+    harness.client(nodes[0]);
+    await eventually(() => first);
+    const client = harness.client(nodes[0], { auth: { pid: first.pid } });
+    await next(client.io, "open");
+    await sleep(100);
+    first.admit();
+    await eventually(() => client.connected);
+    assert.equal(client.id, first.id);
+  });
+
   test("ends in a new session if one step never finishes", async () => {
     const { client, id } = await recoverSlowly(nodes, never);
     await sleep(STEP_MS);

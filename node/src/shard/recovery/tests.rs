@@ -157,6 +157,17 @@ fn a_record_round_trips_and_unknown_fields_are_ignored() {
 }
 
 #[test]
+fn a_private_id_is_recent_for_three_seconds_also_when_its_time_wraps() {
+    for created in [1_800_000_000_u64, (27_000 << 16) - 1, 27_000 << 16] {
+        let mut bytes = [7; 16];
+        bytes[..2].copy_from_slice(&created.to_be_bytes()[6..]);
+        let recent = (created - 9..created + 9).filter(|now| is_recent_pid(&pid(bytes), now * 1_000_000));
+        assert!(recent.eq(created - 1..=created + 3), "{created}");
+    }
+    assert!(!is_recent_pid("", 0) && !is_recent_pid("not base64", 0));
+}
+
+#[test]
 fn a_client_requests_recovery_in_its_auth_if_the_namespace_allows_it() {
     let pid = pid([7; 16]);
     let auth = format!(r#"{{"recovery":true,"pid":"{pid}","offset":"o","token":{{"deep":[1]}}}}"#);

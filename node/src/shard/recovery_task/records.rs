@@ -13,13 +13,16 @@ use crate::{
     shard::{
         Shard,
         connection::traced::Requested,
-        recovery::{self, Claimant, Kind, Record, SessionId, StoredRecord},
+        recovery::{self, Claimant, Kind, Mode, Record, SessionId, StoredRecord},
         trace::causes,
     },
 };
 
 /// The delay before a failed request is repeated.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
+
+/// The delays between the lookups of a session whose first record may not be stored yet.
+const LOOKUP_DELAYS_MS: [u64; 7] = [25, 50, 100, 200, 400, 800, 1_400];
 
 pub(super) type Result<T> = std::result::Result<T, RecoveryResult>;
 
@@ -53,6 +56,19 @@ impl<'a> Records<'a> {
         claimant: &'a Claimant,
         target: &impl Target,
     ) -> Result<(Records<'a>, Record)> {
+        // A worker's client connects before its record is stored, and can reconnect sooner than that.
+        let may_be_unstored =
+            || matches!(claimant.mode, Mode::Worker { .. }) && recovery::is_recent_pid(&claimant.pid, clock::wall_us());
+        for delay in LOOKUP_DELAYS_MS.map(Duration::from_millis) {
+            match Records::look_up(shard, claimant, target).await {
+                Err(RecoveryResult::Unknown) if may_be_unstored() => sleep(delay).await,
+                result => return result,
+            }
+        }
+        Records::look_up(shard, claimant, target).await
+    }
+
+    async fn look_up(shard: &'a Shard, claimant: &'a Claimant, target: &impl Target) -> Result<(Records<'a>, Record)> {
         for id in SessionId::candidates(&claimant.pid) {
             let records = Records { shard, claimant, id };
             let stored = StoredRecord::all(&records.read(target).await?);

@@ -30,8 +30,16 @@ const CONNECTION_HANDLERS_MS = 5000;
 /** The reasons after which socket.io does not keep a session. */
 const FINAL_REASONS = ["client namespace disconnect", "server namespace disconnect", "parse error"];
 
-/** The private id of a session that the cluster holds. Those of socket.io are shorter. */
-const newPid = () => randomBytes(16).toString("base64url");
+/**
+ * The private id of a session that the cluster holds. Those of socket.io are shorter. It begins with the time, so that a
+ * node waits for the record of a session that has only just begun.
+ */
+function newPid(): string {
+  const bytes = randomBytes(16);
+  bytes.writeUInt16BE(Math.floor(Date.now() / 1000) & 0xffff);
+  return bytes.toString("base64url");
+}
+
 const PID_LENGTH = newPid().length;
 
 export interface SessionOptions {

@@ -8,6 +8,7 @@ import base64
 import contextlib
 import re
 import secrets
+import time
 from typing import Any
 
 from ._convert import encode
@@ -18,7 +19,9 @@ _MARK = b"\x5a\x71"
 
 
 def new_private_id() -> str:
-    return base64.urlsafe_b64encode(secrets.token_bytes(16 - len(_MARK)) + _MARK).decode().rstrip("=")
+    """It begins with the time, so that a node waits for the record of a session that has only just begun."""
+    created = (int(time.time()) & 0xFFFF).to_bytes(2)
+    return base64.urlsafe_b64encode(created + secrets.token_bytes(12) + _MARK).decode().rstrip("=")
 
 
 def split_private_id(packet_class: Any, connect: Packet, recover: bool) -> tuple[str | None, Packet]:
