@@ -32,7 +32,7 @@ export class LinkRelay {
   }
 
   /**
-   * Ends a worker's link, and each new one before its HELLO reaches the node.
+   * Ends a worker's link, and each new one before its HELLO reaches the node, even if `restore` precedes that HELLO.
    * @param {string} worker
    */
   cut(worker) {
@@ -49,10 +49,11 @@ export class LinkRelay {
     const far = connect({ host: "127.0.0.1", port, noDelay: true });
     const link = { worker: undefined, sockets: [near, far] };
     this.#links.add(link);
+    const faultsAtStart = new Map(this.#faults);
     near.on("data", (bytes) => {
       link.worker ??= /"name": ?"([^"]*)"/.exec(bytes.toString("latin1"))?.[1];
       const fault = this.#faults.get(link.worker);
-      if (fault === "cut") near.destroy();
+      if (fault === "cut" || faultsAtStart.get(link.worker) === "cut") near.destroy();
       else if (!fault) far.write(bytes);
     });
     far.on("data", (bytes) => near.write(bytes));
