@@ -21,8 +21,19 @@ use std::fmt;
 use std::path::Path;
 
 /// Directory entries that hold no project files. In a git worktree, `.git` is a file.
-const NOT_OURS: [&str; 9] =
-    [".git", "target", "node_modules", "dist", ".next", "starling-data", "__pycache__", ".venv", "corpus"];
+const NOT_OURS: [&str; 11] = [
+    ".git",
+    "target",
+    "node_modules",
+    "dist",
+    ".next",
+    "starling-data",
+    "__pycache__",
+    ".ruff_cache",
+    ".mypy_cache",
+    ".venv",
+    "corpus",
+];
 
 /// A violation of a rule: its location, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
