@@ -1,10 +1,8 @@
 """Gives up a connection so that its node can move it, and runs a real disconnect if its session ends on the way."""
 
-import asyncio
 import contextlib
 import time
 from collections.abc import Collection
-from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
@@ -12,15 +10,12 @@ from . import _flask_session, _outgoing
 from ._connection import Connection, Snapshot, current_stand_in, released_sids
 from ._incoming import Release
 from ._links import Links
+from ._loop import wait_for
 from ._notices import Notices
 from ._sockets import Sockets
 from ._steps import MOVE_REASON, POLL_SECONDS, Calls, Steps, python_reason
 
 _CLIENT_ACK_SECONDS = 1
-
-
-async def _await(future: "Future[None]") -> None:
-    await asyncio.wrap_future(future)
 
 
 class Releaser:
@@ -63,7 +58,7 @@ class Releaser:
         with self._lock:
             flushed = self._links.flush()
         # The next worker's output must not overtake this one's on any node.
-        yield partial(_await, flushed) if self._server.is_asyncio_based() else flushed.result
+        yield partial(wait_for, flushed) if self._server.is_asyncio_based() else flushed.result
         with self._lock:
             connection.link.send(_outgoing.released(connection.conn, kept=False))
             self._steps.forget(connection)
