@@ -3,6 +3,7 @@
 import * as cluster from "node:cluster";
 import { connect, type Socket } from "node:net";
 import { createInterface } from "node:readline";
+import { exitWith } from "../errors.js";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
@@ -10,6 +11,13 @@ import type { Run } from "./run.js";
 const REVISION = 2;
 /** How long an older supervisor waits for HTTP responses. */
 const RESPONSES_MS = 30_000;
+
+/** What the worker has found in the application. */
+export interface Description {
+  settings: Settings;
+  server: string;
+  adapter: { mode: "keep" | "listen" | "replace"; name: string | null };
+}
 
 export interface ControlHandler {
   /** Whether the application was written for one process, and uses nothing of Starling. */
@@ -39,6 +47,7 @@ export class Control {
         const [first = 0, second] = words.map(Number);
         const reply = (text: string) => socket.write(`${text}\n`);
         if (verb === "accepted") this.#waiting.shift()?.();
+        if (verb === "refused") exitWith(words.join(" "));
         if (verb === "isolate") handler.isolate(first === 1);
         if (verb === "leaving") handler.expectClosures(first === 1);
         if (verb === "settle") void handler.settle(first, second === 1).then((is) => reply(is ? "settled" : "declined"));
@@ -51,8 +60,8 @@ export class Control {
   }
 
   /** Resolves when the node has adopted the settings. */
-  announce(settings: Settings): Promise<void> {
-    const announcement = { ...this.#identity, revision: REVISION, plain: this.#handler.isPlain, settings };
+  announce(description: Description): Promise<void> {
+    const announcement = { ...this.#identity, revision: REVISION, plain: this.#handler.isPlain, ...description };
     this.#socket.ref().write(`${JSON.stringify(announcement)}\n`);
     return new Promise((resolve) => this.#waiting.push(resolve));
   }

@@ -11,6 +11,7 @@ import { Control } from "./control.js";
 import { ADOPTED, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
 import { Stopper } from "./stop.js";
+import { describeServer } from "./version.js";
 
 const run = currentRun();
 if (run) run.isPackageLoaded = true;
@@ -79,12 +80,14 @@ function follow(run: Run, io: Server, worker: Worker): void {
   const { control: address, ports } = run;
   const stopper = new Stopper(run);
   const control = new Control(address, worker.id, stopper);
+  const announce = () =>
+    control.announce({ settings: settingsOf(io), server: describeServer(io), adapter: { mode: "replace", name: null } });
   let listening: Promise<void> | undefined;
   const noteServer = () => {
     const server = io.httpServer as NetServer | undefined;
     listening ??= (server && ports.place(server))?.then(() => {
       stopper.watch(server!);
-      return control.announce(settingsOf(io));
+      return announce();
     });
     return listening;
   };
@@ -99,7 +102,7 @@ function follow(run: Run, io: Server, worker: Worker): void {
   let started: Promise<void> | undefined;
   worker.start = (timeout, ready) =>
     (started ??= (async () => {
-      await control.announce(settingsOf(io));
+      await announce();
       let setUp = () => {};
       // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.
       const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(() => listening);
