@@ -41,6 +41,7 @@ pub(crate) fn everything() -> Result<()> {
         valgrind(),
         programs(&[("patch", "patch")]),
         balancers(),
+        machines(),
         redis(),
         prometheus().map(drop),
         languages(),
@@ -173,6 +174,11 @@ pub(crate) fn openssl() -> Result<()> {
 /// Installs nginx and HAProxy, which the load balancer suite runs in front of the nodes.
 pub(crate) fn balancers() -> Result<()> {
     programs(&[("nginx", "nginx"), ("haproxy", "haproxy")])
+}
+
+/// Installs the programs with which `tests/support/machines.mjs` creates a network, filters it and serves its names.
+pub(crate) fn machines() -> Result<()> {
+    programs(&[("ip", "iproute2"), ("nft", "nftables"), ("dnsmasq", "dnsmasq-base")])
 }
 
 /// Installs `make`, which is needed to build the memory allocator.
