@@ -13,8 +13,7 @@ import { check, seconds, sum, waitFor } from "./report.mjs";
 /** @typedef {{ at: number, ms: number, version?: string, failure?: string }} Page */
 
 const SETUP = { groups: 1, signIn: "handshake", roundTrip: 0 };
-const CLIENTS = 100;
-const PER_SECOND = { requests: 100, pages: 40, broadcasts: 10 };
+const PER_SECOND = { requestsPerClient: 1, pagesPerClient: 0.4, broadcasts: 10 };
 const PAGE_TIMEOUT_MS = 10_000;
 /** How long the last events may take to arrive. */
 const SETTLE_MS = 15_000;
@@ -41,11 +40,11 @@ export class Users {
   /** @type {NodeJS.Timeout[]} */
   #timers = [];
 
-  /** @param {import("./installation.mjs").Installation} installation */
-  constructor({ addresses, folder }) {
-    const service = { name: "service", url: `http://${addresses.service.client}` };
-    [this.#url, this.#folder] = [service.url, folder];
-    this.#clients = Array.from({ length: CLIENTS }, (_, index) => new Client(index, SETUP, () => service));
+  /** @param {string} url @param {string} folder For the clients' records. */
+  constructor(url, folder, clients = 100) {
+    const service = { name: "service", url };
+    [this.#url, this.#folder] = [url, folder];
+    this.#clients = Array.from({ length: clients }, (_, index) => new Client(index, SETUP, () => service));
   }
 
   /** Connects the clients and starts the traffic. */
@@ -53,9 +52,10 @@ export class Users {
     for (const client of this.#clients) client.open();
     await this.#served();
     const every = (perSecond, action) => this.#timers.push(setInterval(action, 1000 / perSecond));
+    const clients = this.#clients.length;
     let requests = 0;
-    every(PER_SECOND.requests, () => this.#clients[requests++ % CLIENTS].request());
-    every(PER_SECOND.pages, () => this.#pages.push(this.#load("GET", "/")));
+    every(PER_SECOND.requestsPerClient * clients, () => this.#clients[requests++ % clients].request());
+    every(PER_SECOND.pagesPerClient * clients, () => this.#pages.push(this.#load("GET", "/")));
     every(PER_SECOND.broadcasts, () => this.#pages.push(this.#load("POST", `/${++this.#broadcasts}`)));
   }
 

@@ -12,10 +12,11 @@
 import { execFile, spawn } from "node:child_process";
 import { Resolver } from "node:dns/promises";
 import { once } from "node:events";
-import { mkdirSync, readlinkSync } from "node:fs";
+import { mkdirSync, readlinkSync, renameSync } from "node:fs";
 import { isIPv6 } from "node:net";
+import { join } from "node:path";
 import { promisify } from "node:util";
-import { freshFolder, saved } from "./scratch.mjs";
+import { folder, freshFolder, saved } from "./scratch.mjs";
 import { until } from "./wait.mjs";
 
 /** The address of the test's own process, and of the DNS server. */
@@ -98,7 +99,9 @@ export async function setRecords(name, addresses) {
   if (!isolated) throw new Error("call isolate() first");
   records.set(name, [...new Set(addresses)].sort());
   const lines = [...records].flatMap(([each, list]) => list.map((address) => `${address} ${each}\n`));
-  const file = saved(lines.join(""), "dns-records");
+  // The server may be reading the file, and must not see half of it.
+  const file = join(folder, "dns-records");
+  renameSync(saved(lines.join("")), file);
   dnsServer?.kill("SIGHUP");
   dnsServer ??= startDnsServer(file);
   const resolver = new Resolver();
@@ -135,6 +138,10 @@ class Program {
     this.exited = once(child, "exit").then(([code, signal]) => code ?? signal);
   }
 
+  get running() {
+    return this.child.exitCode === null && this.child.signalCode === null;
+  }
+
   /** Waits until the output matches. @param {RegExp} pattern */
   printed(pattern, ms = WAIT_MS) {
     return until(() => pattern.test(this.output), ms, () => `${pattern} in:\n${this.output}`);
@@ -151,6 +158,7 @@ class Program {
 export class Machine {
   #id;
   #enter;
+  #removed = false;
 
   /** Use `create`. @param {string} id @param {string} name @param {string} address */
   constructor(id, name, address) {
@@ -221,6 +229,8 @@ export class Machine {
 
   /** Disconnects the machine and then kills its processes, like a power failure. Its address becomes silent. */
   async remove() {
+    if (this.#removed) return;
+    this.#removed = true;
     await ip([`link delete ${this.#id}`]);
     await configure(["sh", "-c", `ip netns pids ${this.#id} | xargs -r kill -KILL; ip netns delete ${this.#id}`]);
   }

@@ -3,6 +3,7 @@
 mod autobahn;
 mod backend;
 mod idle;
+mod instances;
 mod load;
 mod reloads;
 mod scripts;
@@ -23,6 +24,8 @@ pub(crate) enum Trial {
     /// Deploy, kill and restart real applications behind a node; none may be worse off than on a stock server.
     #[command(disable_help_flag = true)]
     Apps(apps::Options),
+    /// Scale and replace the instances of `starling start`, and rotate their secret; checks that nothing is lost.
+    Instances(instances::Options),
     /// Run five nodes and three workers for an hour of random operations; checks that nothing is lost or grows.
     Soak(soak::Options),
     /// Connect 45,000 clients in small rooms to three nodes and kill one; checks that all recover and nothing is lost.
@@ -72,6 +75,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Reloads(options) => reloads::command(options),
         Trial::Stock(options) => stock::command(options),
         Trial::Apps(options) => apps::command(options),
+        Trial::Instances(options) => instances::command(options),
         Trial::Soak(options) => soak::command(options),
         Trial::Crowd(options) => bench::crowd::command(options),
         Trial::Joins(options) => load::command("joins", &load::JOINS, options),

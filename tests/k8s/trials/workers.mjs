@@ -40,7 +40,7 @@ async function deploy(installation, changes) {
  */
 function withUsers(operate) {
   return async (installation) => {
-    const users = new Users(installation);
+    const users = new Users(`http://${installation.addresses.service.client}`, installation.folder);
     try {
       await users.start();
       await operate(installation, users);

@@ -1,0 +1,28 @@
+// The program under test beside the tree's worker packages, laid out as `cargo xtask install` does.
+
+import { copyFileSync, mkdirSync, symlinkSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { starling } from "./cluster.mjs";
+import { freshFolder } from "./scratch.mjs";
+
+const PACKAGES = {
+  "node_modules/starling-worker": "js",
+  "python/starling_worker": "python/src/starling_worker",
+  "python/sitecustomize.py": "python/sitecustomize.py",
+};
+
+/** Installs into a new folder, and returns the path of the program. */
+export function installed() {
+  const prefix = freshFolder();
+  const place = (path) => {
+    mkdirSync(dirname(join(prefix, path)), { recursive: true });
+    return join(prefix, path);
+  };
+  for (const [path, source] of Object.entries(PACKAGES)) {
+    symlinkSync(fileURLToPath(new URL(`../../worker/${source}`, import.meta.url)), place(`lib/starling/${path}`));
+  }
+  const program = place("bin/starling");
+  copyFileSync(starling(), program);
+  return program;
+}
