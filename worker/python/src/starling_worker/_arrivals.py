@@ -53,7 +53,13 @@ class Arrivals:
 
     def cors_allowed_origins(self, environ: dict[str, Any]) -> Any:
         """Replaces `eio._cors_allowed_origins`. The ticket has the mode, so that a sibling process knows it too."""
-        return self.origins(environ, environ.get(TICKET, "").startswith(ORIGIN_CHECKED))
+        ticket = environ.get(TICKET, "")
+        if ticket.startswith(ORIGIN_CHECKED):
+            return self.origins(environ, node_has_checked=True)
+        replay = self._expected.get(ticket)
+        if replay and replay.is_unchanged:
+            return self._stock_origins(environ)
+        return self.origins(environ, node_has_checked=False)
 
     def cors_headers(self, environ: dict[str, Any]) -> Any:
         """Replaces `eio._cors_headers`, which precedes each response. After an upgrade, Tornado drops a refusal."""

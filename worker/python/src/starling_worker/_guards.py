@@ -32,6 +32,8 @@ _MAX_REPLAYS = 256
 _UNAVAILABLE = Response.text(503, "the application's HTTP server did not reply")
 # The node forwards the request as a page.
 _MISDIRECTED = Response.text(421, "")
+# The node closes the connection without a response.
+_CLOSED = Response(444, [])
 # What a server replies at a path where it has something other than this Socket.IO server.
 _ELSEWHERE = (101, 200, 404)
 _CORS_HEADERS = ("access-control-", "vary")
@@ -74,6 +76,8 @@ class Guards:
             return (yield from self._without_middleware(connection, request, None, _UNAVAILABLE))
         replay = yield from self._replay(connection, request, to, isinstance(to, int) or to.server.has_websockets())
         if (response := replay.response) is None:
+            if request.get("own_options") and isinstance(replay.error, ConnectionResetError):
+                return _CLOSED
             cause = f"the HTTP server did not reply to a handshake ({type(replay.error).__name__})"
             is_expected = self._options.supervised and (self._has_arrived or self._site.is_mounted())
             if isinstance(replay.error, ConnectionRefusedError) and not is_expected:
@@ -139,7 +143,7 @@ class Guards:
             arrived, context = self._build(request), Context()
         else:
             arrived, context = replay.arrival
-        has_peer = not (isinstance(to, int) or self._server.is_asyncio_based())
+        has_peer = replay.is_unchanged or not (isinstance(to, int) or self._server.is_asyncio_based())
         environ = merge_arrived(self._build(request), arrived, has_peer) | dict(self._options.environ)
         if not isinstance(to, int):
             to.server.detach(environ)

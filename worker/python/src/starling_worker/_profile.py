@@ -1,5 +1,6 @@
 """Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path."""
 
+import os
 import sys
 import time
 from collections.abc import Callable, Iterable
@@ -9,6 +10,7 @@ from . import _outgoing
 from ._application import Application
 from ._convert import as_list
 from ._http import peer, ports
+from ._http.finder import Found
 from ._link import Link
 from ._notices import Notices
 from ._options import Options
@@ -17,6 +19,9 @@ from ._wire import Json
 
 # An application may add handlers, and mount the server on a path, a little after it has linked.
 _SETUP_SECONDS = 1
+# Python's servers compress every message. A node compresses each on its own, which gains little for a shorter one.
+_COMPRESSED_BYTES = 256
+_MAX_KEEP_ALIVE_SECONDS = 24 * 3600
 _NO_CLIENTS = (
     "This server gets no clients, because it has no handlers, unlike the cluster's application. "
     "Use starling_worker.Emitter for a job, or set serve_clients"
@@ -69,6 +74,7 @@ class Profiler:
         own = {"own": ports.requested()} if ports.can_move() and self._site.role is Role.SERVING else {}
         return {
             **transports,
+            **self._http_settings(),
             **own,
             "path": self._site.path and "/" + self._site.path.strip("/"),
             "origins": origins,
@@ -77,6 +83,22 @@ class Profiler:
             "ping_interval_ms": round((eio.ping_interval + eio.ping_interval_grace_period) * 1000),
             "ping_timeout_ms": round(eio.ping_timeout * 1000),
         }
+
+    def _http_settings(self) -> Json:
+        if "own_options" not in os.environ.get("STARLING_RUN_SETTINGS", "").split(","):
+            return {}
+        eio, found = self._server.eio, self._site.destination()
+        settings: Json = {"replies": "python"}
+        if eio.http_compression:
+            settings["compress_polls_from"] = min(eio.compression_threshold, 2**53)
+        # Engine.IO prefers gevent-websocket if it is installed, and that has no compression.
+        compresses = not (self._server.async_mode == "gevent" and "geventwebsocket" in sys.modules)
+        if isinstance(found, Found):
+            compresses &= found.server.compresses_websockets()
+            settings["keep_alive_ms"] = min(found.server.keep_alive_seconds(), _MAX_KEEP_ALIVE_SECONDS) * 1000
+        if compresses:
+            settings["compress_websockets_from"] = _COMPRESSED_BYTES
+        return settings
 
     def note_hello(self, link: Link, profile: Json) -> None:
         self._sent[link] = profile

@@ -29,8 +29,10 @@ ORIGIN_CHECKED = "node"
 _TIMEOUT_SECONDS = 30
 _POLL_SECONDS = 0.01
 _MAX_BYTES = 64 << 10
-# A replay has no body. Servers trust the other headers from a local proxy, so they are not the visitor's to choose.
-_DROPPED = {"content-length", "transfer-encoding", "expect", "script_name", "path_info", "remote_user"}
+# A replay has no body.
+_BODY_HEADERS = {"content-length", "transfer-encoding", "expect"}
+# Servers trust these from a local proxy.
+_TRUSTED_HEADERS = {"script_name", "path_info", "remote_user"}
 _PROXY_PREFIXES = ("x-forwarded-", "x-real-ip")
 _HOP_HEADERS = {"connection", "keep-alive", "upgrade", "content-length", "transfer-encoding", "content-encoding"}
 _FIELD = re.compile(r"([\w-]+): *([^\r\n]*)", re.ASCII)
@@ -64,9 +66,14 @@ class Replay:
         self._url = url
         self._to = to
         self._upgrades = upgrades
-        self._peer = Peer(request.get("peer") or request["address"], "https" if request["secure"] else "http")
+        self._peer = Peer.of_handshake(request)
         self._received = b""
         self._has_ended = False
+
+    @property
+    def is_unchanged(self) -> bool:
+        """Whether the server gets the caller's own headers and address, and so decides as a stock server does."""
+        return self._peer.local is not None and not isinstance(self._to, int)
 
     def run(self) -> None:
         deadline = time.monotonic() + _TIMEOUT_SECONDS
@@ -111,6 +118,8 @@ class Replay:
 
     def _encode(self) -> bytes:
         headers: Headers = [(name.lower(), value) for name, value in self.request["headers"] if _is_passed(name)]
+        if not self.is_unchanged:
+            headers = [header for header in headers if not _is_proxy_header(header[0])]
         given = dict(headers)
         replaced = {TICKET_HEADER: self.ticket, "host": given.get("host", "localhost")}
         if "cookie" in given:
@@ -151,8 +160,11 @@ class Replay:
 def _is_passed(name: str) -> bool:
     """In an environ, a name with an underscore cannot be told from the one with a hyphen."""
     name = name.lower()
-    prefixes = ("starling-peer", TICKET_HEADER, *(_PROXY_PREFIXES if "_" in name else ()))
-    return name not in _DROPPED and not name.replace("_", "-").startswith(prefixes)
+    return name not in _BODY_HEADERS and not name.replace("_", "-").startswith(("starling-peer", TICKET_HEADER))
+
+
+def _is_proxy_header(name: str) -> bool:
+    return name in _TRUSTED_HEADERS or ("_" in name and name.replace("_", "-").startswith(_PROXY_PREFIXES))
 
 
 def _parse_acceptance(head: bytes, body: bytes) -> Response | None:

@@ -9,6 +9,9 @@ from .._environ import AIOHTTP, TICKET_HEADER
 from . import peer
 from .base import Environ, LoopServer, around, report
 
+# The default of a runner.
+_KEEP_ALIVE_SECONDS = 3630
+
 
 class Aiohttp(LoopServer):
     name = "aiohttp"
@@ -26,7 +29,8 @@ class Aiohttp(LoopServer):
             if visitor:
                 request._cache[peer.HEADER] = True
                 # Applications also read the address from the transport. That of uvloop cannot be changed.
-                getattr(request.transport, "_extra", {})["peername"] = visitor.address, 0
+                extra = getattr(request.transport, "_extra", {})
+                extra.update(peername=visitor.remote, sockname=visitor.local or extra.get("sockname"))
 
         @around(web.BaseRequest, "clone")
         def clone(original: Any, request: Any, **changes: Any) -> object:
@@ -46,6 +50,9 @@ class Aiohttp(LoopServer):
     def is_starting(self) -> bool:
         app = getattr(self._server, "app", None)
         return app is not None and app.on_startup.frozen and not app.frozen
+
+    def keep_alive_seconds(self) -> float:
+        return float(self._server._kwargs.get("keepalive_timeout", _KEEP_ALIVE_SECONDS))
 
     def detach(self, environ: Environ) -> None:
         if (request := environ.get(AIOHTTP)) is not None:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import functools
+import math
 import socket
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
@@ -47,6 +48,13 @@ class HttpServer:
 
     def has_websockets(self) -> bool:
         return True
+
+    def compresses_websockets(self) -> bool:
+        return True
+
+    def keep_alive_seconds(self) -> float:
+        """How long it leaves an idle connection open."""
+        return math.inf
 
     def detach(self, environ: Environ) -> None:
         """Makes an environ usable after the end of its request."""

@@ -1,6 +1,7 @@
 """The WSGI workers of Gunicorn."""
 
 import os
+import re
 import socket
 import sys
 import traceback
@@ -12,7 +13,10 @@ from typing import Any
 from . import peer
 from .base import ThreadedServer, around
 
-_HEADER = peer.HEADER.upper()
+_PEER_LINE = re.compile(rb"\r\n%b: *([^\r\n]*)" % peer.HEADER.encode(), re.IGNORECASE)
+_END_OF_HEAD = re.compile(rb"\n\r?\n")
+# A node forwards no longer head.
+_MAX_HEAD_BYTES = 512 << 10
 
 
 class Gunicorn(ThreadedServer):
@@ -21,13 +25,20 @@ class Gunicorn(ThreadedServer):
     @classmethod
     def install(cls) -> type:
         @around(import_module("gunicorn.http.message").Request, "__init__")
-        def parse(original: Any, request: Any, *args: object, **named: object) -> None:
-            original(request, *args, **named)
-            _apply_peer(request)
+        def parse(
+            original: Any, request: Any, cfg: Any, unreader: Any, peer_addr: Any, *args: Any, **named: Any
+        ) -> None:
+            # The parser decides by the peer which headers it trusts.
+            visitor = request.starling_peer = _take_peer(unreader)
+            original(request, cfg, unreader, visitor.remote if visitor else peer_addr, *args, **named)
+            if visitor and not _has_scheme_of_proxy(request):
+                request.scheme = visitor.scheme
 
         @around(import_module("gunicorn.http.wsgi"), "create")
-        def create(original: Any, request: Any, stream: object, client: object, *args: Any, **named: Any) -> object:
-            return original(request, stream, getattr(request, "peer_addr", client), *args, **named)
+        def create(original: Any, request: Any, stream: Any, client: Any, server: Any, *args: Any, **named: Any) -> Any:
+            if visitor := getattr(request, "starling_peer", None):
+                client, server = visitor.remote, visitor.local or server
+            return original(request, stream, client, server, *args, **named)
 
         # A process's worker object is older than its call of `use_starling`, so there is no creation to report.
         worker_class: type = import_module("gunicorn.workers.base").Worker
@@ -44,6 +55,9 @@ class Gunicorn(ThreadedServer):
 
     def is_starting(self) -> bool:
         return self._is_own() and not self._server.booted
+
+    def keep_alive_seconds(self) -> float:
+        return float(self._server.cfg.keepalive)
 
     def _is_own(self) -> bool:
         """A process also has copies of its older siblings' objects. An ASGI worker handles no request itself."""
@@ -62,23 +76,24 @@ class Gunicorn(ThreadedServer):
             worker.handle_error(request, stream, peer, error)
 
 
-def _apply_peer(request: Any) -> None:
-    """Gunicorn has parsed the request as one from loopback, which it trusts by default."""
-    headers, config = dict(request.headers), request.cfg
-    if _HEADER not in headers:
-        return
-    dropped = {_HEADER}
-    if visitor := peer.parse(headers[_HEADER]):
-        request.peer_addr = request.remote_addr = visitor.address, 0
-        request.scheme = visitor.scheme
-        if not _is_from_proxy(request):
-            dropped.update(name for name in headers if "_" in name and getattr(config, "header_map", "") == "drop")
-        elif stated := [headers[name] == on for name, on in config.secure_scheme_headers.items() if name in headers]:
-            request.scheme = "https" if all(stated) else "http"
-    request.headers = [header for header in request.headers if header[0] not in dropped]
+def _take_peer(unreader: Any) -> peer.Peer | None:
+    """Removes the header from the next request, which Gunicorn has not parsed yet."""
+    data, end = bytearray(), None
+    while not end and len(data) < _MAX_HEAD_BYTES and (chunk := unreader.read()):
+        searched = max(0, len(data) - 2)
+        data += chunk
+        end = _END_OF_HEAD.search(data, searched)
+    visitor = None
+    if end and (line := _PEER_LINE.search(data, 0, end.start())):
+        visitor = peer.parse(line[1].decode("latin-1"))
+        del data[line.start() : line.end()]
+    unreader.unread(bytes(data))
+    return visitor
 
 
-def _is_from_proxy(request: Any) -> bool:
+def _has_scheme_of_proxy(request: Any) -> bool:
+    if not any(name in request.cfg.secure_scheme_headers for name, _ in request.headers):
+        return False
     if hasattr(request, "_peer_is_trusted_proxy"):
         return bool(request._peer_is_trusted_proxy())
     return bool({"*", request.peer_addr[0]} & set(request.cfg.forwarded_allow_ips))

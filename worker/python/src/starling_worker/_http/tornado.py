@@ -29,6 +29,7 @@ class Tornado(HttpServer):
             @around(delegate, "headers_received")
             def _(original: Any, start_line: object, headers: Any) -> object:
                 if visitor := peer.parse(headers.pop(peer.HEADER, None)):
+                    connection.context.address = visitor.remote
                     connection.context.remote_ip = visitor.address
                     connection.context.protocol = server.protocol or visitor.scheme
                 return original(start_line, headers)
@@ -42,6 +43,9 @@ class Tornado(HttpServer):
 
     def listeners(self) -> list[Any]:
         return [] if self._server._stopped else list(self._server._sockets.values())
+
+    def keep_alive_seconds(self) -> float:
+        return float(self._server.conn_params.header_timeout)
 
     def accept(self, stream: socket.socket, address: str) -> None:
         # Only an `AsyncServer` runs on Tornado, so the caller is on its loop.

@@ -43,6 +43,12 @@ class Uvicorn(LoopServer):
     def has_websockets(self) -> bool:
         return self._server.config.ws_protocol_class is not None
 
+    def compresses_websockets(self) -> bool:
+        return bool(getattr(self._server.config, "ws_per_message_deflate", True))
+
+    def keep_alive_seconds(self) -> float:
+        return float(self._server.config.timeout_keep_alive)
+
     def complete(self, environ: Environ, route: list[Any]) -> None:
         if scope := environ.get("asgi.scope"):
             scope["state"] = dict(getattr(self._server.lifespan, "state", {}))
@@ -76,8 +82,8 @@ class _WithPeer:
         if values := [value for name, value in scope.get("headers", ()) if name == _HEADER]:
             scope["headers"] = [header for header in scope["headers"] if header[0] != _HEADER]
             if visitor := peer.parse(values[0].decode("latin-1")):
-                if not scope.get("client"):
-                    scope["server"] = self._address
-                scope["client"] = visitor.address, 0
+                if visitor.local or not scope.get("client"):
+                    scope["server"] = visitor.local or self._address
+                scope["client"] = visitor.remote
                 scope["scheme"] = visitor.scheme if scope["type"] == "http" else visitor.scheme.replace("http", "ws")
         return await self.app(scope, receive, send)
