@@ -24,13 +24,28 @@ const UNSUPPORTED =
 
 /** Replaces a MessagePack parser with the default one, and throws for one with any other format. */
 export function adoptParser(io: Server): void {
+  if (hasUnknownFormat(io)) throw new StarlingError("unsupported", UNSUPPORTED);
+  if (hasDefaultFormat(io)) return;
   const server = serverInternals(io);
-  if (!hasCustomParser(io) || server.encoder.encode({ ...PROBE })[0] === encodePacket({ ...PROBE }).text) return;
-  const [encoded] = server.encoder.encode({ ...EMPTY });
-  if (!ArrayBuffer.isView(encoded) || !EMPTY_IN_MESSAGEPACK.equals(encoded as Uint8Array))
-    throw new StarlingError("unsupported", UNSUPPORTED);
   server._parser = defaultParser;
   server.encoder = new defaultParser.Encoder();
+}
+
+/** Whether the server's packets have neither the default format nor that of MessagePack. */
+export function hasUnknownFormat(io: Server): boolean {
+  try {
+    if (hasDefaultFormat(io)) return false;
+    const [encoded] = serverInternals(io).encoder.encode({ ...EMPTY });
+    return !ArrayBuffer.isView(encoded) || !EMPTY_IN_MESSAGEPACK.equals(encoded as Uint8Array);
+  } catch {
+    // A parser with a schema knows only the application's events.
+    return true;
+  }
+}
+
+function hasDefaultFormat(io: Server): boolean {
+  const { encoder } = serverInternals(io);
+  return !hasCustomParser(io) || encoder.encode({ ...PROBE })[0] === encodePacket({ ...PROBE }).text;
 }
 
 export function codecOf(io: Server): Codec {

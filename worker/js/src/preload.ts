@@ -1,16 +1,22 @@
 // The module that `starling run` loads into every Node.js process of an application, with `--require`.
 //
 // It takes over the first Socket.IO server whose HTTP server listens. A process without one, such as npm or a build
-// tool, is left alone, and so is one that the application has started. preload/site.ts has the rules.
+// tool, is left alone, and so is one that the application has started. preload/site.ts has the rules, and
+// preload/own_site.ts those of the setting `own_ports`.
 
 import * as cluster from "node:cluster";
 import { createRequire, Module } from "node:module";
+import type { Server as NetServer } from "node:net";
 import { dirname, join } from "node:path";
 import type { Server } from "socket.io";
 import { exitWith, StarlingError, warningPrinter } from "./errors.js";
+import { pathOf } from "./preload/attachments.js";
 import { acceptReadyMessage, keepPreload } from "./preload/launchers.js";
+import { isTooOld, MICRO_WEBSOCKETS, OWN_ENGINE } from "./preload/obstacles.js";
+import type { OwnSite } from "./preload/own_site.js";
 import { currentRun, type Run } from "./preload/run.js";
-import { setTimeout } from "./timers.js";
+import type { Site } from "./preload/site.js";
+import { setTimeout, soon } from "./timers.js";
 import { until } from "./wait.js";
 
 const SOCKET_IO = /[\\/]socket\.io[\\/](dist|lib)[\\/]index\.js$/;
@@ -24,9 +30,12 @@ const UNATTACHED =
 const SIDE_SERVER =
   "a second Socket.IO server stays a stock server, whose rooms exist in this process only: make it a namespace";
 
-type Attach = (this: Server, ...args: unknown[]) => unknown;
+type Methods = Record<string, ((...args: unknown[]) => unknown) | undefined>;
+interface Manifest {
+  version: string;
+}
 interface Loadable {
-  exports: { Server?: { prototype: unknown }; prototype: unknown };
+  exports: { Server?: { prototype: object }; prototype: object };
   load(filename: string): void;
 }
 
@@ -41,41 +50,83 @@ function watchModules(run: Run): void {
   };
 }
 
-function watchServers(run: Run, prototype: unknown, filename: string): void {
-  const methods = prototype as { attach: Attach; listen: Attach; bind: Attach };
-  const attach = methods.attach;
-  run.site?.ports.expectSocketIo();
-  const watched: Attach = function (...args) {
-    const result = attach.apply(this, args);
-    acceptReadyMessage();
-    takeOver(run, this, run.ports.place(this.httpServer), filename).catch(exitWith);
+/** Calls `observer` after each call of a method. */
+function observe<This>(owner: object, name: string, observer: (target: This, first: unknown) => void): void {
+  const original = (owner as Methods)[name];
+  if (!original) return;
+  (owner as Methods)[name] = function (this: This, ...args) {
+    const result = original.apply(this, args);
+    observer(this, args[0]);
     return result;
-  };
-  // Before version 3, `listen` is the same function instead of a call of it.
-  if (methods.listen === attach) methods.listen = watched;
-  methods.attach = watched;
-  const bind = methods.bind;
-  methods.bind = function (...args) {
-    setTimeout(() => {
-      const isAside = !run.takeover && !this.httpServer?.listening && run.site?.servesPages;
-      if (isAside) warningPrinter()(new StarlingError("unsupported", UNATTACHED));
-    }, UNATTACHED_MS).unref();
-    return bind.apply(this, args);
   };
 }
 
-async function takeOver(run: Run, io: Server, listening: Promise<void>, filename: string): Promise<void> {
-  await listening;
-  const { version } = createRequire(filename)(join(dirname(filename), "../package.json")) as { version: string };
-  const [major = 0, minor = 0] = version.split(".").map(Number);
-  if (!run.takeover && (major < 4 || (major === 4 && minor < 6))) {
-    throw new StarlingError("unsupported", `starling run needs socket.io 4.6 or later, and found ${version}`);
-  }
+function watchServers(run: Run, prototype: object, filename: string): void {
+  const { site } = run;
+  const version = () => (createRequire(filename)(join(dirname(filename), "../package.json")) as Manifest).version;
+  const methods = prototype as Methods;
+  // Before version 3, `listen` is the same function instead of a call of it.
+  const isAlias = methods.listen === methods.attach;
+  if (site && "placeUnattached" in site) watchAtOwnPorts(run, site, prototype, version);
+  else watchAtNodePort(run, site, prototype, version);
+  if (isAlias) methods.listen = methods.attach;
+}
+
+function watchAtNodePort(run: Run, site: Site | undefined, prototype: object, version: () => string): void {
+  site?.ports.expectSocketIo();
+  const placed = (io: Server) => {
+    if (!run.takeover && isTooOld(version()))
+      throw new StarlingError("unsupported", `starling run needs socket.io 4.6 or later, and found ${version()}`);
+    return takeOver(run, io, () => site?.isCertain ?? false);
+  };
+  observe(prototype, "attach", (io: Server) => {
+    acceptReadyMessage();
+    const listening = run.ports.place(io.httpServer);
+    listening.then(() => placed(io)).catch(exitWith);
+  });
+  observe(prototype, "bind", (io: Server) => {
+    setTimeout(() => {
+      const isAside = !run.takeover && !io.httpServer?.listening && site?.servesPages;
+      if (isAside) warningPrinter()(new StarlingError("unsupported", UNATTACHED));
+    }, UNATTACHED_MS).unref();
+  });
+}
+
+function watchAtOwnPorts(run: Run, site: OwnSite, prototype: object, version: () => string): void {
+  const placed = async (io: Server) => {
+    await dismissPredecessor(run, io);
+    await takeOver(run, io, () => true);
+  };
+  // The servers become workers in the order in which they were attached.
+  let takeovers = Promise.resolve();
+  observe(prototype, "attach", (io: Server) => {
+    const place = (server: unknown) => site.place(server as NetServer, { io, version: version() });
+    void place(io.httpServer).then(() => (takeovers = takeovers.then(() => placed(io)).catch(exitWith)));
+    observe(io.engine, "attach", (_engine, server) => void place(server));
+  });
+  observe(prototype, "attachApp", () => site.placeUnattached(MICRO_WEBSOCKETS, true));
+  observe(prototype, "bind", (io: Server) => {
+    soon(() => io.httpServer ?? run.takeover ?? site.placeUnattached(OWN_ENGINE));
+  });
+}
+
+/** Ends the worker whose place `io` has taken, as when a development server loads its configuration again. */
+async function dismissPredecessor(run: Run, io: Server): Promise<void> {
+  const previous = run.takeover;
+  if (!previous || previous.io === io) return;
+  if (previous.io.httpServer === io.httpServer && pathOf(previous.io) !== pathOf(io)) return;
+  await previous.worker.close({ window: 0 });
+  previous.dismiss?.();
+  delete run.takeover;
+}
+
+/** `isCertain` returns whether the HTTP server of a worker that exists is evidently the application's main one. */
+async function takeOver(run: Run, io: Server, isCertain: () => boolean): Promise<void> {
   if (run.isPackageLoaded) await until(() => Boolean(run.takeover), OWN_CALL_MS);
   const { createWorker } = await import("./create.js");
   const { isBuiltIn } = await import("./adapter/install.js");
   if (run.takeover?.io === io) return;
-  if (isSideServer(run, io)) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
+  if (isSideServer(run, io, isCertain())) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
   run.isPlain = isBuiltIn(io.sockets.adapter) && !(cluster as { isWorker?: boolean }).isWorker;
   // As on a stock server, what the application emits before it serves reaches no client, and is no fault.
   const [warn, quiet] = [warningPrinter(), new Set(["node_unreachable"])];
@@ -84,10 +135,9 @@ async function takeOver(run: Run, io: Server, listening: Promise<void>, filename
 }
 
 /** Whether the worker's server is evidently the application's main one, and `io` can work beside it as it is. */
-function isSideServer({ takeover, site }: Run, io: Server): boolean {
+function isSideServer({ takeover, site }: Run, io: Server, isCertain: boolean): boolean {
   if (!takeover || !site) return false;
-  const pathOf = ({ engine }: Server) => (engine.opts as { path?: string } | undefined)?.path;
-  return io.httpServer === site.server ? pathOf(io) !== pathOf(takeover.io) : site.isCertain;
+  return io.httpServer === site.server ? pathOf(io) !== pathOf(takeover.io) : isCertain;
 }
 
 const run = currentRun();

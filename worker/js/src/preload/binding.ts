@@ -2,9 +2,10 @@
 //
 // Invariant: the application gets no event for a change between the two, unless that fails.
 
+import { lookup } from "node:dns/promises";
 import { Server as HttpServer } from "node:http";
 import { Server as HttpsServer } from "node:https";
-import { type AddressInfo, isIP, isIPv6, Server } from "node:net";
+import { type AddressInfo, isIP, isIPv6, type ListenOptions, Server } from "node:net";
 import { intercept } from "./events.js";
 
 export type Listen = (this: Server, ...args: unknown[]) => Server;
@@ -22,6 +23,20 @@ export const stockListen = Server.prototype.listen as Listen;
 export function addressIn([first, second]: unknown[]): Address {
   const options = typeof first === "object" && first ? (first as Partial<Address>) : { port: first, host: second };
   return { host: (typeof options.host === "string" && options.host) || undefined, port: Number(options.port) || 0 };
+}
+
+/** Whether the arguments of `listen` name a valid TCP port or request any, and name no path, descriptor or handle. */
+export function requestsTcpPort([first]: unknown[]): boolean {
+  const options = typeof first === "object" && first ? first : { port: typeof first === "function" ? 0 : first };
+  const { port, fd, handle, _handle } = options as Record<string, unknown>;
+  if (!("port" in options) || typeof fd === "number" || handle || _handle) return false;
+  const number = typeof port === "string" && port.trim() ? Number(port) : (port ?? 0);
+  return typeof number === "number" && Number.isInteger(number) && number >= 0 && number < 65536;
+}
+
+/** What a listener throws must be an uncaught exception, and no rejected promise. */
+export function emitSoon(server: Server, event: string, ...args: unknown[]): void {
+  process.nextTick(() => server.emit(event, ...args));
 }
 
 /** Packages such as httpolyglot replace the listener of an HTTPS server, so that it also accepts plain HTTP. */
@@ -44,15 +59,29 @@ export function reachable(host = "::"): string {
   return host === "::" || host === "0.0.0.0" ? "127.0.0.1" : host;
 }
 
+/** Changes with each `listen` and each `close`. */
+function attemptOf(server: Server): unknown {
+  return (server as { _listeningId?: number })._listeningId;
+}
+
 export class Binding {
   #args: unknown[] = [];
   #isDiverted = false;
+  #isStarting = false;
+  #hasAnyPort = false;
   /** Takes the server's next `listening` or `error`. */
   #capture: ((failure: Failure) => void) | undefined;
+  #attempt: unknown;
 
   constructor(readonly server: Server) {
     intercept(server, (event, args) => {
       const capture = this.#capture;
+      // The application has closed the server during an attempt, which then has no event.
+      const isCancelled = event === "close" && this.#attempt !== attemptOf(server);
+      if (capture && isCancelled) {
+        this.#capture = undefined;
+        capture(undefined);
+      }
       if (!capture || (event !== "listening" && event !== "error")) return false;
       this.#capture = undefined;
       capture(args[0] as Failure);
@@ -68,6 +97,27 @@ export class Binding {
     return this.#isDiverted;
   }
 
+  /** The options of the application's `listen`, if it has passed an object. */
+  get options(): ListenOptions {
+    const [first] = this.#args;
+    return typeof first === "object" && first ? first : {};
+  }
+
+  /** Whether the application has left the choice of the port to the system. */
+  get hasAnyPort(): boolean {
+    return this.#hasAnyPort;
+  }
+
+  /** Whether the application has yet to get the event `listening`. */
+  get isStarting(): boolean {
+    return this.#isStarting;
+  }
+
+  /** Whether the server listens, or is about to. */
+  get isOpen(): boolean {
+    return this.server.listening || this.#capture !== undefined;
+  }
+
   /** The port on which the server really listens. */
   get port(): number | undefined {
     return (Server.prototype.address.call(this.server) as AddressInfo | null)?.port;
@@ -76,6 +126,36 @@ export class Binding {
   /** Records the arguments of the application's `listen`, without a callback. */
   request(args: unknown[]): void {
     this.#args = args;
+    this.#isStarting = true;
+    this.#hasAnyPort = this.requested.port === 0;
+  }
+
+  /** Replaces a host name and port 0 in the request by the address that a stock server gets for them. */
+  async resolve(): Promise<void> {
+    const { host, port } = this.requested;
+    if (port > 0 && (!host || isIP(host))) return;
+    const bound = this.#isDiverted ? { ...(await lookup(host!)), port } : (this.server.address() as AddressInfo);
+    this.#args = [{ ...this.options, host: host && bound.address, port: bound.port }];
+    if (this.#isDiverted) this.reportRequested(bound.address);
+  }
+
+  /** Gives the application the event `listening`. */
+  announce(): void {
+    // In a child of a cluster, each attempt to listen has added a listener that notifies the primary.
+    const notifiers = this.server.listeners("listening").filter((it) => String(it).includes("message.act = 'listening'"));
+    for (const notifier of notifiers.slice(1)) this.server.off("listening", notifier as () => void);
+    process.nextTick(() => {
+      this.#isStarting = false;
+      this.server.emit("listening");
+    });
+  }
+
+  /** Makes `server.address()` return the requested address, with `fallback` for a host name. */
+  reportRequested(fallback: string): void {
+    const { host = "::", port } = this.requested;
+    const address = isIP(host) ? host : fallback;
+    const reported = { address, family: isIPv6(address) ? "IPv6" : "IPv4", port };
+    if (port > 0) this.server.address = () => (this.isOpen ? { ...reported } : null);
   }
 
   bindAsRequested(): Promise<Failure> {
@@ -86,13 +166,11 @@ export class Binding {
 
   /** Listens on `port` or, if that is taken, on any. The server still reports the address that was requested. */
   async divert(host: string, port: number): Promise<Failure> {
-    const { host: named = "::", port: own } = this.requested;
-    const address = isIP(named) ? named : host;
-    const reported = { address, family: isIPv6(address) ? "IPv6" : "IPv4", port: own };
     this.#isDiverted = true;
-    if (own > 0) this.server.address = () => (this.server.listening || this.#capture ? { ...reported } : null);
-    const failure = await this.#bind([{ host, port }]);
-    return failure?.code === "EADDRINUSE" ? this.#bind([{ host, port: 0 }]) : failure;
+    this.reportRequested(host);
+    const { signal } = this.options;
+    const failure = await this.#bind([{ host, port, signal }]);
+    return failure?.code === "EADDRINUSE" ? this.#bind([{ host, port: 0, signal }]) : failure;
   }
 
   /** `close` would emit an event, and would wait for the server's connections. */
@@ -101,6 +179,7 @@ export class Binding {
     internals._handle?.close();
     internals._handle = null;
     stockListen.apply(this.server, args);
+    this.#attempt = attemptOf(this.server);
     return new Promise((resolve) => (this.#capture = resolve));
   }
 }

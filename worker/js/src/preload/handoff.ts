@@ -6,7 +6,6 @@ import cluster from "node:cluster";
 import { once } from "node:events";
 import { deferred } from "../wait.js";
 import { type AddressInfo, createServer, type Server } from "node:net";
-import { type Report, StarlingError } from "../errors.js";
 import { sleep } from "../timers.js";
 import { type Address, type Binding, stockListen } from "./binding.js";
 import { passesConnections, type Ports } from "./ports.js";
@@ -16,9 +15,6 @@ const cmd = "NODE_STARLING";
 const POLL_MS = 2000;
 /** The `connection` listeners of Node.js and of @socket.io/sticky. */
 const STICKY_LISTENERS = 2;
-const SKIPPED =
-  "the node passes visitors directly to the children of this cluster, so the primary's connection listener does " +
-  "not see them: if it checks anything, move that into the children";
 
 interface Message {
   cmd?: string;
@@ -27,25 +23,42 @@ interface Message {
 
 type Sticky = Record<string, ((...args: unknown[]) => unknown) | undefined>;
 
+type PrivatePorts = Pick<Ports, "host" | "bindings">;
+
+/** Resolves to whether the primary's server has left its port to the node. `isGuarded` is set if it has own checks. */
+type Replace = (binding: Binding, isGuarded: boolean) => Promise<boolean>;
+
 export class Handoff {
-  readonly #ports: Ports;
-  readonly #report: Report;
+  readonly #ports: PrivatePorts;
+  readonly #replace: Replace;
   readonly #stickyServers = new WeakSet<Server>();
   readonly #distributor = deferred<Binding>();
   readonly #receiving = deferred<void>();
   readonly #listenersAtStart = process.listenerCount("message");
   #hasSticky = false;
-  #released: Promise<Address> | undefined;
+  #isStickyChild = false;
+  #isReplaced = false;
+  #released: Promise<Address | undefined> | undefined;
 
-  constructor(ports: Ports, report: Report) {
+  constructor(ports: PrivatePorts, replace: Replace) {
     this.#ports = ports;
-    this.#report = report;
+    this.#replace = replace;
     cluster.on("fork", (child) => {
       child.process.on("internalMessage", (message: Message) => {
         if (message.cmd !== cmd) return;
-        void (this.#released ??= this.#release()).then((requested) => child.send({ cmd, requested }, () => {}));
+        this.#released ??= this.#release();
+        void this.#released.then((requested) => requested && child.send({ cmd, requested }, () => {}));
       });
     });
+  }
+
+  /** In the primary: whether the node has taken the place of its server. */
+  get isReplaced(): boolean {
+    return this.#isReplaced;
+  }
+
+  isSticky(server: Server): boolean {
+    return this.#stickyServers.has(server);
   }
 
   /** Observes the calls of @socket.io/sticky. */
@@ -60,7 +73,10 @@ export class Handoff {
       };
     };
     for (const name of ["setupMaster", "setupPrimary"]) observe(name, (it) => this.#stickyServers.add(it as Server));
-    observe("setupWorker", () => this.#receiving.resolve());
+    observe("setupWorker", () => {
+      this.#isStickyChild = true;
+      this.#receiving.resolve();
+    });
   }
 
   /** In the primary: returns whether this server, which now listens, hands its connections on. */
@@ -70,10 +86,20 @@ export class Handoff {
     return distributes;
   }
 
-  /** In a child: resolves to the address that the primary has given up, if `server` gets its connections from there. */
-  async address(server: Server): Promise<Address> {
+  /** In a child: whether a server that listens may also be handed connections. Such a server often takes any port. */
+  mayReceive({ hasAnyPort }: Binding): boolean {
+    const hasListener = process.listenerCount("message") > this.#listenersAtStart;
+    return this.#isStickyChild || (hasAnyPort && Boolean(process.connected) && (cluster.isWorker || hasListener));
+  }
+
+  /** In a child: resolves if `server` gets its connections from the primary. */
+  receives(server: Server): Promise<void> {
     void this.#awaitListener(server);
-    await this.#receiving.promise;
+    return this.#receiving.promise;
+  }
+
+  /** In such a child: resolves to the primary's address, if the primary gives that up. */
+  address(): Promise<Address> {
     return new Promise((resolve) => {
       process.on("internalMessage", (message: Message) => message.cmd === cmd && resolve(message.requested));
       if (process.connected) process.send!({ cmd });
@@ -97,12 +123,10 @@ export class Handoff {
     }
   }
 
-  async #release(): Promise<Address> {
+  async #release(): Promise<Address | undefined> {
     const binding = await this.#distributor.promise;
-    if (!this.#stickyServers.has(binding.server) || binding.server.listenerCount("connection") > STICKY_LISTENERS)
-      this.#report(new StarlingError("guard_skipped", SKIPPED));
-    await this.#ports.divert(binding);
-    for (const other of this.#ports.bindings) if (other !== binding) await this.#ports.restore(other);
-    return binding.requested;
+    const isGuarded = !this.isSticky(binding.server) || binding.server.listenerCount("connection") > STICKY_LISTENERS;
+    this.#isReplaced = await this.#replace(binding, isGuarded);
+    return this.#isReplaced ? binding.requested : undefined;
   }
 }

@@ -5,7 +5,7 @@
 
 import { Server } from "node:net";
 import type { Address, Failure, Listen } from "./binding.js";
-import { addressIn, Binding, isLoopback, servesPlainHttp, stockListen } from "./binding.js";
+import { addressIn, Binding, emitSoon, isLoopback, servesPlainHttp, stockListen } from "./binding.js";
 
 const UNAVAILABLE = new Set<string | undefined>(["EADDRINUSE", "EACCES", "EADDRNOTAVAIL"]);
 
@@ -114,16 +114,11 @@ export class Ports {
     if (this.#expectsSocketIo && UNAVAILABLE.has(failure?.code)) failure = await binding.divert(this.host, 0);
     if (failure) throw failure;
     await this.#rules.listening(binding);
-    if (binding.server.listening) emitSoon(binding.server, "listening");
+    if (binding.server.listening) binding.announce();
   }
 }
 
 /** Whether the server leaves its connections unread, which it needs to pass them to other processes. */
 export function passesConnections(server: Server): boolean {
   return Boolean((server as { pauseOnConnect?: boolean }).pauseOnConnect);
-}
-
-/** What a listener throws must be an uncaught exception, and no rejected promise. */
-function emitSoon(server: Server, event: string, ...args: unknown[]): void {
-  process.nextTick(() => server.emit(event, ...args));
 }

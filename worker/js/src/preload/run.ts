@@ -7,6 +7,9 @@ import { nextTurn } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
 import type { Worker } from "../worker.js";
 import { Claim } from "./claim.js";
+import { OwnSite } from "./own_site.js";
+import { Requests } from "./requests.js";
+import { hasSetting } from "./settings.js";
 import { Site } from "./site.js";
 
 const RUN = Symbol.for("starling-worker.run");
@@ -17,13 +20,13 @@ export interface Run {
   /** `place` marks a server as that of Socket.IO. It resolves when that listens, if this process is the application. */
   readonly ports: { place(server: NetServer): Promise<void> };
   /** Undefined if the node forwards no pages to its workers, or if a copy of version 0.3.0 has created this object. */
-  readonly site?: Site | undefined;
+  readonly site?: Site | OwnSite | undefined;
   /** Whether `useStarling` has been imported, so that the application may be about to call it. */
   isPackageLoaded: boolean;
   /** Whether the application has set no adapter, has not called `useStarling`, and is no child of `cluster`. */
   isPlain: boolean;
-  /** The one server that is a worker. */
-  takeover?: { io: Server; worker: Worker; options: StarlingOptions };
+  /** The one server that is a worker. `dismiss` ends its control connection. */
+  takeover?: { io: Server; worker: Worker; options: StarlingOptions; dismiss?(): void };
 }
 
 /** Undefined unless this is the main thread of a process that `starling run` has started. */
@@ -36,7 +39,10 @@ export function currentRun(): Run | undefined {
 
 function createRun(control: Run["control"], env: NodeJS.ProcessEnv): Run {
   const claim = new Claim(control, env);
-  const site = env.STARLING_HTTP_HOST ? new Site(env, claim, () => run.takeover) : undefined;
+  const worker = () => run.takeover;
+  const createSite = () =>
+    hasSetting("own_ports") ? new OwnSite(env, claim, new Requests(control), worker) : new Site(env, claim, worker);
+  const site = env.STARLING_HTTP_HOST ? createSite() : undefined;
   // Without a site, every server keeps its port.
   const place = async (server: NetServer) => {
     if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));

@@ -22,6 +22,9 @@ const GRACE_MS = 5000;
 const NOT_THE_FIRST =
   "another Socket.IO or HTTP server of this command already gets the visitors. If this process should get them, " +
   "start the other program without the variable STARLING_RUN";
+const SKIPPED =
+  "the node passes visitors directly to the children of this cluster, so the primary's connection listener does " +
+  "not see them: if it checks anything, move that into the children";
 
 export class Site {
   readonly router: Router;
@@ -48,7 +51,7 @@ export class Site {
       isExpected: (server) => this.#attached.has(server) && !this.#isNested,
       listening: (binding) => this.#listening(binding),
     });
-    this.handoff = new Handoff(this.ports, warningPrinter());
+    this.handoff = new Handoff(this.ports, (binding, isGuarded) => this.#replacePrimary(binding, isGuarded));
   }
 
   /** The server that gets the handshakes. */
@@ -85,7 +88,7 @@ export class Site {
     const placed = promise.then(() => nextTurn());
     this.#attached.set(server, { placed, resolve });
     if (!this.#hasClaimed && !this.#isNested) void this.#claim.request({ strength: "intent" });
-    if (cluster.isWorker) void this.handoff.address(server).then((it) => this.#decide(() => this.#handed(server, it)));
+    if (cluster.isWorker) void this.#awaitHandoff(server);
     const listening = () => {
       const binding = this.ports.bindings.find((each) => each.server === server);
       void (binding ? this.#listening(binding) : this.#decide(() => this.#unbound(server)));
@@ -156,6 +159,19 @@ export class Site {
   #isOnlyCandidate({ requested: { host, port } }: Binding): boolean {
     const isOnly = this.ports.isFirstStart && this.ports.bindings.length === 1 && !cluster.isWorker;
     return isOnly && !this.#isNested && port > 0 && (this.#isDevelopment || reachable(host) !== host);
+  }
+
+  async #replacePrimary(binding: Binding, isGuarded: boolean): Promise<boolean> {
+    if (isGuarded) warningPrinter()(new StarlingError("guard_skipped", SKIPPED));
+    await this.ports.divert(binding);
+    for (const other of this.ports.bindings) if (other !== binding) await this.ports.restore(other);
+    return true;
+  }
+
+  async #awaitHandoff(server: Server): Promise<void> {
+    await this.handoff.receives(server);
+    const requested = await this.handoff.address();
+    await this.#decide(() => this.#handed(server, requested));
   }
 
   /** Serves the connections that the primary of a `cluster` would hand to `server`. */

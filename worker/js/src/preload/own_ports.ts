@@ -1,0 +1,161 @@
+// Intercepts `listen` under the setting `own_ports`, and passes a server's address between this process and the node.
+//
+// A server whose port is taken listens on a private one provisionally, because the node may hold that port for it.
+//
+// Invariants:
+// - The node listens for this process at one address at most, and never for a probe of a port.
+// - The application's errors come from a real attempt to listen, so they are those of a stock server.
+
+import cluster from "node:cluster";
+import { Server } from "node:net";
+import { performance, sleep } from "../timers.js";
+import { Binding, emitSoon, type Failure, type Listen, requestsTcpPort, stockListen } from "./binding.js";
+import type { PortState, Requests } from "./requests.js";
+
+/** How long other processes of the application may keep the port before they pass it to the node too. */
+const SIBLINGS_MS = 10_000;
+const RETRY_MS = 20;
+
+export interface OwnPortRules {
+  /** Whether the node will most likely listen for the server, which then should not open its port at all. */
+  isExpected(server: Server): boolean;
+  /** The server listens. The application gets that event when the promise has resolved. */
+  listening(binding: Binding): Promise<void>;
+}
+
+export class OwnPorts {
+  /** The interface of private ports. */
+  readonly host: string;
+  /** The port that the node held when this process started. */
+  readonly #inherited: number;
+  readonly #hasOtherSlots: boolean;
+  readonly #requests: Requests;
+  readonly #rules: OwnPortRules;
+  readonly #known = new WeakMap<Server, Binding>();
+  readonly #open = new Set<Binding>();
+  /** Where the node listens for this process. */
+  #published: { port: number; key: string } | undefined;
+
+  constructor(env: NodeJS.ProcessEnv, requests: Requests, rules: OwnPortRules) {
+    this.host = env.STARLING_HTTP_HOST!;
+    this.#inherited = Number(env.STARLING_RUN_OWN_PORT);
+    this.#hasOtherSlots = Number(env.STARLING_RUN_PROCESSES) > 1;
+    this.#requests = requests;
+    this.#rules = rules;
+    const intercepted = (server: Server, args: unknown[]) => this.#listen(server, args);
+    (Server.prototype as { listen: Listen }).listen = function (...args) {
+      return intercepted(this, args);
+    };
+  }
+
+  /** The servers that listen on a TCP port. */
+  get bindings(): Binding[] {
+    return [...this.#open].filter(({ server }) => server.listening);
+  }
+
+  /** Whether the server listens on a TCP port, or is about to. */
+  isOpen(server: Server): boolean {
+    return this.#known.get(server)?.isOpen ?? false;
+  }
+
+  /** Whether the application has served on the server's port before. */
+  isInherited({ requested }: Binding): boolean {
+    return requested.port === this.#inherited;
+  }
+
+  hasPublished(port: number): boolean {
+    return this.#published?.port === port;
+  }
+
+  /** Whether the node listens on the port of a server that has found it taken. */
+  async stateOf({ requested: { port } }: Binding): Promise<PortState> {
+    const isUndecided = (state: PortState) => state === "free" && this.#hasOtherSlots && !this.#published;
+    return repeatWhile(isUndecided, () => this.#requests.stateOf(port));
+  }
+
+  /** Makes the node listen in the server's place. Resolves to the reason if it cannot. */
+  async publish(binding: Binding): Promise<string | undefined> {
+    const { host, port } = binding.requested;
+    const key = JSON.stringify([host, port, Boolean(binding.options.ipv6Only)]);
+    if (this.#published && this.#published.key !== key) await this.release(this.#published.port);
+    const hasSiblings = this.#hasOtherSlots || (cluster.isWorker && !binding.options.exclusive);
+    const failure = await repeatWhile<string | undefined>(
+      (reason) => hasSiblings && /in use/.test(reason ?? ""),
+      () => this.#requests.listen(binding, () => this.divert(binding)),
+    );
+    if (!failure) this.#published = { port, key };
+    return failure;
+  }
+
+  async release(port: number): Promise<void> {
+    if (this.hasPublished(port)) this.#published = undefined;
+    await this.#requests.release(port);
+  }
+
+  /** Moves a server that listens to a private port. */
+  async divert(binding: Binding): Promise<void> {
+    if (binding.isDiverted || !binding.server.listening) return;
+    const failure = await binding.divert(this.host, 0);
+    if (failure) throw failure;
+  }
+
+  /** Gives a server the address that it has requested, or else the error. */
+  async restore(binding: Binding): Promise<void> {
+    if (!binding.isDiverted || !binding.server.listening) return;
+    const failure = await binding.bindAsRequested();
+    if (failure) this.#fail(binding, failure);
+  }
+
+  #listen(server: Server, args: unknown[]): Server {
+    if (server.listening) return stockListen.apply(server, args);
+    if (!requestsTcpPort(args)) {
+      this.#open.delete(this.#known.get(server)!);
+      return stockListen.apply(server, args);
+    }
+    const binding = this.#bindingOf(server);
+    if (typeof args.at(-1) === "function") server.once("listening", args.pop() as () => void);
+    binding.request(args);
+    const { host, port } = binding.requested;
+    const mayDivert = port > 0 && !this.bindings.some((other) => other.requested.port === port);
+    // A child of a cluster whose attempt has failed could not share the port with its siblings later.
+    const isExpected = this.#rules.isExpected(server) || (cluster.isWorker && this.isInherited(binding));
+    const bound = mayDivert && isExpected ? binding.divert(this.host, 0) : binding.bindAsRequested();
+    // Without a host, a stock server has its address as soon as `listen` returns.
+    if (mayDivert && !host && !server.listening && !cluster.isWorker) binding.reportRequested(this.host);
+    this.#open.add(binding);
+    this.#finish(binding, bound, mayDivert).catch((error: unknown) => this.#fail(binding, error));
+    return server;
+  }
+
+  #bindingOf(server: Server): Binding {
+    const known = this.#known.get(server);
+    if (known) return known;
+    const binding = new Binding(server);
+    this.#known.set(server, binding);
+    server.on("close", () => binding.isOpen || this.#open.delete(binding));
+    return binding;
+  }
+
+  async #finish(binding: Binding, bound: Promise<Failure>, mayDivert: boolean): Promise<void> {
+    let failure = await bound;
+    if (mayDivert && failure?.code === "EADDRINUSE") failure = await binding.divert(this.host, 0);
+    if (failure) throw failure;
+    await binding.resolve().catch(() => this.restore(binding));
+    if (binding.server.listening) await this.#rules.listening(binding);
+    if (binding.server.listening) binding.announce();
+  }
+
+  #fail(binding: Binding, error: unknown): void {
+    this.#open.delete(binding);
+    emitSoon(binding.server, "error", error);
+  }
+}
+
+async function repeatWhile<T>(isUndecided: (result: T) => boolean, attempt: () => Promise<T>): Promise<T> {
+  const deadline = performance.now() + SIBLINGS_MS;
+  for (;;) {
+    const result = await attempt();
+    if (!isUndecided(result) || performance.now() > deadline) return result;
+    await sleep(RETRY_MS);
+  }
+}

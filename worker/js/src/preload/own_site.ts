@@ -1,0 +1,280 @@
+// Decides, under the setting `own_ports`, for which server of this process the node listens.
+//
+// That is the first server of Socket.IO that listens and can be a worker's. After a restart, the server on the port
+// that the node still holds gets pages until then. Every other server listens as it would without Starling.
+//
+// Invariant: the preload makes a Socket.IO server a worker only after the node has its address.
+
+import cluster from "node:cluster";
+import type { Server as NetServer } from "node:net";
+import type { Server } from "socket.io";
+import { exitWith, StarlingError } from "../errors.js";
+import { nextTurn, sleep } from "../timers.js";
+import { deferred } from "../wait.js";
+import { Attachments } from "./attachments.js";
+import { type Address, asSeenAt, type Binding } from "./binding.js";
+import type { Claim, ClaimRequest } from "./claim.js";
+import { Handoff } from "./handoff.js";
+import { reportInspector } from "./inspector.js";
+import { type Attachment, obstacleInListener, obstacleInServer, OWN_DISTRIBUTOR } from "./obstacles.js";
+import { OwnPorts } from "./own_ports.js";
+import type { Requests } from "./requests.js";
+import { type Main, Router, type SiteWorker } from "./router.js";
+import { hasSetting } from "./settings.js";
+import { reportSideServer } from "./side_server.js";
+
+/** A server that listens for longer is no probe of its port. */
+const PROBE_MS = 500;
+
+type OwnWorker = SiteWorker & { readonly io: Server };
+
+export class OwnSite {
+  readonly router: Router;
+  readonly handoff: Handoff;
+  readonly #ports: OwnPorts;
+  readonly #claim: Claim;
+  readonly #requests: Requests;
+  readonly #worker: () => OwnWorker | undefined;
+  /** The port of a configured `server.listen`, which the node never gives up. */
+  readonly #nodePort: number;
+  readonly #attachments = new Attachments();
+  readonly #placements = new WeakMap<NetServer, { promise: Promise<void>; resolve(): void }>();
+  /** The servers of Socket.IO that have been decided on since they last began to listen. */
+  readonly #decided = new WeakSet<NetServer>();
+  #main: Main | undefined;
+  #pages: Binding | undefined;
+  /** Why a Socket.IO server that has no HTTP server is a stock server. */
+  #unattached: string | undefined;
+  #hasClaimed = false;
+  /** The decisions run one after another, because each waits for the supervisor. */
+  #decisions: Promise<unknown> = Promise.resolve();
+
+  constructor(env: NodeJS.ProcessEnv, claim: Claim, requests: Requests, worker: () => OwnWorker | undefined) {
+    this.router = new Router(env, () => undefined, worker);
+    this.#claim = claim;
+    this.#requests = requests;
+    this.#worker = worker;
+    this.#nodePort = Number(env.STARLING_RUN_NODE_PORT);
+    this.#ports = new OwnPorts(env, requests, {
+      isExpected: (server) => this.#placements.has(server) && this.#isVacantFor(server) && !obstacleInServer(server),
+      listening: (binding) => this.#listening(binding),
+    });
+    this.handoff = new Handoff(this.#ports, (binding, isGuarded) => this.#replacePrimary(binding, isGuarded));
+  }
+
+  /** The server that gets the handshakes. */
+  get server(): NetServer | undefined {
+    return this.#main?.server;
+  }
+
+  /** The private port for pages. */
+  get port(): number | undefined {
+    return this.#main?.port();
+  }
+
+  /** Whether the application has closed that server, which may listen again. */
+  get isClosed(): boolean {
+    return this.#main !== undefined && this.#main.port() === undefined;
+  }
+
+  /** A visitor's address as the server of the handshakes would report it. */
+  peerOf(address: string): string {
+    return this.#main ? asSeenAt(this.#main.requested, address) : address;
+  }
+
+  /** Marks a server as one of Socket.IO. Resolves when the node listens in its place, and so never for a stock server. */
+  place(server: NetServer, attachment: Attachment = { io: this.#worker()!.io }): Promise<void> {
+    this.#attachments.add(server, attachment);
+    const known = this.#placements.get(server);
+    if (known) return known.promise;
+    const placement = deferred<void>();
+    this.#placements.set(server, placement);
+    if (!this.#hasClaimed && !this.#claim.isNested) void this.#claim.request({ strength: "intent" });
+    if (cluster.isWorker) this.#awaitHandoff(server).catch(exitWith);
+    const consider = () => void this.#decide(() => this.#consider(server));
+    server.on("listening", consider);
+    if (server.listening && !this.#bindingOf(server)?.isStarting) consider();
+    return placement.promise;
+  }
+
+  /** Notes a Socket.IO server that gets its requests in another way than from an attached HTTP server. */
+  placeUnattached(reason: string, hasOwnListener = false): void {
+    if (this.#unattached) return;
+    this.#unattached = reason;
+    if (hasOwnListener || this.#ports.bindings.length > 0) void this.#decide(() => this.#serveAsStock(reason));
+  }
+
+  #bindingOf(server: NetServer): Binding | undefined {
+    return this.#ports.bindings.find((binding) => binding.server === server);
+  }
+
+  #isVacantFor(server: NetServer): boolean {
+    if (this.#main) return this.#main.server === server || this.isClosed;
+    // A worker that exists before any server listens is the application's own.
+    return (this.#worker()?.io.httpServer ?? server) === server;
+  }
+
+  #decide(decision: () => Promise<unknown>): Promise<unknown> {
+    return (this.#decisions = this.#decisions.then(decision).catch(exitWith));
+  }
+
+  async #listening(binding: Binding): Promise<void> {
+    const { server } = binding;
+    this.#decided.delete(server);
+    const distributes = this.handoff.offer(binding);
+    if (!this.#placements.has(server) && binding.isDiverted) await this.#decide(() => this.#examineTaken(binding));
+    if (this.#placements.has(server)) return void (await this.#decide(() => this.#consider(server)));
+    if (!server.listening) return;
+    // When it gets the event, the application may attach Socket.IO, or close a probe.
+    void nextTurn().then(() => this.#decide(() => this.#considerOther(binding, distributes)));
+  }
+
+  /** Leaves a server whose port is taken on its private one only if the node holds that port for this process. */
+  async #examineTaken(binding: Binding): Promise<void> {
+    if ((await this.#ports.stateOf(binding)) === "free") return this.#ports.restore(binding);
+    const isOurs = this.#main ? this.isClosed : await this.#mayBeApplication();
+    if (!isOurs) await this.#giveBack(binding);
+  }
+
+  /** Decides about a server of Socket.IO. */
+  async #consider(server: NetServer): Promise<void> {
+    if (!server.listening || this.#decided.has(server)) return;
+    this.#decided.add(server);
+    const binding = this.#bindingOf(server);
+    if (!this.#isVacantFor(server)) return this.#standBy(server);
+    const obstacle = await this.#attachments.obstacle(server);
+    if (obstacle || !binding) return this.#serveAsStock(obstacle ?? obstacleInListener(server), server);
+    if (this.handoff.mayReceive(binding))
+      return this.#serveAsStock("its server listens, but may also get connections from its parent process", server);
+    // No client has connected yet to a server that is starting, and none should until it is a worker's.
+    if (binding.isStarting) await this.#ports.divert(binding);
+    const isNested = this.#claim.isNested && !this.#worker() && !this.#ports.isInherited(binding);
+    if (!(await this.#request(isNested ? "nested" : "serving", binding.requested))) return this.#standBy(server);
+    if (this.#pages && this.#pages !== binding) await this.#giveBack(this.#pages);
+    if (await this.#publish(binding)) this.#settle({ server, requested: binding.requested, port: () => binding.port });
+  }
+
+  /** Decides about a server without Socket.IO. */
+  async #considerOther(binding: Binding, distributes: boolean): Promise<void> {
+    const { server } = binding;
+    if (!server.listening || this.#placements.has(server)) return;
+    if (this.#unattached) await this.#serveAsStock(this.#unattached);
+    if (!binding.isDiverted || this.#pages === binding) return;
+    if (distributes || this.#main || obstacleInServer(server)) return void this.#awaitUse(binding).catch(exitWith);
+    await this.#forwardPages(binding);
+  }
+
+  /** Gives the port back to a server that turns out to be neither a probe, nor one for which the node listens. */
+  async #awaitUse(binding: Binding): Promise<void> {
+    const { server, requested } = binding;
+    const waits = () => server.listening && binding.isDiverted && !this.#placements.has(server);
+    while (waits() && !this.handoff.isReplaced) {
+      await sleep(PROBE_MS, undefined, { ref: false });
+      // The children of a sticky cluster may still be starting. If they are stock servers, the node closes the port.
+      if (this.handoff.isSticky(server) && (await this.#requests.stateOf(requested.port)) !== "free") continue;
+      await this.#decide(async () => waits() && this.#giveBack(binding));
+    }
+  }
+
+  async #forwardPages(binding: Binding): Promise<void> {
+    const { server, requested } = binding;
+    if (!(await this.#request("serving", requested))) return this.#giveBack(binding);
+    if (await this.#ports.publish(binding)) return this.#giveBack(binding);
+    if (!server.listening) return;
+    this.#pages = binding;
+    this.router.add(server, requested);
+    await this.#request("serving", requested, [`${this.#ports.host}:${binding.port}`, this.router.token]);
+    server.once("close", () => {
+      if (this.#pages !== binding) return;
+      this.#pages = undefined;
+      void this.#request("guess");
+    });
+  }
+
+  /** Returns whether the node listens for the server. If not, the server has its address or its error. */
+  async #publish(binding: Binding): Promise<boolean> {
+    const failure = await this.#ports.publish(binding);
+    if (!failure) return true;
+    await this.#ports.restore(binding);
+    await this.#request("guess");
+    if (binding.server.listening) await this.#serveAsStock(`the node cannot listen at its address (${failure})`);
+    return false;
+  }
+
+  #settle(main: Main): void {
+    const { server, requested } = main;
+    if (!this.#main) void reportInspector(this.#requests);
+    [this.#main, this.#pages] = [main, undefined];
+    this.router.add(server, requested);
+    const confirm = async () => {
+      const obstacle = this.#worker() ? undefined : await this.#attachments.obstacle(server);
+      if (!obstacle) return this.#placements.get(server)!.resolve();
+      this.#main = undefined;
+      await this.#serveAsStock(obstacle, server);
+    };
+    // The application's own listeners run first, and may change its servers.
+    void nextTurn().then(() => this.#decide(confirm));
+  }
+
+  /** In a child of a cluster: serves the connections that the primary would hand to `server`. */
+  async #awaitHandoff(server: NetServer): Promise<void> {
+    await this.handoff.receives(server);
+    if (this.#ports.isOpen(server)) return;
+    const obstacle = await this.#attachments.obstacle(server);
+    if (obstacle) return void this.#decide(() => this.#serveAsStock(obstacle, server));
+    const requested = await this.handoff.address();
+    await this.#decide(async () => {
+      if (this.#main || !(await this.#request("serving", requested))) return;
+      const port = await this.handoff.open(server);
+      this.#settle({ server, requested, port: () => port });
+    });
+  }
+
+  /** In the primary of a cluster: returns whether the node has taken the place of its server. */
+  async #replacePrimary(binding: Binding, isGuarded: boolean): Promise<boolean> {
+    const obstacle = isGuarded ? OWN_DISTRIBUTOR : obstacleInServer(binding.server);
+    const replace = async () => (await this.#request("serving")) && this.#publish(binding);
+    return Boolean(await this.#decide(obstacle ? () => this.#serveAsStock(obstacle) : replace));
+  }
+
+  /** Leaves the application a stock server, unless another of its servers is a worker's. */
+  async #serveAsStock(reason: string, server?: NetServer): Promise<void> {
+    const worker = this.#worker();
+    if (!hasSetting("stock_fallback") || (worker && worker.io.httpServer === server))
+      throw new StarlingError("unsupported", `the node cannot serve the clients of this worker, because ${reason}`);
+    const hasWorker = this.#main ? !this.isClosed : Boolean(worker);
+    if (hasWorker || !(await this.#request("guess"))) return server && this.#standBy(server);
+    this.#pages = undefined;
+    await this.#requests.stock(reason);
+    for (const binding of this.#ports.bindings.filter(({ isDiverted }) => isDiverted)) {
+      const isForwarded = binding.requested.port === this.#nodePort && !obstacleInServer(binding.server);
+      await (isForwarded ? this.#forwardPages(binding) : this.#giveBack(binding));
+    }
+  }
+
+  /** Leaves a Socket.IO server a stock server, because the node serves another of this command. */
+  async #standBy(server: NetServer): Promise<void> {
+    const [binding, io] = [this.#bindingOf(server), this.#attachments.first(server)!];
+    if (binding) await this.#giveBack(binding);
+    if (server.listening) await reportSideServer(io, io === this.#worker()?.io);
+  }
+
+  /** A port that another process of this command has requested is really taken. */
+  async #giveBack(binding: Binding): Promise<void> {
+    if (!binding.isDiverted) return;
+    const { port } = binding.requested;
+    if (this.#pages === binding) this.#pages = undefined;
+    if (this.#ports.hasPublished(port) || (await this.#requests.stateOf(port)) === "held")
+      await this.#ports.release(port);
+    await this.#ports.restore(binding);
+  }
+
+  async #mayBeApplication(): Promise<boolean> {
+    return this.#pages !== undefined || this.#request("guess");
+  }
+
+  async #request(strength: ClaimRequest["strength"], at?: Address, pages?: [string, string]): Promise<boolean> {
+    this.#hasClaimed = true;
+    return this.#claim.request({ strength, port: at?.port, isWorker: Boolean(this.#worker()), pages });
+  }
+}

@@ -1,0 +1,71 @@
+// The requests to the supervisor that have a connection each: one line of JSON, and one line in reply.
+
+import { once } from "node:events";
+import { connect } from "node:net";
+import type { Binding } from "./binding.js";
+
+/** The node listens on a port at the request of this run of the command, for another reason, or not at all. */
+export type PortState = "requested" | "held" | "free";
+
+export class Requests {
+  readonly #control: { port: number; token: string };
+
+  constructor(control: { port: number; token: string }) {
+    this.#control = control;
+  }
+
+  /**
+   * Makes the node listen in the place of a server. Resolves to the reason if it cannot.
+   * `vacate` runs directly before the request leaves, so that the port is closed as briefly as possible.
+   */
+  async listen({ requested, options }: Binding, vacate: () => Promise<void>): Promise<string | undefined> {
+    const { host = null, port } = requested;
+    const address = { host, port, ipv6_only: options.ipv6Only === true, reuse_port: reusesPort(options) };
+    const reply = await this.#send({ listen: [address] }, vacate);
+    return reply === "listening" ? undefined : (reply?.replace(/^failed \S+ /, "") ?? "the supervisor does not reply");
+  }
+
+  async stateOf(port: number): Promise<PortState> {
+    return ((await this.#send({ holds: port })) ?? "free") as PortState;
+  }
+
+  /** Makes the node close the port, unless another running process needs it. */
+  async release(port: number): Promise<void> {
+    await this.#send({ release: port });
+  }
+
+  /** Reports that the command serves as a stock server. Ends the process if the supervisor needs a worker. */
+  async stock(reason: string): Promise<void> {
+    const reply = await this.#send({ stock: reason });
+    if (!reply?.startsWith("refused ")) return;
+    console.error(reply.slice("refused ".length));
+    process.exit(1);
+  }
+
+  /** Reports that a debugger can pause this process. */
+  async inspector(): Promise<void> {
+    await this.#send({ inspector: true });
+  }
+
+  /** Resolves to undefined in a program that has outlived the application. */
+  async #send(request: object, prepare?: () => Promise<void>): Promise<string | undefined> {
+    const { port, token } = this.#control;
+    const socket = connect({ port, host: "127.0.0.1", noDelay: true }).setEncoding("utf8");
+    const reply = new Promise<string | undefined>((resolve) => {
+      let text = "";
+      socket.on("data", (chunk: string) => (text += chunk).endsWith("\n") && resolve(text.trimEnd()));
+      socket.on("error", () => {}).on("close", () => resolve(undefined));
+    });
+    await once(socket, "connect").catch(() => {});
+    const prepared = prepare?.();
+    socket.write(`${JSON.stringify({ token, ...request })}\n`);
+    await prepared;
+    return reply.finally(() => socket.destroy());
+  }
+}
+
+/** Node.js ignores the option before version 22.12. */
+function reusesPort(options: object): boolean {
+  const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
+  return (options as { reusePort?: unknown }).reusePort === true && (major > 22 || (major === 22 && minor >= 12));
+}

@@ -1,0 +1,22 @@
+// Reports a Socket.IO server that listens beside the one which the node serves.
+
+import type { Server } from "socket.io";
+import { StarlingError, warningPrinter } from "../errors.js";
+
+const STOCK = "the node serves one Socket.IO server of this command, and this further one stays a stock server";
+const CUT_OFF =
+  `${STOCK}, whose adapter would miss the broadcasts of the first. Use --adapter keep, or give each process a ` +
+  "starling command of its own";
+const UNREACHABLE =
+  "this Socket.IO server is a worker, but the node does not listen in the place of this HTTP server, which " +
+  "therefore refuses Socket.IO clients. Attach all HTTP servers before the first one listens";
+
+/** Throws if the server would lose events silently. */
+export async function reportSideServer(io: Server, isWorker: boolean): Promise<void> {
+  if (!isWorker && /^(listen|replace)$/.test(process.env.STARLING_RUN_ADAPTER ?? "")) {
+    const { isBuiltIn } = await import("../adapter/install.js");
+    if (!isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
+  }
+  const message = isWorker ? UNREACHABLE : `${STOCK}, which shares rooms only through its own adapter`;
+  warningPrinter()(new StarlingError("unsupported", message));
+}
