@@ -160,7 +160,7 @@ export class Platform {
   /** @param {Instance} instance */
   async #status({ machine }) {
     const { code, stdout, output } = await machine.run([this.#starling, "status", "--json"], { cwd: FOLDER });
-    const { members = [] } = JSON.parse(stdout || "{}");
+    const members = JSON.parse(stdout || "{}").cluster?.members ?? [];
     return { code, output, alive: members.filter(({ state }) => state === "alive").length };
   }
 }
