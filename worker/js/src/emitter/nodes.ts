@@ -3,8 +3,9 @@
 import * as http from "node:http";
 import * as https from "node:https";
 import { text } from "node:stream/consumers";
-import { credentialsOf, everyAddress, originOf, type Seeds, seedsOf } from "../link/address.js";
+import { credentialsOf, everyAddress, originOf, originOfUrl, type Seeds, seedsOf } from "../link/address.js";
 import { explainTls, tlsFor } from "../link/tls.js";
+import { isWorkerPort, WorkerPortAgent } from "../link/worker_port.js";
 import type { StarlingOptions } from "../types.js";
 import type { Member } from "../wire/inbound.js";
 
@@ -13,22 +14,29 @@ export type NodeOptions = Pick<StarlingOptions, "url" | "key" | "tls">;
 /** The fields of a JSON response. `message` is that of an error. */
 export type Reply<Fields> = Partial<Fields> & { status: number; message?: string };
 
+/** The open connections of a sender. One in an instance uses its own node's admin port, and the others' worker ports. */
+export interface Pool {
+  admin: http.Agent;
+  workerPort: WorkerPortAgent;
+  destroy(): void;
+}
+
 export class Nodes {
   readonly #seeds: Seeds;
   readonly #tls: NodeOptions["tls"];
-  readonly #credentials: http.OutgoingHttpHeaders;
+  readonly #credentials: Record<string, string>;
   #origins: string[];
 
   constructor(options: NodeOptions) {
     this.#seeds = seedsOf(options);
     this.#tls = options.tls;
-    this.#credentials = credentialsOf(options.key);
+    this.#credentials = credentialsOf(options.key, this.#seeds);
     this.#origins = [...new Set(this.seeds)];
   }
 
   /** The configured addresses. */
   get seeds(): string[] {
-    return this.#seeds.map(({ origin }) => origin);
+    return this.#seeds.map(originOfUrl);
   }
 
   /** All known addresses. The first one is in use. */
@@ -38,7 +46,7 @@ export class Nodes {
 
   /** Notes the other nodes that the one at `origin` has listed. */
   learn(origin: string, members: Member[]): void {
-    const others = members.map((member) => new URL(originOf(member, this.#seeds)).origin);
+    const others = members.map((member) => originOfUrl(new URL(originOf(member, this.#seeds))));
     this.#origins = [...new Set([origin, ...this.seeds, ...others])];
   }
 
@@ -52,17 +60,20 @@ export class Nodes {
     return this.seeds.includes(origin) ? status < 500 && status !== 429 : status === 413;
   }
 
-  createAgent(): http.Agent {
-    return new (this.#seeds[0].protocol === "https:" ? https : http).Agent({ keepAlive: true });
+  createPool(): Pool {
+    const admin = new (this.#seeds[0].protocol === "https:" ? https : http).Agent({ keepAlive: true });
+    const workerPort = new WorkerPortAgent(this.#credentials, { keepAlive: true });
+    return { admin, workerPort, destroy: () => [admin, workerPort].forEach((agent) => agent.destroy()) };
   }
 
   /** Each `round` begins with another address of the URL's name. */
-  request(url: string, round: number, options: http.RequestOptions): http.ClientRequest {
+  request(url: string, round: number, pool: Pool, options: http.RequestOptions): http.ClientRequest {
+    const common = { ...everyAddress(round), ...options, headers: { ...this.#credentials, ...options.headers } };
+    if (isWorkerPort(url)) return pool.workerPort.request(url, common);
     return (url.startsWith("https:") ? https : http).request(url, {
       ...tlsFor(url, this.#seeds, this.#tls),
-      ...everyAddress(round),
-      ...options,
-      headers: { ...this.#credentials, ...options.headers },
+      ...common,
+      agent: pool.admin,
     });
   }
 }

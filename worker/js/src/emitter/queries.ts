@@ -4,11 +4,10 @@
 // reply counts.
 
 import { setMaxListeners } from "node:events";
-import type { Agent } from "node:http";
 import { messageOf, StarlingError } from "../errors.js";
 import type { Selection } from "../presence/selection.js";
 import { clearTimeout, setTimeout } from "../timers.js";
-import { type Nodes, replyTo } from "./nodes.js";
+import { type Nodes, type Pool, replyTo } from "./nodes.js";
 
 const DEADLINE_MS = 1950;
 /** A node waits up to 1 s for its peers, so the third address can still reply in time. */
@@ -20,7 +19,7 @@ const NO_PRESENCE = "this is not the admin address of a node, or the node is too
 
 export class Queries {
   readonly #nodes: Nodes;
-  readonly #agent: Agent;
+  readonly #pool: Pool;
   readonly #waiting: (() => void)[] = [];
   #running = 0;
   /** The address that has replied last. */
@@ -28,7 +27,7 @@ export class Queries {
 
   constructor(nodes: Nodes) {
     this.#nodes = nodes;
-    this.#agent = nodes.createAgent();
+    this.#pool = nodes.createPool();
   }
 
   async run({ namespace, room, limit, after }: Selection): Promise<object> {
@@ -46,7 +45,7 @@ export class Queries {
   }
 
   close(): void {
-    this.#agent.destroy();
+    this.#pool.destroy();
   }
 
   #get(path: string): Promise<object> {
@@ -67,7 +66,7 @@ export class Queries {
         if (!causes.has(origin)) causes.set(origin, `${origin}: no response in time`);
         schedule(HEDGE_MS);
         try {
-          const request = this.#nodes.request(origin + path, round, { agent: this.#agent, signal: ended.signal });
+          const request = this.#nodes.request(origin + path, round, this.#pool, { signal: ended.signal });
           const { status, ...body } = await replyTo<{ complete?: boolean }>(request.end());
           if (status === 200 && body.complete !== undefined) {
             this.#preferred = origin;

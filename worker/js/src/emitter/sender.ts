@@ -1,11 +1,10 @@
 // Posts a batch to a node, and again to any node until one confirms it. The nodes recognize a repeat by its number.
 
 import { randomBytes } from "node:crypto";
-import type { Agent } from "node:http";
 import { messageOf, StarlingError } from "../errors.js";
 import { performance, sleep } from "../timers.js";
 import type { Member } from "../wire/inbound.js";
-import { type Nodes, type Reply, replyTo } from "./nodes.js";
+import { type Nodes, type Pool, type Reply, replyTo } from "./nodes.js";
 
 const CONNECT_MS = 2000;
 /** Longer than a node waits for a silent peer and for a room's owner together. */
@@ -23,13 +22,13 @@ export class Sender {
   readonly #id = randomBytes(8).readBigUInt64BE();
   readonly #nodes: Nodes;
   readonly #timeout: number;
-  readonly #agent: Agent;
+  readonly #pool: Pool;
   #number = 0;
 
   constructor(nodes: Nodes, timeout: number) {
     this.#nodes = nodes;
     this.#timeout = timeout;
-    this.#agent = nodes.createAgent();
+    this.#pool = nodes.createPool();
   }
 
   /** Resolves to the failure, if there is one. */
@@ -57,7 +56,7 @@ export class Sender {
       }
       this.#nodes.rotate();
       // The next attempt must not reuse the connection, because the name may have another address.
-      this.#agent.destroy();
+      this.#pool.destroy();
       deadline ??= performance.now() + this.#timeout;
       if (performance.now() >= deadline && attempt + 1 >= seeds.length) {
         return new StarlingError(
@@ -70,14 +69,14 @@ export class Sender {
   }
 
   close(): void {
-    this.#agent.destroy();
+    this.#pool.destroy();
   }
 
   #post(url: string, batch: Buffer, round: number): Promise<Reply<Confirmation>> {
     const isLarge = batch.length > LARGE_BYTES;
     const headers = { "content-length": batch.length, ...(isLarge && { expect: "100-continue" }) };
-    const options = { method: "POST", headers, agent: this.#agent, timeout: CONNECT_MS };
-    const request = this.#nodes.request(url, round, options);
+    const options = { method: "POST", headers, timeout: CONNECT_MS };
+    const request = this.#nodes.request(url, round, this.#pool, options);
     request.setTimeout(RESPONSE_MS, () => request.destroy(new Error("no response in time")));
     if (isLarge) request.on("continue", () => request.end(batch));
     else request.end(batch);

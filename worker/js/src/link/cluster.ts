@@ -19,7 +19,7 @@ import type {
   StatusFrame,
 } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
-import { everyAddress, originOf, type Seeds } from "./address.js";
+import { everyAddress, originOf, originOfUrl, type Seeds } from "./address.js";
 import { Backlog } from "./backlog.js";
 import { dial } from "./dial.js";
 import { Gate } from "./gate.js";
@@ -89,6 +89,8 @@ export class Cluster {
   readonly #stopped = new AbortController();
   #lastMembers: Member[] = [];
   #lastWorkers: string[] = [];
+  /** The node of this instance, as it lists itself. The other nodes list its worker port. */
+  #home: Member | undefined;
   /** The nodes that were shutting down when their last links ended. */
   readonly #drained = new Set<Member["node"]>();
   #wasIntact = false;
@@ -241,7 +243,7 @@ export class Cluster {
   /** Gets a first link. Without a deadline it retries until the worker closes. */
   async #bootstrap(deadline?: number): Promise<void> {
     this.#bootstrapping = true;
-    const seeds = this.#options.seeds.map(({ origin }) => origin);
+    const seeds = this.#options.seeds.map(originOfUrl);
     for (let attempt = 0; !this.#stopped.signal.aborted; attempt++) {
       const origins = [...seeds, ...this.#lastMembers.map((member) => this.#originOf(member))];
       const round = Math.floor(attempt / origins.length);
@@ -400,6 +402,7 @@ export class Cluster {
       this.#handler.welcome(link, frame.body.settings);
     } else if (frame.kind === "cluster") {
       this.#lastMembers = view.members = frame.body.nodes;
+      this.#home ??= view.members.find(({ node, worker_port }) => node === view.node && !worker_port);
       for (const { node } of view.members) this.backlog.listed(node);
       view.workers = frame.body.workers;
       view.revised = frame.body.revised ?? [];
@@ -434,7 +437,7 @@ export class Cluster {
   };
 
   #originOf(member: Member): string {
-    return originOf(member, this.#options.seeds);
+    return originOf(member.worker_port && member.node === this.#home?.node ? this.#home : member, this.#options.seeds);
   }
 
   #warn(warning: StarlingError): void {

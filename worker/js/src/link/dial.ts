@@ -7,6 +7,7 @@ import type { ConnectionOptions } from "node:tls";
 import { StarlingError } from "../errors.js";
 import { clearTimeout, setTimeout } from "../timers.js";
 import { explainTls } from "./tls.js";
+import { isWorkerPort, WorkerPortAgent } from "./worker_port.js";
 
 const TIMEOUT_MS = 5000;
 const BODY_CHARS_MAX = 2000;
@@ -30,7 +31,9 @@ export function dial(
     const url = new URL("/api/workers/link", origin);
     const headers = { connection: "Upgrade", upgrade: "starling-worker/1", ...credentials };
     const send = url.protocol === "https:" ? httpsRequest : httpRequest;
-    const request = send(url, { ...options, headers, agent: false });
+    const request = isWorkerPort(origin)
+      ? new WorkerPortAgent(credentials).request(url.href, { ...options, headers })
+      : send(url, { ...options, headers, agent: false });
     const abort = () => request.destroy(new Error("the worker is closing"));
     const timer = setTimeout(() => request.destroy(new Error(`no response in ${TIMEOUT_MS} ms`)), TIMEOUT_MS);
     signal.addEventListener("abort", abort);

@@ -30,7 +30,8 @@ export function explainTls(error: NodeJS.ErrnoException, socket: Socket | null):
         "or set each node's server.admin_url to a TLS proxy of its own",
     );
   }
-  if (!socket.authorizationError) return error;
+  // The certificate of a worker port has no authority, and is verified before the request begins.
+  if (!socket.authorizationError || String(socket.authorizationError) !== (error.code ?? error.message)) return error;
   const remedy =
     error.code === "ERR_TLS_CERT_ALTNAME_INVALID"
       ? "it must be valid for the host in the worker's url, or in the node's server.admin_url"

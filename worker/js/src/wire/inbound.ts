@@ -24,6 +24,8 @@ export interface Member {
   admin: string;
   /** The node's `server.admin_url`. */
   url?: string;
+  /** The address of its worker port, if this process is to use that instead of the admin port. */
+  worker_port?: string;
 }
 
 export interface Handshake {

@@ -147,7 +147,7 @@ def use_starling(
     seeds = parse_seeds(url)
     options = Options(
         seeds,
-        clean_key(key),
+        clean_key(key, seeds[0]),
         name,
         standby,
         max_buffer,

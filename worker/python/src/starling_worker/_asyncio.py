@@ -222,7 +222,8 @@ async def _run_link(worker: Worker, link: Link) -> None:
     try:
         name = link.server_name if link.tls else None
         reader, writer = await worker.dialer.open(link.address, ssl=link.tls, server_hostname=name)
-        with _forks.private(writer.get_extra_info("socket")):
+        with _forks.private(writer.get_extra_info("socket")), contextlib.closing(writer):
+            link.verify(writer.get_extra_info("ssl_object"))
             await _exchange(worker, link, reader, writer)
     except OSError as error:
         reason = str(error) or "the connection timed out"

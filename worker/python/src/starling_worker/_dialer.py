@@ -8,12 +8,14 @@ import asyncio
 import socket
 import ssl
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from ._options import Address
+from ._tls import OtherSecretError
 
 _AddressInfo = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
+_Handshake = Callable[[socket.socket], socket.socket]
 
 
 class Dialer:
@@ -22,7 +24,8 @@ class Dialer:
         self._timeout = timeout
         self._last_used: dict[Address, dict[object, float]] = {}
 
-    def connect(self, address: Address) -> socket.socket:
+    def connect(self, address: Address, secure: _Handshake = lambda tcp: tcp) -> socket.socket:
+        """Skips an address at which `secure` finds a node of another cluster, as a stale record can cause."""
         failure = OSError(f"{address.host} has no address")
         for family, kind, protocol, _, place in self._in_turn(address, _resolve(address)):
             stream = None
@@ -31,11 +34,15 @@ class Dialer:
                 stream.settimeout(self._timeout)
                 stream.connect(place)
                 stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                return stream
             except OSError as error:
-                failure = error
+                failure = failure if isinstance(failure, OtherSecretError) else _with_cause(error, address)
                 if stream:
                     stream.close()
+                continue
+            try:
+                return secure(stream)
+            except OtherSecretError as error:
+                failure = error
         raise failure
 
     async def open(self, address: Address, **options: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -50,7 +57,7 @@ class Dialer:
                 return await asyncio.wait_for(asyncio.open_connection(host, address.port, **options), self._timeout)
             except OSError as error:
                 # A failed TLS handshake explains more than the refusal of the name's other address.
-                failure = failure if isinstance(failure, ssl.SSLError) else error
+                failure = failure if isinstance(failure, ssl.SSLError) else _with_cause(error, address)
         raise failure
 
     def _in_turn(self, address: Address, found: Sequence[_AddressInfo]) -> Iterator[_AddressInfo]:
@@ -61,6 +68,12 @@ class Dialer:
         for each in sorted(found, key=lambda each: used[each[4]]):
             used[each[4]] = time.monotonic()
             yield each
+
+
+def _with_cause(error: OSError, address: Address) -> OSError:
+    if address.is_worker_port and isinstance(error, TimeoutError):
+        return TimeoutError(f"timed out; a firewall may block TCP port {address.port}")
+    return error
 
 
 def _resolve(address: Address) -> Sequence[_AddressInfo]:

@@ -27,6 +27,8 @@ class Discovery:
         self._expected: dict[Link, object] = {}
         self._reached: dict[Link, object] = {}
         self._misleading: set[tuple[Address, object]] = set()
+        # The node of this instance and its admin port. The other nodes list its worker port.
+        self._home: dict[object, Address] = {}
         self._notices = Notices()
         self._delays: dict[Address, float] = {}
         self._not_before: dict[Address, float] = {}
@@ -60,6 +62,8 @@ class Discovery:
         """Records the nodes that one node reports. The worker links to every node that any node reports."""
         nodes = (node for node in cluster["nodes"] if node["admin"])
         listed = {(self._seeds[0].of_peer(node), node["node"]) for node in nodes}
+        self._home = self._home or {node: at for at, node in listed if node == link.node and not at.is_worker_port}
+        listed = {(self._home.get(node, at) if at.is_worker_port else at, node) for at, node in listed}
         self._views[link] = listed, cluster.get("workers", [])
         self._delays.pop(link.address, None)
         self._merge()

@@ -79,8 +79,10 @@ class Emitter(Operations):
 
     Args:
         url: The admin address of any node, or of a load balancer in front of the nodes. Pass several, as a list or
-            separated by commas, so that a job can start while one is down. The default is `STARLING_URL`.
-        key: An admin key with the role `worker`. The default is `STARLING_KEY`.
+            separated by commas, so that a job can start while one is down. The default is `STARLING_URL`, or else
+            the instances that `STARLING_CLUSTER` lists.
+        key: An admin key with the role `worker`. The default is `STARLING_KEY`, or for those instances the key that
+            is derived from `STARLING_SECRET`.
         tls: For an `https` url. By default the system's authorities are trusted.
         timeout: For how many seconds a call retries while no node is reachable. It then raises `StarlingError`.
     """
@@ -94,7 +96,7 @@ class Emitter(Operations):
         timeout: float = TIMEOUT_SECONDS,
     ) -> None:
         seeds = parse_seeds(url)
-        super().__init__(Sender(seeds, clean_key(key), _tls.context_for(seeds[0], tls), timeout), Packet)
+        super().__init__(Sender(seeds, clean_key(key, seeds[0]), _tls.context_for(seeds[0], tls), timeout), Packet)
 
     def count(self, room: Hashable = None, *, namespace: str | None = None) -> Count:
         """Counts the sockets and users of a room, or of the namespace, in the whole cluster."""

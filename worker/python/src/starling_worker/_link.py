@@ -1,6 +1,7 @@
 """The state of one link to a node: upgrade, output buffer, credit and liveness. It performs no I/O."""
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from . import _incoming, _outgoing, _tls, _upgrade
 from ._errors import StarlingError
@@ -34,7 +35,8 @@ class Link:
 
     def __init__(self, address: Address, options: Options, hello: Json) -> None:
         self.address = address
-        self.tls = options.tls
+        self.tls = _tls.context_at(address, options.tls)
+        self.verify = partial(_tls.verify, address, options.key)
         self.server_name = _tls.server_name(address, options.seeds)
         self.node: object = None
         self.reached: int | None = None

@@ -8,17 +8,22 @@ from ssl import SSLContext
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from ._secret import WORKER_PORT_SCHEME, cluster_urls, derived_key
+
 
 class Address(NamedTuple):
-    """The admin address of a node."""
+    """The address of a node's admin port or worker port."""
 
     host: str
     port: int
     secure: bool = False
+    is_worker_port: bool = False
 
     @classmethod
     def from_url(cls, url: str) -> "Address":
         parts = urlsplit(url)
+        if parts.scheme == WORKER_PORT_SCHEME and parts.hostname and parts.port:
+            return cls(parts.hostname, parts.port, is_worker_port=True)
         if parts.scheme not in ("http", "https") or not parts.hostname or parts.path not in ("", "/"):
             raise ValueError("url must be the admin address of a node, such as http://127.0.0.1:3001")
         secure = parts.scheme == "https"
@@ -34,6 +39,8 @@ class Address(NamedTuple):
 
     def of_peer(self, node: Mapping[str, str]) -> "Address":
         """The address of a node that another has listed, with the scheme of this one."""
+        if self.is_worker_port or "worker_port" in node:
+            return Address.from_url(f"{WORKER_PORT_SCHEME}://{node.get('worker_port', node['admin'])}")
         scheme, url = "https://" if self.secure else "http://", node.get("url", "")
         return Address.from_url(url if url.startswith(scheme) else scheme + node["admin"])
 
@@ -42,13 +49,13 @@ class Address(NamedTuple):
 
 
 def parse_seeds(url: str | Sequence[str] | None) -> tuple[Address, ...]:
-    """Accepts one URL, several that are separated by commas, or a list. The default is `STARLING_URL`."""
-    url = os.environ.get("STARLING_URL", "") if url is None else url
+    """Accepts one URL, several that are separated by commas, or a list. The default is in the environment."""
+    url = (os.environ.get("STARLING_URL") or cluster_urls()) if url is None else url
     urls = (part.strip() for each in ([url] if isinstance(url, str) else url) for part in each.split(","))
     seeds = tuple(dict.fromkeys(map(Address.from_url, filter(None, urls))))
     if not seeds:
-        raise ValueError("pass url, set STARLING_URL, or start the application with `starling run`")
-    if len({seed.secure for seed in seeds}) > 1:
+        raise ValueError("pass url, set STARLING_URL or STARLING_CLUSTER, or start the application with `starling run`")
+    if len({(seed.secure, seed.is_worker_port) for seed in seeds}) > 1:
         raise ValueError("the addresses in url must all start with http, or all with https")
     return seeds
 
@@ -72,9 +79,13 @@ def switch_option(variable: str, given: bool | None) -> bool:
     return value in ("1", "true")
 
 
-def clean_key(key: str | bytes | None) -> str | None:
+def clean_key(key: str | bytes | None, seed: Address | None = None) -> str | None:
     """Accepts the content of a key file. The error must not show the key, as that of an HTTP library would."""
-    key = os.environ.get("STARLING_KEY") if key is None else key
+    needs_secret = seed is not None and seed.is_worker_port
+    if key is None:
+        key = (derived_key() if needs_secret else None) or os.environ.get("STARLING_KEY")
+    if needs_secret and not key:
+        raise ValueError("STARLING_CLUSTER needs STARLING_SECRET or STARLING_SECRET_FILE")
     text = (key.decode("latin-1") if isinstance(key, bytes) else key or "").strip()
     if not (text.isascii() and text.isprintable()):
         raise ValueError("key must be one line of printable ASCII characters")

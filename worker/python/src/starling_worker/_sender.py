@@ -10,6 +10,7 @@ import itertools
 import json
 import os
 import secrets
+import socket
 import threading
 import time
 from collections import deque
@@ -94,6 +95,7 @@ class Sender:
     ) -> None:
         self._seeds = seeds
         self._tls = tls
+        self._key = key
         self._headers = {"Authorization": f"Bearer {key}"} if key else {}
         self._timeout = timeout
         # The first one is in use.
@@ -198,16 +200,25 @@ class Sender:
                 return error
             raise
 
+    def _secure(self, tcp: socket.socket, address: Address, seconds: float) -> socket.socket:
+        tls = _tls.context_at(address, self._tls)
+        if tls is None:
+            return tcp
+        tcp.settimeout(seconds)
+        stream = tls.wrap_socket(tcp, server_hostname=_tls.server_name(address, self._seeds))
+        try:
+            _tls.verify(address, self._key, stream)
+        except OSError:
+            stream.close()
+            raise
+        return stream
+
     def _exchange(
         self, channel: _Channel, address: Address, path: str, body: bytes | None, seconds: float
     ) -> tuple[int, Json]:
         if channel.connection is None or channel.connection.sock is None:
             channel.address, channel.connection = address, http.client.HTTPConnection(address.host, address.port)
-            channel.connection.sock = channel.dialer.connect(address)
-            channel.connection.sock.settimeout(seconds)
-            if self._tls:
-                name = _tls.server_name(address, self._seeds)
-                channel.connection.sock = self._tls.wrap_socket(channel.connection.sock, server_hostname=name)
+            channel.connection.sock = channel.dialer.connect(address, lambda tcp: self._secure(tcp, address, seconds))
         channel.connection.sock.settimeout(seconds)
         # A node that refuses a large body replies without reading it.
         with contextlib.suppress(ConnectionError):

@@ -261,7 +261,7 @@ def _run_link(worker: Worker, link: Link) -> None:
     reason = "the node closed the connection"
     try:
         with worker.dialer.connect(link.address) as tcp:
-            stream = TlsStream(tcp, link.tls, link.server_name) if link.tls else tcp
+            stream = TlsStream(tcp, link.tls, link.server_name, link.verify) if link.tls else tcp
             stream.sendall(link.upgrade_request)
             tcp.settimeout(None)
             with _forks.private(tcp):

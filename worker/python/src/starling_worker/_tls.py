@@ -1,10 +1,11 @@
 """TLS for a link: the name that a node's certificate must have, the remedies for failures, and a stream for threads."""
 
 import contextlib
+import hmac
 import socket
 import ssl
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from ._errors import StarlingError
 from ._options import Address
@@ -14,6 +15,32 @@ _REFUSED = "link_refused"
 _CHUNK = 1 << 16
 # OpenSSL's codes for a certificate of another host name and of another address.
 _MISMATCHES = (62, 64)
+_TAG_BYTES = 32
+
+
+class OtherSecretError(ConnectionError):
+    """A worker port has a certificate that this process's key has not signed."""
+
+
+def context_at(address: Address, configured: ssl.SSLContext | None) -> ssl.SSLContext | None:
+    """The context for one connection. Call `verify` before sending anything."""
+    if not address.is_worker_port:
+        return configured
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def verify(address: Address, key: str | None, session: "ssl.SSLObject | ssl.SSLSocket") -> None:
+    """The certificate of a worker port ends in two tags over its other bytes, one for each secret of a rotation."""
+    if not address.is_worker_port:
+        return
+    certificate = session.getpeercert(True) or b""
+    signed, tags = certificate[: -2 * _TAG_BYTES], certificate[-2 * _TAG_BYTES :]
+    expected = hmac.digest((key or "").encode(), signed, "sha256")
+    if not key or not any(hmac.compare_digest(tag, expected) for tag in (tags[:_TAG_BYTES], tags[_TAG_BYTES:])):
+        raise OtherSecretError("the node has another STARLING_SECRET")
 
 
 def context_for(seed: Address, given: ssl.SSLContext | None) -> ssl.SSLContext | None:
@@ -29,6 +56,8 @@ def server_name(address: Address, seeds: Iterable[Address]) -> str:
 
 def explain(error: OSError) -> StarlingError | None:
     """The cause and the remedy, if a TLS handshake has failed in a way that a retry cannot fix."""
+    if isinstance(error, OtherSecretError):
+        return StarlingError(_REFUSED, str(error))
     if isinstance(error, ssl.SSLCertVerificationError):
         remedy = "pass a private authority in tls or in SSL_CERT_FILE"
         if error.verify_code in _MISMATCHES:
@@ -49,8 +78,10 @@ class TlsStream:
     The lock covers OpenSSL's state, and is never held during I/O. Output that a read causes is sent by the next write.
     """
 
-    def __init__(self, stream: socket.socket, context: ssl.SSLContext, name: str) -> None:
-        """Performs the handshake."""
+    def __init__(
+        self, stream: socket.socket, context: ssl.SSLContext, name: str, check: Callable[[ssl.SSLObject], None]
+    ) -> None:
+        """Performs the handshake, and passes the session to `check`."""
         self._stream = stream
         self._lock = threading.Lock()
         self._input, self._output = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -58,6 +89,7 @@ class TlsStream:
         while True:
             with contextlib.suppress(ssl.SSLWantReadError):
                 self._tls.do_handshake()
+                check(self._tls)
                 return
             stream.sendall(self._output.read())
             if not self._fill():
