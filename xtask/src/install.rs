@@ -34,6 +34,7 @@ pub(crate) fn everything() -> Result<()> {
         eslint().map(drop),
         npm_of(&run::root().join("client")),
         npm_of(&run::root().join("worker/js")),
+        agents(),
         worker_python().map(drop),
         npm_of(&tests().join("examples")),
         examples_python().map(drop),
@@ -90,6 +91,11 @@ pub(crate) fn npm() -> Result<()> {
         }
     }
     npm_of(&tests())
+}
+
+/// Installs the tracing agents that some tests load into applications.
+pub(crate) fn agents() -> Result<()> {
+    npm_of(&tests().join("workers/agents"))
 }
 
 /// Installs ESLint and its rules, and returns the folder that holds them.

@@ -33,6 +33,8 @@ pub(super) fn client(files: &Files) -> Result<Count> {
 }
 
 pub(super) fn worker_js(files: &Files) -> Result<Count> {
+    files.may_need(install::agents)?;
+    files.may_need(install::openssl)?;
     files.may_need(install::balancers)?;
     files.may_need(install::redis)?;
     let mut node = node(files, &[TWO_FILES, "--test-timeout=300000"])?;

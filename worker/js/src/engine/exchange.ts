@@ -1,8 +1,9 @@
 // Sends one request over a connection, and reads the response into the form in which a node relays it.
 
-import { type IncomingMessage, request } from "node:http";
+import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
 import { brotliDecompressSync, unzipSync } from "node:zlib";
+import { request } from "../http_client.js";
 import type { Headers } from "../wire/outbound.js";
 
 export interface Reply {
@@ -15,12 +16,14 @@ export interface Reply {
 const BODY_BYTES_MAX = 1024 * 1024;
 /** The node has not passed a body on. */
 const ABOUT_BODY = /^(content-length|transfer-encoding|expect)$/i;
+/** The connection exists, and the headers have the host. */
+const UNUSED_ORIGIN = "http://localhost";
 
 /** Resolves to undefined if the server closes the connection without a response. */
 export function exchange(socket: Duplex, path: string, headers: Headers): Promise<Reply | undefined> {
   return new Promise<Reply | undefined>((resolve) => {
     const lines = headers.filter(([name]) => !ABOUT_BODY.test(name)).flat();
-    request({ path, headers: lines, maxHeaderSize: BODY_BYTES_MAX, createConnection: () => socket })
+    request(UNUSED_ORIGIN, { path, headers: lines, maxHeaderSize: BODY_BYTES_MAX, createConnection: () => socket })
       .on("error", () => resolve(undefined))
       .on("upgrade", (response) => resolve(replyOf(response, [])))
       .on("response", (response) => {

@@ -1,7 +1,8 @@
 // Relays an Engine.IO request from a private port to the node. Code that names the port in PORT connects there.
 
-import { type IncomingMessage, request, ServerResponse } from "node:http";
+import { type IncomingMessage, ServerResponse } from "node:http";
 import { type Duplex, pipeline } from "node:stream";
+import { request } from "../http_client.js";
 
 const ignore = () => {};
 
@@ -9,7 +10,7 @@ const ignore = () => {};
 export function relay(nodeUrl: string, args: unknown[]): void {
   const [incoming, output, head] = args as [IncomingMessage, ServerResponse | Duplex, Buffer];
   const { method, url: path, rawHeaders: headers } = incoming;
-  const outgoing = request(nodeUrl, { method, path, headers, agent: false }).on("error", () => output.destroy());
+  const outgoing = request(nodeUrl, { method, path, headers }).on("error", () => output.destroy());
   output.on("error", ignore).on("close", () => outgoing.destroy());
   if (output instanceof ServerResponse) {
     incoming.pipe(outgoing).on("response", (reply) => {

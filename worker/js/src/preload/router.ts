@@ -1,10 +1,11 @@
 // Routes the requests that arrive on the private ports of this process.
 
 import { createHash } from "node:crypto";
-import type { IncomingMessage } from "node:http";
+import { type IncomingMessage, ServerResponse } from "node:http";
 import { isIP, type Server, type Socket } from "node:net";
 import { type Address, isLoopback, reachable } from "./binding.js";
 import { relay } from "./relay.js";
+import { hasSetting } from "./settings.js";
 import { receiveVisitors } from "./visitors.js";
 
 /** The node sees every relayed client at this address, so no other is relayed. */
@@ -66,18 +67,29 @@ export class Router {
   }
 
   /** In a cluster of nodes a private port is open on all interfaces, whichever the application has requested. */
-  #fromStranger({ host }: Address, args: unknown[]): boolean {
+  #fromStranger({ host, port }: Address, args: unknown[]): boolean {
     const [{ io, worker } = {}, { socket, url = "" }] = [this.#worker(), args[0] as IncomingMessage];
     const local = socket.localAddress?.replace(/^::ffff:/, "");
+    const path = (io?.engine.opts as { path?: string } | undefined)?.path;
+    const isEngines = path !== undefined && url.startsWith(path) && /[?&]transport=/.test(url);
+    if (hasSetting("own_ports") && socket.localPort === port) return endEarlyConnection(args, isEngines);
     const isRestricted = isLoopback(host) || (isIP(host ?? "") > 0 && reachable(host) === host && host !== local);
     const mayBeNode = worker && worker.hasOlderNodes !== false;
     if (local && !isLoopback(local) && isRestricted && !mayBeNode) return Boolean(socket.destroy());
-    const path = (io?.engine.opts as { path?: string } | undefined)?.path;
-    const isEngines = path !== undefined && url.startsWith(path) && /[?&]transport=/.test(url);
     if (!isEngines || !this.#nodeUrl || !LOCALHOST.test(socket.remoteAddress ?? "")) return false;
     relay(this.#nodeUrl, args);
     return true;
   }
+}
+
+/**
+ * Ends a connection that the server has accepted before the node took its port. A page gets its response first. A
+ * browser or a proxy repeats a handshake on a new connection, as it does when an idle one expires.
+ */
+function endEarlyConnection([request, output]: unknown[], isEngines: boolean): boolean {
+  if (isEngines) (request as IncomingMessage).socket.destroy();
+  else if (output instanceof ServerResponse) output.shouldKeepAlive = false;
+  return isEngines;
 }
 
 /** Without a listener, Node.js would treat an upgrade for the other server as an ordinary request. */

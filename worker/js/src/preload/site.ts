@@ -11,7 +11,7 @@ import { Server as TlsServer } from "node:tls";
 import { exitWith, StarlingError, warningPrinter } from "../errors.js";
 import { nextTurn, sleep } from "../timers.js";
 import { deferred } from "../wait.js";
-import { type Address, asSeenAt, type Binding, reachable, servesPlainHttp } from "./binding.js";
+import { type Address, asSeenAt, type Binding, isLoopback, reachable, servesPlainHttp } from "./binding.js";
 import type { Claim, ClaimRequest } from "./claim.js";
 import { Handoff } from "./handoff.js";
 import { Ports } from "./ports.js";
@@ -25,6 +25,7 @@ const NOT_THE_FIRST =
 const SKIPPED =
   "the node passes visitors directly to the children of this cluster, so the primary's connection listener does " +
   "not see them: if it checks anything, move that into the children";
+const KEEP_ADDRESS = "Use starling start, which keeps the application's address";
 
 export class Site {
   readonly router: Router;
@@ -33,6 +34,9 @@ export class Site {
   readonly #claim: Claim;
   readonly #worker: () => SiteWorker | undefined;
   readonly #isDevelopment: boolean;
+  /** The interface of the node's client port. */
+  readonly #nodeHost: string | undefined;
+  readonly #report = warningPrinter();
   readonly #attached = new Map<Server, { placed: Promise<void>; resolve(): void }>();
   #main: Main | undefined;
   #hasClaimed = false;
@@ -45,6 +49,7 @@ export class Site {
     this.#claim = claim;
     this.#worker = worker;
     this.#isDevelopment = Boolean(env.STARLING_RUN_DEVELOPMENT);
+    this.#nodeHost = env.STARLING_RUN_NODE_HOST;
     this.ports = new Ports(env, {
       isCandidate: (server, requested) =>
         !this.#isBystander && (!this.#main || this.#main.server === server || this.#takesPages(requested)),
@@ -132,6 +137,7 @@ export class Site {
     }
     if (!this.#main) {
       if (!(await this.#request(requested))) return this.#standBy(requested);
+      this.#reportUnixSocket(server);
       await this.ports.divert(binding);
       await this.#settle({ server, requested, port: () => binding.port });
     }
@@ -140,14 +146,14 @@ export class Site {
 
   async #considerPages(binding: Binding): Promise<void> {
     const { server, requested } = binding;
-    if (this.#main) return this.#takesPages(requested) ? this.router.add(server, requested) : undefined;
+    if (this.#main) return this.#takesPages(requested) ? this.#publish(server, requested) : undefined;
     const isKnown = this.ports.isKnown(requested);
     if (Object.keys(cluster.workers ?? {}).length > 0 || !(isKnown || this.#isOnlyCandidate(binding))) return;
     // A guess leaves the server where it is, and another program of the command can still claim the visitors.
     const strength = isKnown ? "serving" : "guess";
     const host = reachable(binding.isDiverted ? this.ports.host : (server.address() as AddressInfo | null)?.address);
     if (!binding.port) return;
-    this.router.add(server, requested);
+    this.#publish(server, requested);
     const address = `${isIPv6(host) ? `[${host}]` : host}:${binding.port}`;
     if (!(await this.#request(requested, { strength, pages: [address, this.router.token] }))) return this.#standBy();
     server.once("close", () => {
@@ -162,7 +168,7 @@ export class Site {
   }
 
   async #replacePrimary(binding: Binding, isGuarded: boolean): Promise<boolean> {
-    if (isGuarded) warningPrinter()(new StarlingError("guard_skipped", SKIPPED));
+    if (isGuarded) this.#report(new StarlingError("guard_skipped", SKIPPED));
     await this.ports.divert(binding);
     for (const other of this.ports.bindings) if (other !== binding) await this.ports.restore(other);
     return true;
@@ -199,10 +205,26 @@ export class Site {
 
   async #settle(main: Main): Promise<void> {
     const { server, requested } = (this.#main = main);
-    this.router.add(server, requested);
+    this.#publish(server, requested);
     await this.#request(requested, { own: requested.port > 0 ? this.ports.ownAddress(requested) : undefined });
     const others = this.ports.bindings.filter((it) => it.server !== server && !this.#takesPages(it.requested));
     await Promise.all(others.map((binding) => this.ports.restore(binding)));
+  }
+
+  /** Lets a server get the node's visitors. */
+  #publish(server: Server, requested: Address): void {
+    if (!this.router.has(server) && isLoopback(requested.host) && this.#nodeHost && !isLoopback(this.#nodeHost)) {
+      const change = `the application listens on loopback (${requested.host}), but the node serves it on ${this.#nodeHost}`;
+      this.#report(new StarlingError("guard_skipped", `${change}, past any proxy on this machine. ${KEEP_ADDRESS}`));
+    }
+    this.router.add(server, requested);
+  }
+
+  #reportUnixSocket(server: Server): void {
+    const path = server.address();
+    if (typeof path !== "string") return;
+    const change = `starling run closes the Unix socket ${path}, and serves the application on the node's port instead`;
+    this.#report(new StarlingError("guard_skipped", `${change}. ${KEEP_ADDRESS}`));
   }
 
   /** Leaves this process as it would be without Starling. `requested` is the address of its Socket.IO server. */
@@ -210,7 +232,7 @@ export class Site {
     if (requested && !this.#claim.isNested) {
       const error = new StarlingError("unsupported", NOT_THE_FIRST);
       if (this.ports.isPublic(requested)) throw error;
-      warningPrinter()(error);
+      this.#report(error);
     }
     this.#isBystander = true;
     await Promise.all(this.ports.bindings.map((binding) => this.ports.restore(binding)));

@@ -1,0 +1,60 @@
+// A Node.js application under `starling start`, and visitors at its own addresses.
+
+import { get } from "node:http";
+import { starling } from "../../support/cluster.mjs";
+import { Application } from "../run/harness.mjs";
+
+/** The source of `server` and `io`. A page is `name`, and the greeting also states who holds the connection. */
+export const site = (name, options = "{}") => `
+  const server = require("http").createServer((_, response) => response.end("${name}"));
+  const io = greet(require("socket.io")(server, ${options}), "${name}");`;
+
+/** Only a connection of a stock engine has a ping timer. */
+const PRELUDE = `
+  const PORT = Number(process.env.PORT), log = (...words) => console.log(">", words.join(" "));
+  const greet = (io, name) => io.on("connection", (socket) =>
+    socket.emit("hello", name + (socket.conn.pingIntervalTimer ? " as stock" : " as a worker")));`;
+
+/** Writes a program that can use `PORT`, `log` and `greet`. */
+export function edit(app, source, name = "server.js") {
+  app.write(name, PRELUDE + source);
+}
+
+export function start(app, flags = [], variables = {}) {
+  return app.spawn([starling(), "start", ...flags, "--", "node", "server.js"], { PORT: app.port, ...variables });
+}
+
+/** Starts `source` as the application. */
+export async function service(test, source, flags, variables) {
+  const app = await Application.create(test);
+  edit(app, source);
+  return start(app, flags, variables);
+}
+
+export const restart = (app) => app.deploy("restart", [], { cwd: app.folder });
+
+/** Resolves to the body of a page, or to the code of the error. */
+export function page(port, options = {}, send = get) {
+  return new Promise((resolve) => {
+    const read = (response) => response.toArray().then((chunks) => chunks.join(""), ({ code }) => code);
+    send({ host: "127.0.0.1", port, agent: false, ...options }, (response) => resolve(read(response)))
+      .on("error", ({ code }) => resolve(code));
+  });
+}
+
+/** A client of the application at this port or URL. */
+export function clientAt(app, target, options) {
+  const { url } = app;
+  app.url = typeof target === "number" ? `http://127.0.0.1:${target}` : target;
+  const client = app.client(options);
+  app.url = url;
+  return client;
+}
+
+/** Resolves to the first greeting that a client gets. */
+export async function greeting(app, target = app.port, options = {}) {
+  const client = clientAt(app, target, options);
+  await app.until(() => client.seen.hello.length > 0);
+  client.disconnect();
+  return client.seen.hello[0];
+}
