@@ -5,7 +5,7 @@ import { hostname } from "node:os";
 import type { Server, Socket } from "socket.io";
 import { adapterOf } from "./adapter/adapter.js";
 import { Broadcaster } from "./adapter/broadcaster.js";
-import { installAdapter } from "./adapter/install.js";
+import { Adapters } from "./adapter/install.js";
 import { Migration } from "./adapter/migration.js";
 import { Peers } from "./adapter/peers.js";
 import { CLOSE_GRACE_MS, Closer } from "./closing.js";
@@ -54,6 +54,7 @@ const CLOSE_WINDOW_MS = 5000;
 
 export class Worker implements Starling {
   readonly id = Array.from({ length: 8 }, () => ID_ALPHABET[randomInt(ID_ALPHABET.length)]).join("");
+  readonly adapters: Adapters;
   readonly #io: Server;
   readonly #report: Report;
   readonly #cluster: Cluster;
@@ -61,7 +62,6 @@ export class Worker implements Starling {
   readonly #broadcaster: Broadcaster;
   readonly #peers: Peers;
   readonly #migration: Migration;
-  readonly #recovery: LegacyRecovery | undefined;
   readonly #history: History;
   readonly #queries: Queries;
   readonly #statuses: Statuses;
@@ -74,6 +74,7 @@ export class Worker implements Starling {
   readonly #scopes = new Scopes();
   readonly #recover: boolean;
   readonly #reportedDifferences = new Set<string>();
+  #recovery: LegacyRecovery | undefined;
   #settings: NodeSettings | undefined;
 
   /** Takes over the server's engine and adapter at once, so the application may go on before the links are open. */
@@ -118,7 +119,13 @@ export class Worker implements Starling {
       this.#compareSettings();
       followHttpServer();
     });
-    installAdapter(io, { id: this.id, codec, cluster, broadcaster, peers, migration, recovery, sessions, report });
+    const services = { id: this.id, codec, cluster, engine, broadcaster, peers, migration, recovery, sessions, report };
+    this.adapters = new Adapters(io, services, options);
+    this.adapters.watch(({ mode }) => {
+      if (mode !== "keep") return;
+      this.#recovery = undefined;
+      sessions.endRecovery();
+    });
     const close = io.close.bind(io);
     io.close = (done) => this.#closeServer(close).then((error) => done?.(error));
   }
@@ -297,7 +304,9 @@ export class Worker implements Starling {
       workersChanged: () => {
         this.#broadcaster.linksChanged();
         this.#recovery?.workersChanged();
-        for (const peer of this.#peers.refresh()) this.#recovery?.backfill(peer);
+        const added = this.#peers.refresh();
+        for (const peer of added) this.#recovery?.backfill(peer);
+        this.adapters.workersChanged(added);
       },
       closed: (link) => {
         this.#broadcaster.linksChanged();

@@ -8,6 +8,7 @@ import type { Namespace, Socket } from "socket.io";
 import { Adapter, type BroadcastOptions, type Room, type Session } from "socket.io-adapter";
 import type { Packet as SocketPacket } from "socket.io-parser";
 import { admittedConnection, Connection, connectionOf } from "../engine/connection.js";
+import type { Engine } from "../engine/engine.js";
 import { type Report, StarlingError } from "../errors.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
@@ -31,21 +32,29 @@ export interface Services {
   migration: Migration;
   codec: Codec;
   cluster: Cluster;
+  engine: Engine;
   broadcaster: Broadcaster;
   peers: Peers;
   recovery: LegacyRecovery | undefined;
   sessions: Sessions;
 }
 
+/** `namespace.adapter` is that of the application if the worker keeps it. */
+const adapters = new WeakMap<Namespace, StarlingAdapter>();
+
 export class StarlingAdapter extends Adapter {
   declare readonly nsp: Namespace;
   /** How long a call waits for other workers, in ms. */
   requestsTimeout = 5000;
+  /** Runs the handlers for the `serverSideEmit` of another worker. */
+  readonly emitFromPeer: (args: unknown[]) => void;
   readonly #services: Services;
 
   constructor(namespace: Namespace, services: Services) {
     super(namespace);
     this.#services = services;
+    this.emitFromPeer = namespaceInternals(namespace)._onServerSideEmit.bind(namespace);
+    adapters.set(namespace, this);
     services.sessions.install(namespace, trackOutgoingListeners);
   }
 
@@ -115,6 +124,23 @@ export class StarlingAdapter extends Adapter {
     this.#notifyOutgoing(packet, options);
     const seq = recovery && !(flags & VOLATILE) ? recovery.record(target, flags === LOCAL, encoded) : 0;
     broadcaster.broadcast(target, flags, seq, encoded);
+  }
+
+  /**
+   * Sends a broadcast of the application's adapter to this worker's sockets, through the nodes that have any. It has no
+   * position, because no node could replay it. With `concernsSessions` all nodes get it, so that none of them recovers
+   * a session that has missed it.
+   */
+  deliver(packet: SocketPacket, options: BroadcastOptions, concernsSessions: boolean): void {
+    packet.nsp = this.nsp.name;
+    const { cluster, codec, engine } = this.#services;
+    const hasMembers = options.rooms.size === 0 || [...options.rooms].some((room) => this.rooms.has(room));
+    const links = cluster.links.filter((link) => concernsSessions || (hasMembers && engine.has(link)));
+    if (links.length === 0) return;
+    const flags = flagsOf(options) | LOCAL;
+    const frame = frames.broadcast(targetOf(packet.nsp, options), flags, 0, codec.encode(packet));
+    this.#notifyOutgoing(packet, options);
+    for (const link of links) link.send(frame, Boolean(flags & VOLATILE));
   }
 
   override broadcastWithAck(
@@ -272,7 +298,11 @@ export class StarlingAdapter extends Adapter {
 }
 
 export function adapterOf(namespace: Namespace): StarlingAdapter {
-  return namespace.adapter as StarlingAdapter;
+  return adapters.get(namespace)!;
+}
+
+export function findAdapter(namespace: Namespace): StarlingAdapter | undefined {
+  return adapters.get(namespace);
 }
 
 /** Responds to other workers, also for namespaces that this worker never created. */
@@ -286,7 +316,7 @@ export function servePeers(peers: Peers, namespaces: Map<string, Namespace>): vo
   peers.on<{ namespace: string; args: unknown[] }>("serverSideEmit", ({ namespace: name, args }, respond) => {
     const namespace = namespaces.get(name);
     if (!namespace) return respond?.([]);
-    namespaceInternals(namespace)._onServerSideEmit(respond ? [...args, (result: unknown) => respond([result])] : args);
+    adapterOf(namespace).emitFromPeer(respond ? [...args, (result: unknown) => respond([result])] : args);
   });
 }
 

@@ -1,14 +1,21 @@
-// Makes the worker's adapter that of every present and future namespace.
+// Decides what becomes of the application's adapter, now and whenever the application sets another one.
 
 import type { Namespace, Server } from "socket.io";
 import { StarlingError } from "../errors.js";
+import type { WorkerOptions } from "../hosting.js";
 import { serverInternals } from "../internals.js";
-import { forwardTo } from "../successor.js";
 import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
+import { Arrivals } from "./arrivals.js";
+import { Bypasses } from "./bypasses.js";
+import { keepAdapter } from "./kept.js";
+import { type AdapterOptions, type AdapterSetting, type AdapterUse, modeOf } from "./mode.js";
+import { closeReplaced, retire } from "./retired.js";
 
-/** The methods that the application, or a stored `io.to(room)`, may still call on a replaced adapter. */
-const FORWARDED = `addAll del delAll broadcast broadcastWithAck sockets socketRooms fetchSockets addSockets delSockets
-  disconnectSockets serverSideEmit serverCount allRooms`.split(/\s+/);
+type Factory = (namespace: Namespace) => unknown;
+
+const CUT_OFF = "so this process is cut off from the other instances and the jobs that use it";
+const REMEDY = "use starling start, which keeps it, or remove it from the application";
+const TOO_LATE = "io.adapter(...) after useStarling would cut the application off from its clients: remove the call";
 
 /**
  * Whether this is socket.io's `Adapter` or `SessionAwareAdapter`. A bundler renames classes, and the application may
@@ -19,33 +26,126 @@ export function isBuiltIn(adapter: object): boolean {
   return defines("computeExceptSids") || (defines("restoreSession") && "sessions" in adapter && "packets" in adapter);
 }
 
-export function installAdapter(io: Server, services: Services): void {
-  const namespaces = serverInternals(io)._nsps;
-  const previous = [...namespaces.values()].map((namespace) => ({ namespace, adapter: namespace.adapter }));
-  const name = io.sockets.adapter.constructor.name;
-  if (!isBuiltIn(io.sockets.adapter)) {
-    services.report(
-      new StarlingError("adapter_replaced", `Starling replaces the adapter ${name}: remove it from the application`),
-    );
+/** The adapters of every present and future namespace of one server. */
+export class Adapters {
+  readonly arrivals = new Arrivals();
+  readonly #io: Server;
+  readonly #services: Services;
+  readonly #namespaces: Map<string, Namespace>;
+  readonly #setting: AdapterSetting | undefined;
+  readonly #isSupervised: boolean;
+  readonly #bypasses: Bypasses;
+  /** socket.io's own `io.adapter`. */
+  readonly #stock: (factory?: Factory) => unknown;
+  readonly #watchers: ((use: AdapterUse) => void)[] = [];
+  #use: AdapterUse;
+
+  constructor(io: Server, services: Services, options: WorkerOptions & AdapterOptions) {
+    const { adapter: setting, isSupervised = false } = options;
+    this.#io = io;
+    this.#services = services;
+    this.#namespaces = serverInternals(io)._nsps;
+    this.#setting = setting;
+    this.#isSupervised = isSupervised;
+    this.#bypasses = new Bypasses(services.peers);
+    this.#stock = io.adapter.bind(io) as (factory?: Factory) => unknown;
+    const name = nameOf(io.sockets.adapter);
+    this.#use = { mode: modeOf(setting, name !== null), name };
+    if (this.#use.mode === "replace") this.#replace();
+    else for (const namespace of this.#namespaces.values()) this.#keep(namespace);
+    if (name && !setting) this.#warn(`Starling replaces the adapter ${name}`);
+    io.adapter = ((...args: Factory[]) => (args[0] ? this.#set(args[0]) : this.#stock())) as Server["adapter"];
+    this.#followNamespaces();
+    servePeers(services.peers, this.#namespaces);
   }
-  const factory = function (namespace: Namespace) {
-    return new StarlingAdapter(namespace, services);
-  };
-  io.adapter(factory);
-  for (const { namespace, adapter } of previous) {
-    for (const event of adapter.eventNames()) {
-      for (const listener of adapter.rawListeners(event)) namespace.adapter.on(event, listener as () => void);
+
+  get use(): AdapterUse {
+    return this.#use;
+  }
+
+  /** Calls `watcher` now, and after each change. */
+  watch(watcher: (use: AdapterUse) => void): void {
+    this.#watchers.push(watcher);
+    watcher(this.#use);
+  }
+
+  workersChanged(added: string[]): void {
+    this.#bypasses.workersChanged();
+    if (this.#use.mode === "listen") this.#bypasses.notify(added);
+  }
+
+  #replace(): void {
+    const services = this.#services;
+    const previous = this.#current();
+    this.#stock(function (namespace) {
+      return new StarlingAdapter(namespace, services);
+    });
+    for (const { namespace, adapter } of previous) {
+      for (const event of adapter.eventNames()) {
+        for (const listener of adapter.rawListeners(event)) namespace.adapter.on(event, listener as () => void);
+      }
+      closeReplaced(adapter, namespace.adapter);
+      Object.assign(namespace.adapter, { rooms: adapter.rooms, sids: adapter.sids });
+      retire(adapter, namespace.adapter);
     }
-    void adapter.close();
-    Object.assign(namespace.adapter, { rooms: adapter.rooms, sids: adapter.sids });
-    // An old Redis adapter stays subscribed, and must not deliver to the members of these rooms.
-    Object.assign(adapter, { apply() {} });
-    forwardTo(namespace.adapter, adapter, FORWARDED);
   }
-  io.adapter = ((...args: unknown[]) => {
-    if (args.length === 0) return factory;
-    const message = "io.adapter(...) after useStarling would cut the application off from its clients: remove the call";
-    throw new StarlingError("unsupported", message);
-  }) as unknown as Server["adapter"];
-  servePeers(services.peers, namespaces);
+
+  #keep(namespace: Namespace): void {
+    const { mode } = this.#use;
+    if (mode === "replace") return;
+    keepAdapter(namespace, { mode, services: this.#services, arrivals: this.arrivals, bypasses: this.#bypasses });
+  }
+
+  /** An unmodified application may set its adapter at any time, such as when it has connected to Redis. */
+  #set(factory: Factory): Server {
+    if (!this.#isSupervised) throw new StarlingError("unsupported", TOO_LATE);
+    if (factory === this.#stock()) return this.#io;
+    const mode = modeOf(this.#setting, true);
+    if (mode === "replace") {
+      this.#use = { mode, name: nameInFactory(factory) };
+      if (!this.#setting) this.#warn(`Starling ignores io.adapter(...) with ${this.#use.name}`);
+    } else {
+      const previous = this.#current();
+      this.#stock(factory);
+      this.#use = { mode, name: nameOf(this.#io.sockets.adapter) };
+      for (const { namespace, adapter } of previous) {
+        for (const [id, rooms] of adapter.sids) void namespace.adapter.addAll(id, rooms);
+        if (!(adapter instanceof StarlingAdapter)) retire(adapter, namespace.adapter);
+        this.#keep(namespace);
+      }
+      this.workersChanged(this.#services.peers.ids);
+    }
+    for (const watcher of this.#watchers) watcher(this.#use);
+    return this.#io;
+  }
+
+  /** A listener for `new_namespace` would run after those of the application, and would count as one of them. */
+  #followNamespaces(): void {
+    const set = this.#namespaces.set.bind(this.#namespaces);
+    const value = (name: string, namespace: Namespace) => {
+      this.#keep(namespace);
+      return set(name, namespace);
+    };
+    Object.defineProperty(this.#namespaces, "set", { value });
+  }
+
+  #current(): { namespace: Namespace; adapter: Namespace["adapter"] }[] {
+    return [...this.#namespaces.values()].map((namespace) => ({ namespace, adapter: namespace.adapter }));
+  }
+
+  #warn(action: string): void {
+    const message = this.#isSupervised
+      ? `${action}, ${CUT_OFF}, unless the Redis bridge connects them: ${REMEDY}`
+      : `${action}: remove it from the application`;
+    this.#services.report(new StarlingError("adapter_replaced", message));
+  }
+}
+
+function nameOf(adapter: object): string | null {
+  return isBuiltIn(adapter) ? null : adapter.constructor.name || "Adapter";
+}
+
+/** Calling the factory would subscribe. Those of the official adapters are unnamed functions around one `new`. */
+function nameInFactory(factory: Factory): string {
+  return /\bnew (\w+Adapter)\(/.exec(factory.toString())?.[1] ?? (factory.name || "Adapter");
 }

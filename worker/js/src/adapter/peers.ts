@@ -31,6 +31,7 @@ interface Pending {
 }
 
 export class Peers {
+  readonly ownId: string;
   readonly #cluster: Cluster;
   readonly #report: Report;
   readonly #handlers = new Map<string, { handler: Handler; ordered: boolean }>();
@@ -42,6 +43,7 @@ export class Peers {
   #inbox = Promise.resolve();
 
   constructor(id: string, cluster: Cluster, report: Report) {
+    this.ownId = id;
     this.#relay = new Relay(id, cluster, (sender, packet) => this.#handle(sender, packet));
     this.#cluster = cluster;
     this.#report = report;
@@ -49,6 +51,10 @@ export class Peers {
 
   get count(): number {
     return this.#relay.peers.length;
+  }
+
+  get ids(): string[] {
+    return this.#relay.peers;
   }
 
   has(worker: string): boolean {

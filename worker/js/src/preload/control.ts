@@ -3,7 +3,9 @@
 import * as cluster from "node:cluster";
 import { connect, type Socket } from "node:net";
 import { createInterface } from "node:readline";
+import type { AdapterUse } from "../adapter/mode.js";
 import { exitWith } from "../errors.js";
+import { clearInterval, setInterval } from "../timers.js";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
@@ -11,12 +13,13 @@ import type { Run } from "./run.js";
 const REVISION = 2;
 /** How long an older supervisor waits for HTTP responses. */
 const RESPONSES_MS = 30_000;
+const RECEIVED_MS = 1000;
 
 /** What the worker has found in the application. */
 export interface Description {
   settings: Settings;
   server: string;
-  adapter: { mode: "keep" | "listen" | "replace"; name: string | null };
+  adapter: AdapterUse;
 }
 
 export interface ControlHandler {
@@ -28,6 +31,8 @@ export interface ControlHandler {
   settle(responsesMs: number, needsHandler: boolean): Promise<boolean>;
   drain(window: number, responsesMs: number): Promise<void>;
 }
+
+const killProcess = () => process.kill(process.pid, "SIGKILL");
 
 export class Control {
   readonly #handler: ControlHandler;
@@ -56,7 +61,21 @@ export class Control {
       })
       .on("error", () => {});
     // The supervisor is gone. Its guard kills the process group, but this process may have left that.
-    socket.on("error", () => {}).on("close", () => process.kill(process.pid, "SIGKILL"));
+    socket.on("error", () => {}).on("close", killProcess);
+  }
+
+  /** Ends the connection of a worker whose process goes on. */
+  close(): void {
+    this.#socket.off("close", killProcess).end();
+  }
+
+  /** Reports regularly how many operations have arrived through the application's adapter. */
+  reportReceived(take: () => number): void {
+    const timer = setInterval(() => {
+      const count = take();
+      if (count > 0) this.#socket.write(`received ${count}\n`);
+    }, RECEIVED_MS).unref();
+    this.#socket.once("close", () => clearInterval(timer));
   }
 
   /** Resolves when the node has adopted the settings. */

@@ -2,7 +2,8 @@
 
 import type { Server as NetServer } from "node:net";
 import type { Server } from "socket.io";
-import { type Report, StarlingError, warningPrinter } from "../errors.js";
+import type { AdapterOptions, AdapterSetting, AdapterUse } from "../adapter/mode.js";
+import { exitWith, type Report, StarlingError, warningPrinter } from "../errors.js";
 import type { WorkerOptions } from "../hosting.js";
 import { setImmediate } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
@@ -12,6 +13,8 @@ import { ADOPTED, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
 import { Stopper } from "./stop.js";
 import { describeServer } from "./version.js";
+
+const ADAPTER = (process.env.STARLING_RUN_ADAPTER || undefined) as AdapterSetting | undefined;
 
 const run = currentRun();
 if (run) run.isPackageLoaded = true;
@@ -27,10 +30,11 @@ export function supervised(
   if (run.takeover) run.isPlain = false;
   if (run.takeover) return reuse(run.takeover, io, given, warn);
   const { STARLING_URL: url = "", STARLING_KEY: key, STARLING_RECOVER, STARLING_RESUME } = process.env;
-  const options: WorkerOptions = {
+  const options: WorkerOptions & AdapterOptions = {
     ...given,
     isSupervised: true,
     hosting: run.site,
+    adapter: ADAPTER,
     url,
     key,
     tls: undefined,
@@ -41,11 +45,17 @@ export function supervised(
     },
   };
   const worker = build(io, options);
-  run.takeover = { io, worker, options };
+  const takeover = { io, worker, options, dismiss: () => control.close() };
+  run.takeover = takeover;
   // The processes that the application starts from now on are its jobs.
   delete process.env.STARLING_RUN;
-  keepAdapter(io, warn);
-  follow(run, io, worker);
+  worker.adapters.watch((use) => {
+    checkSessions(use, options, warn);
+    if (!use.name || use.mode === "keep") return;
+    run.isPlain = false;
+    worker.isolate(false);
+  });
+  const control = follow(run, io, worker);
   return worker;
 }
 
@@ -64,24 +74,31 @@ function reuse(first: NonNullable<Run["takeover"]>, io: Server, given: StarlingO
   return first.worker;
 }
 
-/** An unmodified application may set its Redis adapter at any time. */
-function keepAdapter(io: Server, warn: Report): void {
-  const current = io.adapter();
-  io.adapter = ((...args: unknown[]) => {
-    if (args.length === 0) return current;
-    run!.isPlain = false;
-    warn(new StarlingError("adapter_replaced", "Starling ignores io.adapter(...): remove it from the application"));
-    return io;
-  }) as Server["adapter"];
+/** The nodes cannot replay what only the application's adapter has carried. */
+function checkSessions({ mode, name }: AdapterUse, { recover, resume }: StarlingOptions, warn: Report): void {
+  if (mode === "replace" || !(recover || resume)) return;
+  const option = recover ? "recover" : "resume";
+  if (mode === "listen") {
+    const remedy = "move the jobs to Starling's Emitter, and then remove the adapter";
+    warn(new StarlingError("unsupported", `${option} does not cover what arrives through ${name}: ${remedy}`));
+  } else if (name) {
+    exitWith(
+      `${option} would lose events while the application's broadcasts go through ${name}. Start without --${option}, ` +
+        "or leave the adapter first: give the instances STARLING_CLUSTER and STARLING_SECRET, deploy with " +
+        "--adapter listen, and move the jobs. A single instance without jobs can use --adapter replace at once",
+    );
+  } else {
+    exitWith(`${option} would lose events with --adapter keep. Start without --${option}, or use --adapter replace`);
+  }
 }
 
 /** Announces the worker before it links, admits clients only once it listens, and drains it on request. */
-function follow(run: Run, io: Server, worker: Worker): void {
+function follow(run: Run, io: Server, worker: Worker): Control {
   const { control: address, ports } = run;
   const stopper = new Stopper(run);
   const control = new Control(address, worker.id, stopper);
   const announce = () =>
-    control.announce({ settings: settingsOf(io), server: describeServer(io), adapter: { mode: "replace", name: null } });
+    control.announce({ settings: settingsOf(io), server: describeServer(io), adapter: worker.adapters.use });
   let listening: Promise<void> | undefined;
   const noteServer = () => {
     const server = io.httpServer as NetServer | undefined;
@@ -100,13 +117,16 @@ function follow(run: Run, io: Server, worker: Worker): void {
   void noteServer();
   const start = worker.start.bind(worker);
   let started: Promise<void> | undefined;
+  worker.adapters.watch(() => void (started && announce()));
   worker.start = (timeout, ready) =>
     (started ??= (async () => {
       await announce();
+      if (ADAPTER) control.reportReceived(() => worker.adapters.arrivals.take());
       let setUp = () => {};
       // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.
       const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(() => listening);
       await start(timeout, Promise.all([ready, admitting]));
       setImmediate(setUp);
     })());
+  return control;
 }

@@ -144,6 +144,11 @@ export class Sessions {
     };
   }
 
+  /** Leaves the sessions of all later sockets to the application's adapter. */
+  endRecovery(): void {
+    this.#options.recovery = undefined;
+  }
+
   identify(socket: Socket, identity: Identity): void {
     if (!socket.connected) this.#checkUser(socket, identity);
     if (!this.#identities.set(socket, identity) || !socket.connected) return;
@@ -206,7 +211,7 @@ export class Sessions {
     } else if (socket.recovered) {
       const { pid, offset } = socket.handshake.auth;
       recovery?.resume(connection, entry.namespace, String(pid), String(offset));
-      entry.flags = REPLAY;
+      if (recovery) entry.flags = REPLAY;
     } else {
       internals.id = entry.id;
       if (recovery && cluster.revised) [claim, internals.pid] = [0, newPid()];
