@@ -8,7 +8,7 @@ import { type Report, StarlingError } from "../errors.js";
 import type { WorkerOptions } from "../hosting.js";
 import { forwardTo } from "../successor.js";
 import type { Engine } from "./engine.js";
-import { decide, type Middleware, respond } from "./handshake.js";
+import { allows, decide, type Middleware, refuseUpgrade, respond } from "./handshake.js";
 import { skippedGuard } from "./listeners.js";
 import { checkOrigin } from "./origins.js";
 import { Replayer } from "./replay.js";
@@ -74,18 +74,25 @@ export function bindEngine(io: Server, engine: Engine, options: BindOptions, rec
     throw new StarlingError("unsupported", `remove ${call}. ${DIRECT}`);
   };
   io.attachApp = unsupported("io.attachApp");
+  // A node can leave the refusal of a transport to the application, and then forwards the request as a page.
+  const hasRefusedTransport = (request: IncomingMessage) =>
+    isSupervised && !allows(engine.opts, withQuery(request)._query.transport);
   // Direct clients would miss all broadcasts, so they are refused.
   Object.assign(engine, {
     attach: unsupported("io.engine.attach"),
     handleRequest(request: IncomingMessage, response: ServerResponse) {
       if (replayer.receive(request, response)) return;
-      if (request.method === "OPTIONS")
-        return void decide(engine, withQuery(request)).then((verdict) => respond(response, verdict));
+      if (request.method === "OPTIONS" || hasRefusedTransport(request))
+        return void decide(engine, withQuery(request), false).then((verdict) => respond(response, verdict));
       reportDirect(report);
       response.writeHead(403).end(DIRECT);
     },
     handleUpgrade(request: IncomingMessage, socket: Duplex) {
       if (replayer.receive(request, socket)) return;
+      if (hasRefusedTransport(request)) {
+        socket.on("error", () => socket.destroy());
+        return void decide(engine, withQuery(request), true).then((verdict) => refuseUpgrade(socket, verdict));
+      }
       reportDirect(report);
       socket.destroy();
     },

@@ -14,6 +14,9 @@ import { acceptsUnseen, decide, forNode, type Middleware, type Verdict } from ".
 import { RequestHead } from "./request.js";
 import { AFTER_END } from "./work.js";
 
+/** The status for which a node closes the connection without a response. */
+const NO_RESPONSE = 444;
+
 const randomId = () => randomBytes(15).toString("base64url");
 
 export interface EngineEvents {
@@ -183,7 +186,8 @@ export class Engine extends EventEmitter {
     const verdict = this.#guards?.review(decided, handshake) ?? decided;
     const headers = forNode(verdict.headers, handshake.cors);
     if (!verdict.accepted) {
-      link.send(frames.refuse(conn, verdict.status, headers, verdict.body));
+      if (verdict.closes && handshake.own_options) link.send(frames.refuse(conn, NO_RESPONSE, [], ""));
+      else link.send(frames.refuse(conn, verdict.status, headers, verdict.body));
       return this.remove(connection, "forced close");
     }
     link.send(frames.accept(conn, headers));

@@ -1,6 +1,7 @@
 // Decides about a client's handshake as Engine.IO does: middleware first, then the transport, then `allowRequest`.
 
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from "node:http";
+import type { Duplex } from "node:stream";
 import type { ServerOptions } from "socket.io";
 import type { Headers } from "../wire/outbound.js";
 import { cookieFor } from "./cookie.js";
@@ -20,9 +21,18 @@ export interface HandshakeRules {
   listenerCount(event: string): number;
 }
 
-export type Verdict =
-  | { accepted: true; id: string; headers: Headers }
-  | { accepted: false; status: number; headers: Headers; body: string };
+export type Verdict = { accepted: true; id: string; headers: Headers } | Refusal;
+
+export interface Refusal {
+  accepted: false;
+  status: number;
+  headers: Headers;
+  body: string;
+  /** A stock server would close the connection without a response. */
+  closes?: boolean;
+}
+
+export const CLOSED: Refusal = { accepted: false, status: 403, headers: [], body: "", closes: true };
 
 /** An error of Engine.IO, as its `connection_error` event describes it. */
 interface Failure {
@@ -45,21 +55,25 @@ export function acceptsUnseen(rules: HandshakeRules, transport: string): boolean
   return rules.middlewares.length + listeners === 0 && !allowRequest && !cookie && allows(rules.opts, transport);
 }
 
-function allows({ transports }: HandshakeRules["opts"], transport: string | undefined): boolean {
+export function allows({ transports }: HandshakeRules["opts"], transport: string | undefined): boolean {
   return !transports || (transports as unknown[]).includes(transport);
 }
 
-export function decide(rules: HandshakeRules, request: EngineRequest): Promise<Verdict> {
+export function decide(
+  rules: HandshakeRules,
+  request: EngineRequest,
+  isUpgrade = request._query.transport === "websocket" && Boolean(request.headers.upgrade),
+): Promise<Verdict> {
   if (rules.middlewares.length === 0)
-    return verify(rules, request).then((result) => verdict(rules, request, {}, result));
+    return verify(rules, request).then((result) => verdict(rules, request, {}, result, isUpgrade));
   return new Promise((resolve, reject) => {
     const { res } = request;
     let outcome: Outcome | undefined;
     const response = createResponse(request, (body) => {
       request.res = res;
       const headers = { ...response.getHeaders() };
-      if (outcome) resolve(verdict(rules, request, headers, outcome));
-      else resolve({ accepted: false, status: response.statusCode, headers: listed(headers), body });
+      if (outcome) resolve(verdict(rules, request, headers, outcome, isUpgrade));
+      else resolve({ accepted: false, status: response.statusCode, headers: listed(headers), body, closes: isUpgrade });
     });
     request.res = response;
     runMiddlewares(rules.middlewares, request, response)
@@ -105,8 +119,13 @@ async function verify(rules: HandshakeRules, request: EngineRequest): Promise<Ou
   }
 }
 
-function verdict(rules: HandshakeRules, req: EngineRequest, headers: OutgoingHttpHeaders, outcome: Outcome): Verdict {
-  const isUpgrade = req._query.transport === "websocket" && Boolean(req.headers.upgrade);
+function verdict(
+  rules: HandshakeRules,
+  req: EngineRequest,
+  headers: OutgoingHttpHeaders,
+  outcome: Outcome,
+  isUpgrade: boolean,
+): Verdict {
   if ("id" in outcome) {
     if (rules.opts.cookie && !isUpgrade) headers["Set-Cookie"] = [cookieFor(outcome.id, rules.opts.cookie)];
     rules.emit("initial_headers", headers, req);
@@ -132,6 +151,14 @@ export function respond(response: ServerResponse, verdict: Verdict): void {
   for (const [name, value] of headers) response.appendHeader(name, value);
   response.statusCode = verdict.accepted ? 200 : verdict.status;
   response.end(verdict.accepted ? "" : verdict.body);
+}
+
+/** Ends the connection of an upgrade as Engine.IO does when it refuses one. */
+export function refuseUpgrade(socket: Duplex, verdict: Verdict): void {
+  if (verdict.accepted || verdict.closes) return void socket.destroy();
+  const head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-type: text/html";
+  const { body } = verdict;
+  socket.end(`${head}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`, () => socket.destroy());
 }
 
 /** The headers that the node adds to its response. It sets those of CORS itself, unless `withCors` is set. */

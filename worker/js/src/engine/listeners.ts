@@ -3,8 +3,10 @@
 // Invariant: a listener that is not recognized counts as the application's, which only costs time.
 
 import { EventEmitter } from "node:events";
+import { maxHeaderSize } from "node:http";
 import type { Server } from "node:net";
 import { Server as TlsServer } from "node:tls";
+import type { Handshake } from "../wire/inbound.js";
 
 /** Set on an `emit` of this package that wraps only that of the server's class. */
 export const TRANSPARENT = Symbol.for("starling-worker.transparent");
@@ -33,6 +35,17 @@ export function isPlain(server: Server): boolean {
     hasOnlyStock("request") &&
     hasOnlyStock("upgrade")
   );
+}
+
+export function headerLimit(server: Server | undefined): number {
+  return (server as { maxHeaderSize?: number } | undefined)?.maxHeaderSize || maxHeaderSize;
+}
+
+/** Whether the server's parser has to decide about the size of a handshake. */
+export function mayBeTooLarge(server: Server, { url, headers, own_options: isUnchecked }: Handshake): boolean {
+  if (!isUnchecked) return false;
+  const lines = headers.reduce((bytes, [name, value]) => bytes + name.length + value.length + ": \r\n".length, 0);
+  return url.length + lines >= headerLimit(server);
 }
 
 /** Names a check of the server that no handshake from a node can pass through. */

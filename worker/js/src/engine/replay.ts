@@ -10,13 +10,13 @@ import { type Report, StarlingError } from "../errors.js";
 import type { Handshake } from "../wire/inbound.js";
 import type { Connection } from "./connection.js";
 import { exchange, type Reply } from "./exchange.js";
-import { decide, type HandshakeRules, respond, type Verdict } from "./handshake.js";
-import { connectionEvent, isBlocked, isPlain } from "./listeners.js";
+import { CLOSED, decide, type HandshakeRules, respond, type Verdict } from "./handshake.js";
+import { connectionEvent, isBlocked, isPlain, mayBeTooLarge } from "./listeners.js";
 import { MemorySocket } from "./memory_socket.js";
+import { endsOf } from "./request.js";
 
 /** The node then forwards the request as a page. */
 const FOR_ANOTHER_SERVER: Verdict = { accepted: false, status: 421, headers: [], body: "" };
-const CLOSED: Verdict = { accepted: false, status: 403, headers: [], body: "" };
 const SWITCHING = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
 const REDIRECTED =
   "the HTTP server redirects handshakes, so its later checks do not apply to them. Pass the client's scheme to it " +
@@ -52,7 +52,8 @@ export class Replayer {
     if (handshake.resumed) return undefined;
     const server = this.#parts.server();
     if (server && isBlocked(server, handshake.peer ?? handshake.address)) return CLOSED;
-    if (server && (!isPlain(server) || this.#lacksSlash(handshake))) return this.#replay(server, connection, handshake);
+    if (server && (!isPlain(server) || this.#lacksSlash(handshake) || mayBeTooLarge(server, handshake)))
+      return this.#replay(server, connection, handshake);
     return handshake.other_path && !handshake.url.startsWith(this.#path) ? FOR_ANOTHER_SERVER : undefined;
   }
 
@@ -83,6 +84,7 @@ export class Replayer {
 
   async #replay(server: Server, connection: Connection, handshake: Handshake): Promise<Verdict> {
     const [client, socket] = MemorySocket.pair(handshake.peer ?? handshake.address, handshake.secure);
+    Object.assign(socket, endsOf(handshake));
     const attempt: Attempt = { connection };
     this.#attempts.set(socket, attempt);
     connection.once("close", () => socket.destroy());

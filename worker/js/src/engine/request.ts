@@ -7,6 +7,11 @@ import type { Handshake } from "../wire/inbound.js";
 
 export type EngineRequest = IncomingMessage & { _query: Record<string, string>; res?: ServerResponse | undefined };
 
+/** The properties of the client's TCP socket that a node states only for an unchanged request. */
+export function endsOf({ ends }: Pick<Handshake, "ends">): Partial<Socket> | undefined {
+  return ends && { remotePort: ends.port, localAddress: ends.local_address, localPort: ends.local_port };
+}
+
 /** Stands in for the client's TCP socket, which is in the node. */
 class RemoteEnd extends EventEmitter {
   constructor(
@@ -65,11 +70,14 @@ export class RequestHead {
   readonly remoteAddress: string;
   readonly encrypted: boolean;
   readonly #peer: string;
+  readonly #ends: Partial<Socket> | undefined;
 
-  constructor({ method, url, headers, address, peer = address, secure }: Handshake) {
+  constructor(handshake: Handshake) {
+    const { method, url, headers, address, peer = address, secure } = handshake;
     this.method = method;
     this.url = shared(url);
-    this.remoteAddress = address;
+    this.#ends = endsOf(handshake);
+    this.remoteAddress = this.#ends ? peer : address;
     this.#peer = peer;
     this.encrypted = secure;
     for (const [spelling, value] of headers) {
@@ -88,7 +96,8 @@ export class RequestHead {
   /** A full request that shares the headers and the query. */
   toRequest(): EngineRequest {
     const { method, url, headers, _query } = this;
-    const request = new IncomingMessage(new RemoteEnd(this.#peer, this.encrypted) as unknown as Socket);
+    const socket = Object.assign(new RemoteEnd(this.#peer, this.encrypted), this.#ends);
+    const request = new IncomingMessage(socket as unknown as Socket);
     request.push(null);
     const version = { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1 };
     const rawHeaders = Object.entries(headers).flat();

@@ -1,10 +1,13 @@
-// The options of a Socket.IO server that the node adopts under `starling run`.
+// The options of a Socket.IO server that the node adopts from a supervised application.
 
+import type { Server as HttpServer } from "node:http";
 import type { Server, ServerOptions } from "socket.io";
+import { headerLimit } from "../engine/listeners.js";
 import { listedOrigins } from "../engine/origins.js";
+import { hasSetting } from "./settings.js";
 
 /** An option at its default is left out. */
-export interface Settings {
+export interface Settings extends HttpSettings {
   path: string | undefined;
   origins: string[] | undefined;
   max_payload: number | undefined;
@@ -15,18 +18,34 @@ export interface Settings {
   transports: string[] | undefined;
 }
 
-/** The start of the warning about each of these options. The node reports those that it does not adopt. */
-export const ADOPTED =
-  /^(path|cors\.origin|maxHttpBufferSize|pingInterval|pingTimeout|allowEIO3|transports|allowUpgrades: false) is /;
+/** The node adopts these with the setting `own_options`. Otherwise it warns about those that it does not meet. */
+interface HttpSettings {
+  serve_client: boolean;
+  header_bytes: number;
+  keep_alive_ms: number | undefined;
+  upgrade_timeout_ms: number | undefined;
+  /** The size from which messages are compressed, if any are. */
+  compress_polls_from: number | undefined;
+  compress_websockets_from: number | undefined;
+}
 
+const ADOPTED_NAMES = [
+  "path|cors\\.origin|maxHttpBufferSize|pingInterval|pingTimeout|allowEIO3|transports|allowUpgrades: false",
+  ...(hasSetting("own_options") ? ["perMessageDeflate"] : []),
+];
+/** The start of the warning about each of these options. The node reports those that it does not adopt. */
+export const ADOPTED = new RegExp(`^(${ADOPTED_NAMES.join("|")}) is `);
+
+/** JSON has no Infinity. */
+const finite = (value: unknown) => Math.min(Number(value), Number.MAX_SAFE_INTEGER);
+const amount = (value: number | undefined, stock: number) =>
+  Number(value ?? stock) === stock ? undefined : finite(value);
 const optionsOf = (io: Server) => io.engine.opts as Partial<ServerOptions>;
 
 export function settingsOf(io: Server): Settings {
   const { path = io.path(), cors, maxHttpBufferSize, pingInterval, pingTimeout, allowEIO3, transports } = optionsOf(io);
-  // JSON has no Infinity.
-  const amount = (value: number | undefined, stock: number) =>
-    Number(value ?? stock) === stock ? undefined : Math.min(Number(value), Number.MAX_SAFE_INTEGER);
   return {
+    ...httpSettingsOf(io),
     path: /^\/socket\.io\/?$/.test(path) ? undefined : path,
     origins: cors ? (listedOrigins(cors) ?? ["*"]) : undefined,
     max_payload: amount(maxHttpBufferSize, 1e6),
@@ -36,5 +55,21 @@ export function settingsOf(io: Server): Settings {
     allow_upgrades: (optionsOf(io).allowUpgrades ?? true) ? undefined : false,
     // The worker refuses handshakes itself, but does not see upgrades.
     transports: transports?.includes("websocket") === false ? ["polling"] : undefined,
+  };
+}
+
+function httpSettingsOf(io: Server): HttpSettings {
+  const { upgradeTimeout, httpCompression, perMessageDeflate } = optionsOf(io);
+  const server = io.httpServer as HttpServer | undefined;
+  const threshold = (option: unknown) =>
+    option ? finite((option as { threshold?: number }).threshold ?? 0) : undefined;
+  return {
+    serve_client: Boolean(io.serveClient()),
+    header_bytes: headerLimit(server),
+    // With 0, Node.js never closes an idle connection.
+    keep_alive_ms: server && finite(server.keepAliveTimeout === 0 ? Infinity : server.keepAliveTimeout),
+    upgrade_timeout_ms: amount(upgradeTimeout, 10_000),
+    compress_polls_from: threshold(httpCompression),
+    compress_websockets_from: threshold(perMessageDeflate),
   };
 }

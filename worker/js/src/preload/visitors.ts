@@ -3,6 +3,7 @@
 // Invariant: the header counts only with this process's token, and the application never sees it.
 
 import { timingSafeEqual } from "node:crypto";
+import { subscribe } from "node:diagnostics_channel";
 import http, { type IncomingMessage, ServerResponse } from "node:http";
 import { type Server, type Socket } from "node:net";
 import { isBlocked } from "../engine/listeners.js";
@@ -11,6 +12,8 @@ import { type Address, asSeenAt } from "./binding.js";
 import { intercept } from "./events.js";
 
 const HEADER = "starling-peer";
+/** The events with which a server passes a request to the application. */
+const REQUEST_EVENTS = new Set(["request", "upgrade", "checkContinue", "checkExpectation", "dropRequest"]);
 const readHttp = (http as unknown as { _connectionListener: (this: Server, socket: Socket) => void })
   ._connectionListener;
 
@@ -26,6 +29,10 @@ interface Peer {
   readonly remoteAddress: string;
   readonly remoteFamily: string;
   readonly encrypted: true | undefined;
+  /** These are present if the node uses the connection for this caller alone. */
+  readonly remotePort?: number;
+  readonly localAddress?: string;
+  readonly localPort?: number;
 }
 
 /** The last request on each connection of a node, with its header and the peer in that. */
@@ -33,20 +40,28 @@ interface Visit {
   request: IncomingMessage;
   header: string;
   peer: Peer;
+  /** Whether the server has emitted the request. */
+  isEmitted: boolean;
 }
 
 const visits = new WeakMap<Socket, Visit>();
 
 export function receiveVisitors(server: Server, { token, requested, reroute }: VisitorRules): void {
   const secret = Buffer.from(token);
-  /** Returns whether the request is from a node. A connection that has shown the token once is that of a node. */
-  const identify = (request: IncomingMessage, last: Visit | undefined): boolean => {
+  /** Undefined unless the request is from a node. A connection that has shown the token once is that of a node. */
+  const identify = (request: IncomingMessage): Visit | undefined => {
+    const last = visits.get(request.socket);
+    if (last?.request === request) return last;
     const header = takeHeader(request);
-    if (header === undefined || !(last ? header.startsWith(token) : hasSecret(header, secret))) return false;
-    if (last?.header === header) last.request = request;
-    else setPeer({ request, header, peer: peerIn(header, requested) }, last);
-    return true;
+    if (header === undefined || !(last ? header.startsWith(token) : hasSecret(header, secret))) return undefined;
+    if (last?.header === header) return Object.assign(last, { request, isEmitted: false });
+    return setPeer({ request, header, peer: peerIn(header, requested), isEmitted: false }, last);
   };
+  // This precedes the event, so a tracing agent that wraps `emit` later does not record the header.
+  subscribe("http.server.request.start", (message) => {
+    const started = message as { server: Server; request: IncomingMessage };
+    if (started.server === server) identify(started.request);
+  });
   /** The connections that the application's `connection` listeners get once the visitor is known. */
   const unannounced = new WeakSet<Socket>();
   intercept(server, (event, args) => {
@@ -58,17 +73,19 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
       readHttp.call(server, socket);
       return true;
     }
-    if (event !== "request" && event !== "upgrade") return false;
+    if (!REQUEST_EVENTS.has(event)) return false;
     const [request, output] = args as [IncomingMessage, unknown];
     const { socket } = request;
     // The application may emit a request again, or one of its own making.
-    const last = visits.get(socket);
-    if (!request.rawHeaders || !socket || isReplay(socket) || last?.request === request) return false;
-    const isForwarded = identify(request, last);
+    if (!request.rawHeaders || !socket || isReplay(socket)) return false;
+    const visit = identify(request);
+    if (visit?.isEmitted) return false;
+    if (visit) visit.isEmitted = true;
+    const isForwarded = visit !== undefined;
     if (isForwarded && isBlocked(server, socket.remoteAddress!)) socket.destroy();
     if (unannounced.delete(socket)) {
       // The listeners may decide by the address, so the node must not reuse the connection for another visitor.
-      if (isForwarded && output instanceof ServerResponse) output.shouldKeepAlive = false;
+      if (visit && !visit.peer.remotePort && output instanceof ServerResponse) output.shouldKeepAlive = false;
       for (const listener of server.rawListeners("connection"))
         if (listener !== readHttp) listener.call(server, socket);
     }
@@ -76,13 +93,21 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
   });
 }
 
-function takeHeader({ headers, rawHeaders }: IncomingMessage): string | undefined {
+/** The property in which Node.js keeps the length of `rawHeaders`. */
+const HEADERS_COUNT = Object.getOwnPropertySymbols(new http.IncomingMessage(undefined as never)).find(
+  ({ description }) => description === "kHeadersCount",
+);
+
+function takeHeader(request: IncomingMessage): string | undefined {
+  const { headers, rawHeaders } = request;
   const value = headers[HEADER];
   if (typeof value !== "string") return undefined;
   delete headers[HEADER];
-  // Node.js keeps the number of raw headers apart, so the entry must stay.
-  const index = rawHeaders.lastIndexOf(value);
-  if (index >= 0) rawHeaders[index] = "";
+  const index = rawHeaders.findIndex((name, at) => at % 2 === 0 && name.toLowerCase() === HEADER);
+  if (index < 0) return value;
+  if (HEADERS_COUNT) Reflect.set(request, HEADERS_COUNT, (Reflect.get(request, HEADERS_COUNT) as number) - 2);
+  else delete request.headersDistinct?.[HEADER];
+  rawHeaders.splice(index, 2);
   return value;
 }
 
@@ -92,17 +117,20 @@ function hasSecret(header: string, secret: Buffer): boolean {
 }
 
 function peerIn(header: string, requested: Address): Peer {
-  const remoteAddress = asSeenAt(requested, header.slice(header.indexOf(" ") + 1, header.lastIndexOf(" ")));
+  const [, address = "", scheme, port, localAddress, localPort] = header.split(" ");
+  const remoteAddress = asSeenAt(requested, address);
   const remoteFamily = remoteAddress.includes(":") ? "IPv6" : "IPv4";
-  return { remoteAddress, remoteFamily, encrypted: header.endsWith(" https") || undefined };
+  const peer = { remoteAddress, remoteFamily, encrypted: scheme === "https" || undefined } as const;
+  return localAddress ? { ...peer, remotePort: Number(port), localAddress, localPort: Number(localPort) } : peer;
 }
 
-function setPeer(visit: Visit, last: Visit | undefined): void {
+function setPeer(visit: Visit, last: Visit | undefined): Visit {
   const { socket } = visit.request;
   visits.set(socket, visit);
   // The handler of the previous request may read its address after the response.
   if (last) last.request.socket = withPeer(socket, last.peer);
   Object.defineProperties(socket, Object.getOwnPropertyDescriptors(visit.peer));
+  return visit;
 }
 
 /** An object that inherited from the socket would give each socket a shape of its own, which slows all HTTP code. */

@@ -38,6 +38,10 @@ export interface Handshake {
   protocol: number;
   /** The request's peer for the HTTP server, if that is a local proxy instead of `address`. */
   peer?: string;
+  /** Present if the node has left the request unchanged: the rest of the addresses of the caller's connection. */
+  ends?: { port: number; local_address: string; local_port: number };
+  /** The node has left the size of the headers to the application, and closes the connection for the status 444. */
+  own_options?: boolean;
   /** The node has not checked the origin, and sends the application's CORS headers. */
   cors?: boolean;
   /** The URL is outside the node's path, and may be for another server. */
