@@ -1,24 +1,21 @@
 """Runs a python-socketio or Flask-SocketIO application behind a Starling cluster."""
 
-import os
-import socket
 from collections.abc import Coroutine, Mapping, Sequence
 from ssl import SSLContext
 from typing import Any, Protocol, overload
 
-from . import _asyncio, _readiness, _supervisor, _threaded, _tls
+from . import _startup, _supervisor, _tls
 from ._application import Application
 from ._asyncio import AsyncStarling
 from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
 from ._http import preload as _preload
-from ._http.werkzeug import allow_in_terminal as _allow_in_terminal
 from ._jobs import Emitter
+from ._launch.libraries import allow_in_terminal as _allow_in_terminal
 from ._options import Options, clean_key, parse_seeds, port_option, switch_option
 from ._presence import Count, Presence, PresentUser
 from ._statuses import StatusEvent
 from ._threaded import Starling
-from ._worker import Worker
 
 __all__ = [
     "AsyncStarling",
@@ -104,13 +101,13 @@ def use_starling(
     http_port: int | None = None,
     require_guards: bool = False,
     timeout: float | None = None,
-    max_buffer: int = 256 << 20,
+    max_buffer: int = _startup.MAX_BUFFER,
     environ: Mapping[str, object] | None = None,
 ) -> Coroutine[Any, Any, AsyncStarling] | Starling:
     """Links a server to every node of a cluster. Clients arrive at once, so register the handlers first.
 
     Registering a connect handler later, for a namespace that already admits clients, raises `StarlingError`.
-    Under `starling run` the supervisor's node applies, and `url`, `key` and `tls` are ignored.
+    Under `starling start` and `run` their node applies, and `url`, `key` and `tls` are ignored.
 
     Args:
         sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).
@@ -140,7 +137,7 @@ def use_starling(
     Raises:
         StarlingError: The node refused the link or was unreachable, or the server is not supported.
     """
-    name = name or f"{socket.gethostname()}-{os.getpid()}"
+    name = name or _startup.default_name()
     supervised = _supervisor.is_supervised()
     if supervised:
         url = key = tls = None
@@ -161,24 +158,12 @@ def use_starling(
         supervised=supervised,
         require_guards=require_guards,
     )
-    ready_port = port_option("STARLING_READY_PORT")
+    if (linked := _startup.worker_of(getattr(sio, "server", sio))) and linked.is_automatic:
+        return _startup.adopt(linked, options)
     application = Application.inspect(sio, path)
-    worker = Worker(application, options, timeout)
     if supervised and sio is not application.server:
         _allow_in_terminal(sio)
-
-    def announce(worker: Worker) -> None:
-        if supervised:
-            try:
-                _supervisor.attach(worker)
-            except BaseException:
-                worker.abandon_start()
-                raise
-        if ready_port:
-            _readiness.Probe(ready_port, worker.is_ready, worker.stopped.done).start()
-
-    announce(worker)
-    return _asyncio.start(worker) if application.server.is_asyncio_based() else _threaded.start(worker, announce)
+    return _startup.start(application, options, timeout)
 
 
 # Python reads no .pth file for a package in PYTHONPATH.

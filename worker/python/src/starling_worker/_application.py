@@ -9,6 +9,7 @@ import socketio
 from ._errors import StarlingError
 from ._wire import Json
 
+NO_INSTRUMENT = "instrument() does not work behind Starling: remove it, and use the nodes' Admin UI"
 # The parts of python-socketio and python-engineio that this package uses and that are not public.
 _SEAMS = (
     "_binary_packet",
@@ -65,9 +66,12 @@ class Application:
             raise TypeError("use_starling needs a socketio.Server, a socketio.AsyncServer or a flask_socketio.SocketIO")
         if missing := [seam for seam in _SEAMS if not _has(server, seam)]:
             raise StarlingError("unsupported", f"this version of python-socketio lacks {', '.join(missing)}")
+        if hasattr(server.manager, "_timestamps"):
+            # Its wrappers depend on Engine.IO's own sockets, and would fail for every client.
+            raise StarlingError("unsupported", NO_INSTRUMENT)
         if server.eio.sockets:
             raise StarlingError("unsupported", "call use_starling before the server has clients")
-        _check_monkey_patching(server.async_mode)
+        check_monkey_patching(server.async_mode)
         return cls(server, _parser(server.packet_class), path, environ)
 
     def differences(self, node: Json) -> list[str]:
@@ -100,7 +104,7 @@ def _parser(packet_class: Any) -> str:
     return "default"
 
 
-def _check_monkey_patching(async_mode: str) -> None:
+def check_monkey_patching(async_mode: str) -> None:
     """The links use the standard library's sockets and threads, which must cooperate with the server's greenlets."""
     if async_mode.startswith("gevent"):
         monkey = sys.modules.get("gevent.monkey")

@@ -1,14 +1,16 @@
 """Receives replayed handshakes inside Engine.IO, after the application's middleware and Engine.IO's own checks.
 
-Invariant: a request of the application's own port never gets a session, because it would miss every broadcast.
+Invariant: a request of the application's own port gets no session from a worker, because it would miss every broadcast.
 """
 
-from collections.abc import Iterator
+import inspect
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import copy_context
 from typing import Any
 
 from ._environ import TICKET
+from ._launch.placement import UNKNOWN_SERVER, placement
 from ._replay import ORIGIN_CHECKED, Headers, Replay
 
 # Marks the response to a replay that has arrived in another process on the same port. Its value is the ticket.
@@ -17,7 +19,9 @@ _DIRECT_CLIENT = "This server runs behind Starling. Connect to a Starling node."
 
 
 class Arrivals:
-    def __init__(self, eio: Any) -> None:
+    def __init__(self, eio: Any, awaits_address: Callable[[], bool]) -> None:
+        self._awaits_address = awaits_address
+        self._stock_connect = eio._handle_connect
         self._eio = eio
         self._stock_origins = eio._cors_allowed_origins
         self._stock_headers = eio._cors_headers
@@ -34,12 +38,15 @@ class Arrivals:
         finally:
             del self._expected[replay.ticket]
 
-    def handle_connect(self, environ: dict[str, Any], *_: object, **__: object) -> object:
+    def handle_connect(self, environ: dict[str, Any], *args: object, **named: object) -> object:
         """Replaces `eio._handle_connect`."""
         ticket = environ.get(TICKET, "")
         if replay := self._expected.get(ticket):
             replay.arrival = dict(environ), copy_context()
             return self._ok([] if "HTTP_UPGRADE" in environ else self.cookie(replay.sid))
+        if self._awaits_address():
+            placement.decline(UNKNOWN_SERVER)
+            return self._stock_connect(environ, *args, **named)
         if ticket.isascii() and ticket.isalnum():
             return self._ok([(SIBLING_HEADER, ticket)])
         return self._eio._unauthorized(_DIRECT_CLIENT)
@@ -48,8 +55,9 @@ class Arrivals:
         response = self._eio._ok()
         return response | {"headers": response["headers"] + headers}
 
-    async def handle_connect_async(self, environ: dict[str, Any], *_: object, **__: object) -> object:
-        return self.handle_connect(environ)
+    async def handle_connect_async(self, environ: dict[str, Any], *args: object, **named: object) -> object:
+        response = self.handle_connect(environ, *args, **named)
+        return await response if inspect.isawaitable(response) else response
 
     def cors_allowed_origins(self, environ: dict[str, Any]) -> Any:
         """Replaces `eio._cors_allowed_origins`. The ticket has the mode, so that a sibling process knows it too."""

@@ -190,7 +190,7 @@ async def _tick(worker: Worker) -> None:
             for pause in worker.timings.pauses():
                 await asyncio.sleep(pause)
         except asyncio.CancelledError:
-            if worker.is_ready() and worker.sockets.connections:
+            if worker.is_ready() and worker.sockets.connections and not worker.is_automatic:
                 log.warning("The event loop ended without `await starling.close()`: client events may be lost")
             worker.note_loop_ended()
             raise

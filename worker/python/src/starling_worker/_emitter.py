@@ -7,7 +7,7 @@ from socketio.packet import EVENT
 
 from . import _outgoing
 from ._connection import Socket
-from ._convert import arguments, as_list, encode, payload_of, room_name
+from ._convert import arguments, as_list, encode, is_socket_id, payload_of, room_name
 from ._links import Links
 from ._sockets import Sockets
 from ._wire import Packet, Target
@@ -35,7 +35,8 @@ def _is_held_in(socket: Socket, rooms: list[Hashable]) -> bool:
 
 
 class Emitter:
-    def __init__(self, server: Any, links: Links, sockets: Sockets) -> None:
+    def __init__(self, server: Any, links: Links, sockets: Sockets, acks_from_all: bool) -> None:
+        self._acks_from_all = acks_from_all
         self._server = server
         self._links = links
         self._sockets = sockets
@@ -51,23 +52,51 @@ class Emitter:
         to: Any = None,
         ignore_queue: bool = False,
     ) -> None:
-        """Has the signature of `Manager.emit`, and treats callbacks as python-socketio's message queue managers do."""
+        """Has the signature of `Manager.emit`. Unless `acks_from_all`, callbacks are as with a message queue."""
+        room = to or room
+        if callback and not (ignore_queue or self._acks_from_all):
+            if room is None:
+                raise ValueError("Cannot use callback without a room set.")
+            callback = _first_call_only(callback)
+        self._send(event, data, namespace or "/", room, skip_sid, callback, ignore_queue, follows_moves=True)
+
+    def emit_locally(
+        self,
+        event: str,
+        data: object,
+        namespace: str | None = None,
+        room: Any = None,
+        skip_sid: Any = None,
+        callback: Callback | None = None,
+        to: Any = None,
+        **_: object,
+    ) -> None:
+        """For a message that every process receives, which is often for one socket of another process."""
         namespace, room = namespace or "/", to or room
-        if callback and room is None and not ignore_queue:
-            raise ValueError("Cannot use callback without a room set.")
+        if not is_socket_id(room) or room in self._server.manager.rooms.get(namespace, ()):
+            self._send(event, data, namespace, room, skip_sid, callback, is_local=True, follows_moves=False)
+
+    def _send(
+        self,
+        event: str,
+        data: object,
+        namespace: str,
+        room: Any,
+        skip_sid: Any,
+        callback: Callback | None,
+        is_local: bool,
+        follows_moves: bool,
+    ) -> None:
         payload, rooms = payload_of(event, data), as_list(room)
         if not rooms:
             return
         skipped = [sid for sid in (skip_sid if isinstance(skip_sid, list) else [skip_sid]) if isinstance(sid, str)]
         packet = encode(self._server.packet_class(EVENT, namespace=namespace, data=payload))
-        if callback and not ignore_queue:
-            callback = _first_call_only(callback)
-
         with self._sockets.lock:
-            if len(rooms) == 1 and self._sockets.was_released(rooms[0]):
-                ignore_queue = False
+            if follows_moves and len(rooms) == 1 and self._sockets.was_released(rooms[0]):
+                is_local = False
             to_own_socket = len(rooms) == 1 and self._sockets.find(rooms[0], namespace) is not None
-            if to_own_socket or (callback and ignore_queue):
+            if to_own_socket or (callback and is_local):
                 self._write(self._members(namespace, room, skipped), payload, packet, callback)
                 return
             if self._sockets.pending():
@@ -79,7 +108,7 @@ class Emitter:
             target = Target(namespace, [] if room is None else [room_name(each) for each in rooms], skipped)
             if callback:
                 self._broadcast_with_ack(target, packet, callback)
-            elif ignore_queue:
+            elif is_local:
                 self._links.send_all(_outgoing.broadcast(target, _outgoing.OWN_SOCKETS, packet), target.rooms)
             else:
                 self._links.broadcast(target, packet)
@@ -112,4 +141,6 @@ class Emitter:
 
     def _broadcast_with_ack(self, target: Target, packet: Packet, callback: Callback) -> None:
         packet_class = self._server.packet_class
-        self._links.broadcast_with_ack(target, packet, lambda ack: callback(*arguments(packet_class, ack)))
+        self._links.broadcast_with_ack(
+            target, packet, lambda ack: callback(*arguments(packet_class, ack)), self._acks_from_all
+        )

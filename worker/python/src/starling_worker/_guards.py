@@ -52,7 +52,7 @@ class Guards:
     """Its steps yield calls, as those of `Steps` do, and run without the worker's lock."""
 
     def __init__(self, application: Application, options: Options, site: Site) -> None:
-        self.arrivals = Arrivals(application.server.eio)
+        self.arrivals = Arrivals(application.server.eio, lambda: site.awaits_address)
         self._application = application
         self._server = application.server
         self._options = options

@@ -33,6 +33,8 @@ _UNLINKED = (
     "Broadcasts and room changes can be lost while no node is linked. Use a starling_worker.Emitter, which retries, "
     "and with an AsyncServer await use_starling on the event loop that keeps running"
 )
+# Stands for a node's recipients until it has replied with their number. Their acks can arrive before that.
+_UNCOUNTED = 1 << 32
 
 
 class Links:
@@ -222,8 +224,8 @@ class Links:
         else:
             self.send_all(_outgoing.broadcast(to, 0, packet), to.rooms)
 
-    def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck) -> None:
-        """Calls `on_ack` for the first client that acknowledges the event."""
+    def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck, from_all: bool = False) -> None:
+        """Calls `on_ack` for the first client that acknowledges the event, or for each one."""
         self.on_ack_request()
         request = self.requests.next_id()
         frame = _outgoing.broadcast_ack(request, ACK_SECONDS * 1000, to, packet)
@@ -236,10 +238,14 @@ class Links:
             nonlocal candidates
             if outcome.code != LINK_LOST if isinstance(outcome, StarlingError) else not outcome.result.get("count"):
                 candidates -= 1
+            elif from_all and isinstance(outcome, Reply):
+                self.requests.count_acks(request, outcome.result["count"])
+            if from_all:
+                self.requests.count_acks(request, -_UNCOUNTED)
             if candidates == 0:
                 self.requests.forget_ack(request)
 
-        self.requests.expect_ack(request, on_ack, time.monotonic())
+        self.requests.expect_ack(request, on_ack, time.monotonic(), candidates * _UNCOUNTED if from_all else 1)
         for link in self._links:
             if link.continues:
                 link.send(_outgoing.position(self._position))

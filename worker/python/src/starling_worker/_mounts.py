@@ -12,6 +12,8 @@ from typing import Any
 
 import socketio
 
+from ._launch import records
+
 _WRAPPERS = (socketio.ASGIApp, socketio.WSGIApp)
 _SERVERS = (socketio.Server, socketio.AsyncServer)
 # Through these, everything in a process refers to everything else.
@@ -83,7 +85,7 @@ def _references(item: Any) -> list[Any]:
 
 def _paths(server: Any) -> Iterator[str | None]:
     aiohttp_route = getattr(sys.modules.get("aiohttp.web"), "ResourceRoute", ())
-    for item in gc.get_objects():
+    for item in gc.get_objects() + records.front:
         # `isinstance` would make lazy proxies load their targets.
         if issubclass(type(item), _WRAPPERS):
             if any(value is server for value in vars(item).values()):

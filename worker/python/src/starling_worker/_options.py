@@ -105,6 +105,8 @@ class Options:
     tls: SSLContext | None = field(default=None, kw_only=True)
     http_port: int | None = field(default=None, kw_only=True)
     supervised: bool = field(default=False, kw_only=True)
+    automatic: bool = field(default=False, kw_only=True)
+    """The application has not called `use_starling`."""
     recover: bool = field(default=False, kw_only=True)
     require_guards: bool = field(default=False, kw_only=True)
     recovery_window: float = field(default=120, kw_only=True)

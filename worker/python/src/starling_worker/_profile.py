@@ -1,6 +1,5 @@
 """Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path."""
 
-import os
 import sys
 import time
 from collections.abc import Callable, Iterable
@@ -11,6 +10,7 @@ from ._application import Application
 from ._convert import as_list
 from ._http import peer, ports
 from ._http.finder import Found
+from ._launch import control
 from ._link import Link
 from ._notices import Notices
 from ._options import Options
@@ -85,7 +85,7 @@ class Profiler:
         }
 
     def _http_settings(self) -> Json:
-        if "own_options" not in os.environ.get("STARLING_RUN_SETTINGS", "").split(","):
+        if not control.has("own_options"):
             return {}
         eio, found = self._server.eio, self._site.destination()
         settings: Json = {"replies": "python"}

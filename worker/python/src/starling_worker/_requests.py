@@ -41,7 +41,7 @@ class Requests:
     def __init__(self) -> None:
         self._last_id = 0
         self._replies: dict[tuple[Link, int], tuple[OnReply, Until]] = {}
-        self._acks: dict[int, tuple[float, OnAck]] = {}
+        self._acks: dict[int, tuple[float, OnAck, int]] = {}
 
     def next_id(self) -> int:
         self._last_id = self._last_id % 0xFFFF_FFFF + 1
@@ -77,15 +77,24 @@ class Requests:
             on_reply, _ = self._replies.pop(key)
             on_reply(StarlingError(LINK_LOST, f"the node at {link.address} did not reply"))
 
-    def expect_ack(self, request: int, on_ack: OnAck, now: float) -> None:
-        self._acks[request] = (now + ACK_SECONDS, on_ack)
+    def expect_ack(self, request: int, on_ack: OnAck, now: float, count: int = 1) -> None:
+        self._acks[request] = (now + ACK_SECONDS, on_ack, count)
+
+    def count_acks(self, request: int, change: int) -> None:
+        """Changes the number of acks that a request still expects."""
+        if request in self._acks:
+            deadline, on_ack, count = self._acks[request]
+            self._acks[request] = deadline, on_ack, count + change
+            if count + change <= 0:
+                self.forget_ack(request)
 
     def forget_ack(self, request: int) -> None:
         self._acks.pop(request, None)
 
     def take_ack(self, ack: Ack) -> OnAck | None:
-        """Returns the callback for the first ack of a request, and None for later ones."""
-        entry = self._acks.pop(ack.request, None)
+        """Returns the callback for an ack that its request expects."""
+        entry = self._acks.get(ack.request)
+        self.count_acks(ack.request, -1)
         return entry[1] if entry else None
 
     def expire_acks(self, now: float) -> None:

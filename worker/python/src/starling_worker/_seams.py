@@ -6,44 +6,31 @@ from typing import Any
 
 import socketio
 
-from ._application import Application
+from ._adapter import Adapter
+from ._application import NO_INSTRUMENT, Application
 from ._arrivals import Arrivals
 from ._dispatch import Dispatcher
-from ._emitter import Emitter
 from ._errors import StarlingError
 from ._handlers import Handlers
-from ._jobs import Operations
-from ._managers import AsyncManager, Manager
-from ._sockets import Sockets
+from ._managers import AsyncManager, Manager, Parts
 from ._timings import Timings
 
 log = logging.getLogger("starling_worker")
 
-_NO_INSTRUMENT = "instrument() does not work behind Starling: remove it, and use the nodes' Admin UI"
-
 
 def install(
     application: Application,
-    sockets: Sockets,
-    emitter: Emitter,
-    in_child: Callable[[], Operations],
+    adapter: Adapter,
+    parts: Parts,
     dispatcher: Dispatcher,
     arrivals: Arrivals,
     timings: Timings,
     on_test_client: Callable[[], None],
 ) -> Callable[[], None]:
     """Returns a function that restores the server. After a test client has attached, the server is a stock one."""
-    server = application.server
+    server, sockets = application.server, parts.sockets
     if isinstance(server.manager, (Manager, AsyncManager)):
         raise StarlingError("unsupported", "use_starling has already been called for this server")
-    if hasattr(server.manager, "_timestamps"):
-        # Its wrappers depend on the manager that is replaced here, and would fail for every client.
-        raise StarlingError("unsupported", _NO_INSTRUMENT)
-    if type(server.manager) not in (socketio.Manager, socketio.AsyncManager):
-        log.warning(
-            "Starling replaces the client manager %s. Jobs need starling_worker.Emitter, or the nodes' [bridge.redis]",
-            type(server.manager).__name__,
-        )
 
     async def send_packet(eio_sid: str, packet: Any) -> None:
         sockets.send_packet(eio_sid, packet)
@@ -52,8 +39,8 @@ def install(
     # A link carries the default encoding. The node converts it for MessagePack clients.
     packet_class = socketio.packet.Packet if application.parser == "msgpack" else server.packet_class
     changes = [
-        (server, "manager", (AsyncManager if is_async else Manager)(sockets, emitter, in_child)),
-        (server, "instrument", lambda *_, **__: log.warning(_NO_INSTRUMENT)),
+        *adapter.changes(parts),
+        (server, "instrument", lambda *_, **__: log.warning(NO_INSTRUMENT)),
         (server, "packet_class", packet_class),
         (server, "_send_packet", send_packet if is_async else sockets.send_packet),
         (server, "_trigger_event", timings.trigger_event_async if is_async else timings.trigger_event),
@@ -65,22 +52,28 @@ def install(
     ]
     originals = [(owner, name, getattr(owner, name)) for owner, name, _ in changes]
     _assign(changes)
-    server.manager.set_server(server)
-    own_send_packet = server._send_packet
+    own_send_packet, initialize_manager = server._send_packet, server.manager.initialize
 
     def initialize() -> None:
         """Flask-SocketIO's test client calls this after it has replaced `_send_packet`."""
         if is_async or server._send_packet is own_send_packet:
+            initialize_manager()
             return
         on_test_client()
-        _assign([original for original in originals if original[1] not in ("manager", "_send_packet")])
-        for name in ("on", "register_namespace"):
-            vars(server).pop(name, None)
+        test_send_packet = server._send_packet
+        restore()
+        server._send_packet = test_send_packet
         server.manager = socketio.Manager()
         server.manager.set_server(server)
 
+    def restore() -> None:
+        vars(server.manager).pop("initialize", None)
+        for name in ("on", "register_namespace"):
+            vars(server).pop(name, None)
+        _assign(originals)
+
     server.manager.initialize = initialize
-    return lambda: _assign(originals)
+    return restore
 
 
 def forbid_late_connect_handlers(server: Any) -> None:

@@ -12,6 +12,7 @@ from enum import Enum, auto
 from ._application import Application
 from ._http import ports
 from ._http.finder import Finder, Found, unsupported_name
+from ._launch import control, records
 from ._mounts import Mounts
 from ._notices import Notices
 from ._options import Options
@@ -36,7 +37,7 @@ class Site:
         self._application = application
         self._options = options
         self._mounts = Mounts(application.server)
-        self._is_descendant = _is_descendant() and not options.serve_clients
+        self._is_descendant = _is_descendant() and not (options.serve_clients or options.automatic)
         self._needs_pages = options.supervised and options.http_port is not None
         has_given_port = str(options.http_port) == os.environ.get("STARLING_HTTP_PORT")
         moves_port = self._needs_pages and has_given_port and ports.can_move() and not self._is_descendant
@@ -73,6 +74,11 @@ class Site:
     @property
     def replays(self) -> bool:
         return bool(self._found or self._has_port) and self.is_mounted()
+
+    @property
+    def awaits_address(self) -> bool:
+        """Whether the application has called `use_starling` before the node has taken its HTTP server's address."""
+        return self._needs_pages and control.has("own_ports") and not records.front and self._role is not Role.SERVING
 
     def start(self) -> None:
         self._finder.start()
@@ -169,7 +175,7 @@ class Site:
     def _serves_pages(self, destination: Found | int | None) -> bool:
         if self._has_peer or self._has_port:
             return True
-        if not (isinstance(destination, Found) and destination.route):
+        if control.has("own_ports") or not (isinstance(destination, Found) and destination.route):
             return False
         if self._role is Role.SERVING or ports.is_open(self._options.http_port or 0):
             return True
@@ -205,7 +211,7 @@ class Site:
             elif is_late:
                 self._role = Role.JOB
                 self._notices.once("This process gets no clients, because another one serves the application's pages")
-        elif is_late and self._role is Role.STARTING:
+        elif is_late and self._role is Role.STARTING and not control.has("own_ports"):
             self._notices.once(
                 f"No client can connect yet, because {unsupported_name() or 'the HTTP server'} does not listen on the "
                 f"port in PORT ({options.http_port}). Pass it that port in place of a fixed one"

@@ -1,23 +1,28 @@
-"""The connection to `starling run`, which names its port and a token in `STARLING_RUN`.
+"""The connection to the supervisor, which names its port and a token in `STARLING_RUN`.
 
 The worker sends its settings as lines of JSON, and the supervisor replies `accepted` once the node has adopted them.
 Before it signals the process, the supervisor sends `drain MILLISECONDS` and waits for `drained`.
+`received N` counts the messages that have arrived through the application's client manager.
 """
 
 import contextlib
+import functools
 import json
 import os
 import socket
+import threading
+import time
 from collections.abc import Callable
+from importlib import metadata
 
 from . import _forks
 from ._errors import StarlingError
+from ._launch import control
 from ._site import Role
 from ._wire import Json
 from ._worker import Worker
 
-_REPLY_SECONDS = 30
-_MAX_LINE = 4 << 10
+_REPORT_SECONDS = 1
 
 
 def is_supervised() -> bool:
@@ -30,48 +35,79 @@ def attach(worker: Worker) -> None:
 
     def announce() -> None:
         nonlocal supervisor
-        if worker.site.role is Role.JOB:
+        if worker.site.role is Role.JOB or worker.site.awaits_address:
             return
+        announcement = {
+            "settings": worker.profiler.settings(),
+            "server": _library(),
+            "adapter": worker.adapter.describe(),
+        }
         if supervisor is None:
-            supervisor = _Supervisor(worker.id, worker.profiler.settings())
+            supervisor = _Supervisor(worker.id, announcement)
+            worker.on_abandon = supervisor.leave
             _forks.spawn(supervisor.serve, lambda window: worker.drain(window).result())
-        supervisor.send_settings(worker.profiler.settings())
+        supervisor.announce(announcement)
+        supervisor.report_received(worker.adapter.received)
 
     announce()
     worker.on_update = announce
 
 
+@functools.cache
+def _library() -> str:
+    with contextlib.suppress(metadata.PackageNotFoundError):
+        return f"python-socketio {metadata.version('python-socketio')}"
+    return "python-socketio"
+
+
 class _Supervisor:
-    def __init__(self, worker_id: str, settings: Json) -> None:
+    def __init__(self, worker_id: str, announcement: Json) -> None:
         """Blocks until the supervisor has accepted the settings."""
         port, _, self._token = os.environ["STARLING_RUN"].partition(":")
         self._worker_id = worker_id
-        self._settings: Json | None = None
+        self._announced: Json | None = None
+        self._received = 0
+        self._report_at = 0.0
+        self._ended = threading.Event()
         try:
-            self._stream = socket.create_connection(("127.0.0.1", int(port)), _REPLY_SECONDS)
+            self._stream = socket.create_connection(("127.0.0.1", int(port)), control.REPLY_SECONDS)
             self._lines = self._stream.makefile("rb")
-            self.send_settings(settings)
-            reply = self._lines.readline(_MAX_LINE).decode().strip()
+            self.announce(announcement)
+            reply = self._lines.readline(control.MAX_LINE).decode().strip()
         except (OSError, ValueError, OverflowError) as error:
             raise StarlingError("unreachable", f"cannot reach the supervisor in STARLING_RUN: {error}") from None
+        control.exit_if_refused(reply)
         if reply != "accepted":
             self._stream.close()
             raise StarlingError("refused", f"`starling run` refused this process: {reply or 'it sent no reply'}")
         self._stream.settimeout(None)
 
-    def send_settings(self, settings: Json) -> None:
-        if settings != self._settings:
-            self._settings = settings
-            self._send(json.dumps({"token": self._token, "worker": self._worker_id, "settings": settings}))
+    def announce(self, announcement: Json) -> None:
+        if announcement != self._announced:
+            self._announced = announcement
+            self._send(json.dumps({"token": self._token, "worker": self._worker_id, **announcement}))
+
+    def report_received(self, total: int) -> None:
+        if total > self._received and time.monotonic() >= self._report_at:
+            self._send(f"received {total - self._received}")
+            self._received, self._report_at = total, time.monotonic() + _REPORT_SECONDS
+
+    def leave(self) -> None:
+        """Returns when the supervisor no longer counts this process as a worker."""
+        with contextlib.suppress(OSError):
+            self._stream.shutdown(socket.SHUT_WR)
+        self._ended.wait(control.REPLY_SECONDS)
 
     def serve(self, drain: Callable[[float], None]) -> None:
         """Calls `drain` with the window in seconds. The connection stays open until the process ends."""
         with _forks.private(self._stream), contextlib.suppress(OSError):
-            while line := self._lines.readline(_MAX_LINE):
+            while line := self._lines.readline(control.MAX_LINE):
+                control.exit_if_refused(line.decode(errors="replace").strip())
                 command, _, milliseconds = line.strip().partition(b" ")
                 if command == b"drain" and milliseconds.isdigit():
                     drain(min(int(milliseconds), 2**32 - 1) / 1000)
                     self._send("drained")
+        self._ended.set()
 
     def _send(self, line: str) -> None:
         # The supervisor has ended, and the process ends with it.

@@ -218,7 +218,7 @@ def _flush_at_exit(worker: Worker) -> None:
     done, pending = futures.wait(worker.flush(), _EXIT_SECONDS)
     if pending or not done or any(sync.exception() for sync in done):
         log.warning("The process ends before every node has confirmed its output: the last events may not be sent")
-    if worker.sockets.connections:
+    if worker.sockets.connections and not worker.is_automatic:
         log.warning("The process ends without `starling.close()`: its clients' last events may not be handled")
 
 

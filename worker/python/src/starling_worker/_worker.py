@@ -13,6 +13,7 @@ from concurrent.futures import Future
 from functools import cache, partial
 
 from . import _outgoing, _seams, _users
+from ._adapter import Adapter
 from ._application import Application
 from ._closing import Closing
 from ._dialer import Dialer
@@ -41,6 +42,7 @@ from ._jobs import Operations
 from ._link import Link
 from ._links import Links
 from ._lock import Lock
+from ._managers import Parts
 from ._notices import Notices
 from ._options import Address, Options
 from ._outages import Outages
@@ -83,10 +85,12 @@ class Worker:
         self.started: Future[None] = new_future()
         self.serving: Future[None] = new_future()
         self.application = application
+        self.adapter = Adapter(application.server, options)
         self._links = Links(options)
         self.id = self._links.id
         self.site = Site(application, options)
         self.on_update: Callable[[], None] = lambda: None
+        self.on_abandon: Callable[[], None] = lambda: None
         self._discovery = Discovery(options.seeds)
         self.dialer = Dialer(_CONNECT_SECONDS)
         self.sockets = Sockets(application.server, self._links, self.lock)
@@ -107,7 +111,7 @@ class Worker:
         self._outages = Outages()
         self._notices = Notices()
         self.timings = Timings(application.server)
-        emitter = Emitter(application.server, self._links, self.sockets)
+        emitter = Emitter(application.server, self._links, self.sockets, self.adapter.acks_from_all)
 
         @cache
         def child_sender() -> Sender:
@@ -119,9 +123,8 @@ class Worker:
         self.child_sender = child_sender
         self._restore_server = _seams.install(
             application,
-            self.sockets,
-            emitter,
-            in_child,
+            self.adapter,
+            Parts(self.sockets, emitter, in_child),
             self._dispatcher,
             guards.arrivals,
             self.timings,
@@ -130,6 +133,14 @@ class Worker:
         self.site.start()
         self.stopped.add_done_callback(lambda _: self.site.stop())
         self._is_held = self.site.role is Role.STARTING
+
+    @property
+    def is_automatic(self) -> bool:
+        return self._options.automatic
+
+    @property
+    def is_attached(self) -> bool:
+        return not (self.lock.inherited or self._closing.is_unlinking)
 
     def new_links(self) -> list[Link]:
         """The links that the driver must open now. It calls this after each other event, before it starts jobs."""
@@ -148,7 +159,8 @@ class Worker:
         """Lets the jobs run. The driver calls this once, after `started`."""
         with self.lock:
             self.site.note_serving()
-            _seams.forbid_late_connect_handlers(self.application.server)
+            if self.is_attached and not self.is_automatic:
+                _seams.forbid_late_connect_handlers(self.application.server)
             self.profiler.send_changes(self._links)
             self.timings.send_new_names()
             self._release_jobs()
@@ -166,6 +178,8 @@ class Worker:
         try:
             self.site.update()
             self.on_update()
+            if self.site.role is Role.SERVING:
+                self.adapter.subscribe()
         except Exception as error:  # noqa: BLE001
             self._notices.count(f"Cannot inspect or announce the HTTP server: {error!r}")
             return
@@ -299,6 +313,15 @@ class Worker:
         with self.lock:
             if not self.serving.done():
                 self._fail_start(StarlingError("closed", "the start was interrupted"))
+
+    def abandon(self) -> None:
+        """Ends the links, and makes the server a stock one."""
+        with self.lock:
+            self._closing.abort()
+            self._restore_server()
+            if not self.started.done():
+                self.started.set_result(None)
+        self.on_abandon()
 
     def _dial(self, address: Address) -> Link:
         linked = self.started.done() and self._links.preferred() is not None

@@ -6,8 +6,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from .._environ import AIOHTTP, TICKET_HEADER
+from .._launch.wrapping import around
 from . import peer
-from .base import Environ, LoopServer, around, report
+from .base import Environ, LoopServer, report
 
 # The default of a runner.
 _KEEP_ALIVE_SECONDS = 3630
@@ -27,8 +28,8 @@ class Aiohttp(LoopServer):
                 named.update(remote=visitor.address, scheme=visitor.scheme)
             original(request, _without(message, peer.HEADER), *args, **named)
             if visitor:
-                request._cache[peer.HEADER] = True
-                # Applications also read the address from the transport. That of uvloop cannot be changed.
+                request._cache[peer.HEADER] = visitor
+                # Applications also read the address from the transport.
                 extra = getattr(request.transport, "_extra", {})
                 extra.update(peername=visitor.remote, sockname=visitor.local or extra.get("sockname"))
 
@@ -39,9 +40,16 @@ class Aiohttp(LoopServer):
             # A copy would otherwise have the address of the connection again.
             given = {name: value for name, value in changes.items() if value is not unset}
             copy = original(request, **{"remote": request.remote, "scheme": request.scheme} | given)
-            copy._cache[peer.HEADER] = True
+            copy._cache[peer.HEADER] = request._cache[peer.HEADER]
             return copy
 
+        own_transport = web.BaseRequest.transport.fget
+
+        def transport(request: Any) -> object:
+            own, visitor = own_transport(request), request._cache.get(peer.HEADER)
+            return _TransportView(own, visitor) if own and visitor and not hasattr(own, "_extra") else own
+
+        web.BaseRequest.transport = property(transport)
         return report(cls, web.BaseRunner)
 
     def application(self) -> object:
@@ -91,6 +99,20 @@ class Aiohttp(LoopServer):
 
     def _protocol(self) -> Any:
         return self._server.server()
+
+
+class _TransportView:
+    """A transport of uvloop, whose own addresses cannot be changed."""
+
+    def __init__(self, transport: Any, visitor: peer.Peer) -> None:
+        self._transport = transport
+        self._addresses = {"peername": visitor.remote, "sockname": visitor.local}
+
+    def get_extra_info(self, name: str, default: object = None) -> object:
+        return self._addresses.get(name) or self._transport.get_extra_info(name, default)
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._transport, name)
 
 
 def _without(message: Any, name: str) -> Any:

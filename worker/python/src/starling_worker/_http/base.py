@@ -5,10 +5,11 @@ import contextlib
 import functools
 import math
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Any, Protocol
 
 from .. import _forks
+from .._launch.wrapping import around
 from .._loop import spawn_on
 from .._notices import Notices
 
@@ -118,16 +119,6 @@ def place(application: object, host: Any, port: Any) -> tuple[Any, Any]:
             if address := observer.place(application, host, int(port)):
                 return address
     return host, port
-
-
-def around(owner: object, name: str) -> Callable[[Callable[..., Any]], None]:
-    """Replaces a function with the decorated one, whose first argument is the original."""
-
-    def replace(wrapper: Callable[..., Any]) -> None:
-        original = getattr(owner, name)
-        setattr(owner, name, functools.wraps(original)(lambda *args, **named: wrapper(original, *args, **named)))
-
-    return replace
 
 
 def report(kind: type[HttpServer], owner: Any, method: str = "__init__") -> type:

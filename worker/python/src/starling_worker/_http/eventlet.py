@@ -4,8 +4,9 @@ import socket
 from importlib import import_module
 from typing import Any
 
+from .._launch.wrapping import around
 from . import peer, ports
-from .base import Environ, ThreadedServer, around, place, report
+from .base import Environ, ThreadedServer, place, report
 
 
 class Eventlet(ThreadedServer):

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from .._launch import records
 from .._mounts import route_to
 from . import base, ports
 from .aiohttp import Aiohttp
@@ -66,7 +67,10 @@ class Finder:
 
     def place(self, application: object, host: str | None, port: int) -> tuple[str, int] | None:
         """Another server of the process, such as one for metrics, keeps its port and so stays private."""
-        return ports.move(host, port) if self._moves_port and route_to(self._sio, application) else None
+        if not (self._moves_port and route_to(self._sio, application)):
+            return None
+        ports.warn_if_published(host)
+        return ports.move(host, port)
 
     def is_starting(self) -> bool:
         return any(server.is_starting() for server in self._routes.copy())
@@ -110,7 +114,7 @@ def _install(kind: Any) -> Any:
 
 def _instances(classes: tuple[type, ...]) -> list[object]:
     """The callers count too, because `gc.freeze` hides objects, and is common before Gunicorn forks."""
-    objects, frame = gc.get_objects(), inspect.currentframe()
+    objects, frame = gc.get_objects() + records.front, inspect.currentframe()
     while frame := frame and frame.f_back:
         objects.append(frame.f_locals.get("self"))
     # `isinstance` would make lazy proxies load their targets.

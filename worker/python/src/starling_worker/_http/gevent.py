@@ -4,8 +4,9 @@ import socket
 from importlib import import_module
 from typing import Any
 
+from .._launch.wrapping import around
 from . import peer
-from .base import ThreadedServer, around, place, report
+from .base import ThreadedServer, place, report
 
 
 class Gevent(ThreadedServer):

@@ -10,8 +10,9 @@ from importlib import import_module
 from types import SimpleNamespace
 from typing import Any
 
+from .._launch.wrapping import around
 from . import peer
-from .base import ThreadedServer, around
+from .base import ThreadedServer
 
 _PEER_LINE = re.compile(rb"\r\n%b: *([^\r\n]*)" % peer.HEADER.encode(), re.IGNORECASE)
 _END_OF_HEAD = re.compile(rb"\n\r?\n")

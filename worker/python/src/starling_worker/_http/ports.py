@@ -2,9 +2,11 @@
 
 import _socket
 import contextlib
+import functools
 import json
 import os
 import socket
+import sys
 from collections.abc import Iterable
 from typing import Any
 
@@ -57,9 +59,15 @@ def reachable(listeners: Iterable[Any]) -> int | None:
     return None
 
 
+def are_own() -> bool:
+    """Whether the application keeps its addresses, as under `starling start`."""
+    has_setting = "own_ports" in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
+    return has_setting and "STARLING_RUN" in os.environ and "STARLING_HTTP_PORT" in os.environ
+
+
 def can_move() -> bool:
-    """An older supervisor would not listen in the application's place."""
-    return all(os.environ.get(f"STARLING_{name}") for name in ("RUN", "RUN_REVISION", "HTTP_PORT"))
+    """An older supervisor would not listen in the application's place. With `own_ports`, `_launch` moves ports."""
+    return not are_own() and all(os.environ.get(f"STARLING_{name}") for name in ("RUN", "RUN_REVISION", "HTTP_PORT"))
 
 
 def is_held_by_node(port: object) -> bool:
@@ -73,6 +81,22 @@ def move(host: str | None, port: int) -> tuple[str, int] | None:
         return None
     os.environ[_REQUESTED] = json.dumps({"host": host, "port": port})
     return _host() or "127.0.0.1", given
+
+
+@functools.cache
+def warn_if_published(host: str | None) -> None:
+    """`host` is the one on which the application would listen as a stock server."""
+    node_host = os.environ.get("STARLING_RUN_NODE_HOST")
+    if _is_loopback(host) and node_host and not _is_loopback(node_host):
+        print(
+            f"StarlingWarning: The application listens only on {host}, but `starling run` publishes it on {node_host}. "
+            "To keep it private, use `starling start`, or set server.listen to a loopback address",
+            file=sys.stderr,
+        )
+
+
+def _is_loopback(host: str | None) -> bool:
+    return host in ("localhost", "::1") or str(host).startswith("127.")
 
 
 def requested() -> object:

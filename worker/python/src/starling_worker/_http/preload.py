@@ -1,6 +1,7 @@
-"""Lets the node take over a port on which a parent process of Gunicorn or Uvicorn would listen.
+"""Installs the hooks that must exist before the application's code runs. Python's start loads this module.
 
-Such a parent runs no code of the application, so `starling_worker.pth` loads this module when Python starts.
+With the setting `own_ports` those are the hooks of `_launch`. Otherwise they let the node take over a port on which a
+parent process of Gunicorn or Uvicorn would listen.
 
 Invariant: this module and `ports` import nothing else from the package, and no server that the process does not use.
 """
@@ -16,25 +17,61 @@ from typing import Any
 
 from . import ports
 
+_LAUNCH = "starling_worker._launch"
+_LAUNCH_HOOKS = {
+    "aiohttp.web_runner": "loops.patch_aiohttp",
+    "eventlet": "wsgi.patch_eventlet",
+    "eventlet.wsgi": "wsgi.patch_eventlet_wsgi",
+    "flask_socketio": "libraries.patch_flask_socketio",
+    "gevent.pywsgi": "wsgi.patch_gevent",
+    "gunicorn.arbiter": "gunicorn.patch",
+    "socketio": "libraries.patch_socketio",
+    "tornado.httpserver": "loops.patch_tornado",
+    "uvicorn": "loops.patch_uvicorn",
+    "werkzeug.serving": "wsgi.patch_werkzeug",
+}
+
+_Patches = dict[str, Callable[[Any], None]]
+
 
 def install() -> None:
-    """Applies only to the supervisor's own child. Another process's server may be a private one."""
-    if not ports.can_move() or ports.OWNER in os.environ or os.getpgid(os.getppid()) == os.getpgrp():
-        return
-    for name, patch in {"gunicorn.config": _patch_gunicorn, "uvicorn.config": _patch_uvicorn}.items():
-        if name in sys.modules:
-            patch(sys.modules[name])
-        else:
-            sys.meta_path.insert(0, _AfterImport(name, patch))
+    if ports.are_own():
+        _after_import(dict.fromkeys(_LAUNCH_HOOKS, _patch_for_launch))
+    # The server of any other process than the supervisor's own child may be a private one.
+    elif ports.can_move() and ports.OWNER not in os.environ and os.getpgid(os.getppid()) != os.getpgrp():
+        _after_import({"gunicorn.config": _patch_gunicorn, "uvicorn.config": _patch_uvicorn})
+
+
+def _after_import(patches: _Patches) -> None:
+    sys.meta_path.insert(0, _AfterImport(patches))
+    for name in patches.keys() & sys.modules.keys():
+        patches[name](sys.modules[name])
+
+
+def _patch_for_launch(module: Any) -> None:
+    """Loads `_launch` under its real name, but without its parent."""
+    if _LAUNCH not in sys.modules:
+        file = os.path.join(os.path.dirname(os.path.dirname(__file__)), "_launch", "__init__.py")
+        spec: Any = importlib.util.spec_from_file_location(_LAUNCH, file)
+        sys.modules[_LAUNCH] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules[_LAUNCH])
+    sys.modules[_LAUNCH].patch(module, _LAUNCH_HOOKS[module.__name__])
 
 
 class _AfterImport:
-    def __init__(self, name: str, patch: Callable[[Any], None]) -> None:
-        self._patches = {name: patch}
+    def __init__(self, patches: _Patches) -> None:
+        self._patches = dict(patches)
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        if (patch := self._patches.pop(name, None)) is None or (spec := importlib.util.find_spec(name)) is None:
+        if name in sys.modules or (patch := self._patches.pop(name, None)) is None:
             return None
+        try:
+            spec = importlib.util.find_spec(name)
+        finally:
+            # The caller may only be testing whether the module exists.
+            self._patches[name] = patch
+        if spec is None or spec.loader is None:
+            return spec
         loader: Any = spec.loader
         execute = loader.exec_module
 
@@ -54,6 +91,9 @@ def _patch_gunicorn(module: Any) -> None:
     def address(config: Any) -> object:
         match requested(config):
             case [(host, port)] if not config.is_ssl:
+                # Without such an option, the address is the supervisor's.
+                if any(word.startswith(("-b", "--bind")) for word in sys.argv):
+                    ports.warn_if_published(host)
                 return [move(host, port) or (host, port)]
             case others:
                 return others
@@ -65,7 +105,10 @@ def _patch_uvicorn(module: Any) -> None:
     bind = module.Config.bind_socket
 
     def bind_socket(config: Any) -> object:
-        if not (config.uds or config.fd or config.is_ssl) and (address := ports.move(config.host, config.port)):
+        if config.uds or config.fd or config.is_ssl:
+            return bind(config)
+        ports.warn_if_published(config.host)
+        if address := ports.move(config.host, config.port):
             config = copy.copy(config)
             config.host, config.port = address
         return bind(config)

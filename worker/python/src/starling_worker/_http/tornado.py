@@ -5,8 +5,9 @@ import socket
 from importlib import import_module
 from typing import Any
 
+from .._launch.wrapping import around
 from . import peer
-from .base import HttpServer, around, place, report
+from .base import HttpServer, place, report
 
 
 class Tornado(HttpServer):

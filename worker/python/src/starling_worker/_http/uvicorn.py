@@ -4,8 +4,9 @@ import sys
 from importlib import import_module
 from typing import Any
 
+from .._launch.wrapping import around
 from . import peer
-from .base import Environ, LoopServer, around, report
+from .base import Environ, LoopServer, report
 
 _HEADER = peer.HEADER.encode()
 

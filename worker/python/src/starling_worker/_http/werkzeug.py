@@ -1,14 +1,14 @@
 """Werkzeug's server, which `flask run` and Flask-SocketIO's `run` start."""
 
 import inspect
-import os
 import socket
 from importlib import import_module
 from typing import Any
 from weakref import WeakSet
 
+from .._launch.wrapping import around
 from . import peer
-from .base import ThreadedServer, around, place, report
+from .base import ThreadedServer, place, report
 
 # The parent process of a reloader creates a server, and never runs it.
 _idle: WeakSet[Any] = WeakSet()
@@ -55,15 +55,3 @@ class Werkzeug(ThreadedServer):
     def _serve(self, stream: socket.socket, peer: tuple[str, int]) -> None:
         if self._server.verify_request(stream, peer):
             self._server.finish_request(stream, peer)
-
-
-def allow_in_terminal(flask_socketio: Any) -> None:
-    """Flask-SocketIO starts Werkzeug only if its input is a terminal, which `starling run` does not pass on."""
-    # An old version has neither that check nor the option.
-    if "allow_unsafe_werkzeug" not in import_module("flask_socketio").SocketIO.run.__code__.co_consts:
-        return
-    try:
-        os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
-    except OSError:
-        return
-    around(flask_socketio, "run")(lambda run, *args, **named: run(*args, **named | {"allow_unsafe_werkzeug": True}))

@@ -1,0 +1,20 @@
+"""Observes an application from the start of Python, so that it keeps its addresses and needs no `use_starling`.
+
+Invariant: this package imports its parent only in a process whose HTTP server starts beside a Socket.IO server. The
+parent imports `ssl`, which gevent must patch first, and python-socketio, which may be missing or too old.
+"""
+
+import functools
+import sys
+from importlib import import_module
+from types import ModuleType
+
+
+@functools.cache
+def patch(module: ModuleType, hook: str) -> None:
+    """Calls the function `hook` of this package, such as `loops.patch_uvicorn`, once for each imported module."""
+    file, _, function = hook.partition(".")
+    try:
+        getattr(import_module(f"{__name__}.{file}"), function)(module)
+    except AttributeError as error:
+        print(f"Starling does not support this version of {module.__name__}: {error}", file=sys.stderr)

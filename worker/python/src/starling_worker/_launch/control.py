@@ -1,0 +1,64 @@
+"""The supervisor's settings, and the requests that each take one connection to its control port."""
+
+import contextlib
+import errno
+import json
+import os
+import socket
+import sys
+from typing import NoReturn
+
+REPLY_SECONDS = 30
+MAX_LINE = 4 << 10
+# With any other status, the parent process of Gunicorn or Uvicorn would start the next child at once, without end.
+_BOOT_ERROR = 3
+
+_refusal_status = 1
+
+
+def has(setting: str) -> bool:
+    return "STARLING_RUN" in os.environ and setting in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
+
+
+def listen(addresses: list[dict[str, object]]) -> None:
+    """Makes the node listen in the application's place. Raises the error that the application's `bind` would."""
+    match _request({"listen": addresses}).split(" ", 2):
+        case ["listening"]:
+            return
+        case ["failed", code, *text]:
+            number = int(code) if code.isdecimal() else getattr(errno, code, errno.EIO)
+            raise OSError(number, " ".join(text))
+        case reply:
+            raise OSError(errno.EPROTO, f"the supervisor does not listen: {' '.join(reply) or 'it sent no reply'}")
+
+
+def report_stock(reason: str) -> None:
+    """`reason` completes "the application serves as a stock server, because"."""
+    if not has("stock_fallback"):
+        refuse(f"the application cannot be a worker, because {reason}")
+    exit_if_refused(_request({"stock": reason}))
+
+
+def exit_if_refused(reply: str) -> None:
+    if reply.startswith("refused "):
+        refuse(reply.removeprefix("refused "))
+
+
+def note_respawning_parent() -> None:
+    global _refusal_status
+    _refusal_status = _BOOT_ERROR
+
+
+def refuse(text: str) -> NoReturn:
+    """Ends the process from any thread."""
+    with contextlib.suppress(OSError, ValueError, AttributeError):
+        print(f"Starling: {text}", file=sys.stderr, flush=True)
+        sys.stdout.flush()
+    os._exit(_refusal_status)
+
+
+def _request(fields: dict[str, object]) -> str:
+    port, _, token = os.environ["STARLING_RUN"].partition(":")
+    with socket.create_connection(("127.0.0.1", int(port)), REPLY_SECONDS) as stream, stream.makefile("rb") as lines:
+        stream.sendall(f"{json.dumps({'token': token, **fields})}\n".encode())
+        return lines.readline(MAX_LINE).decode(errors="replace").strip()

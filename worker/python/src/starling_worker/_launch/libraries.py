@@ -1,0 +1,53 @@
+"""The hooks in python-socketio and Flask-SocketIO."""
+
+import os
+import traceback
+from importlib import import_module
+from typing import Any
+
+from . import records
+from .placement import UNKNOWN_SERVER, placement
+from .wrapping import around
+
+# These import the application themselves.
+_UNSUPPORTED = {"hypercorn": "Hypercorn", "daphne": "Daphne", "granian": "Granian", "waitress": "Waitress"}
+
+
+def patch_socketio(socketio: Any) -> None:
+    for kind in filter(None, (socketio.Server, getattr(socketio, "AsyncServer", None))):
+
+        @around(kind, "__init__")
+        def create(original: Any, server: object, /, *args: object, **named: object) -> None:
+            original(server, *args, **named)
+            records.servers.add(server)
+            if name := _unsupported_caller():
+                placement.decline(f"Starling does not support {name}")
+
+    engineio = import_module("engineio")
+    for kind in filter(None, (engineio.Server, getattr(engineio, "AsyncServer", None))):
+
+        @around(kind, "_handle_connect")
+        def connect(original: Any, /, *args: object, **named: object) -> object:
+            placement.decline(UNKNOWN_SERVER)
+            return original(*args, **named)
+
+
+def patch_flask_socketio(flask_socketio: Any) -> None:
+    allow_in_terminal(flask_socketio.SocketIO)
+
+
+def allow_in_terminal(flask_socketio: Any) -> None:
+    """Flask-SocketIO starts Werkzeug only if its input is a terminal, which the supervisor does not pass on."""
+    # An old version has neither that check nor the option.
+    if "allow_unsafe_werkzeug" not in import_module("flask_socketio").SocketIO.run.__code__.co_consts:
+        return
+    try:
+        os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
+    except OSError:
+        return
+    around(flask_socketio, "run")(lambda run, *args, **named: run(*args, **named | {"allow_unsafe_werkzeug": True}))
+
+
+def _unsupported_caller() -> str | None:
+    callers = (str(frame.f_globals.get("__name__")).partition(".")[0] for frame, _ in traceback.walk_stack(None))
+    return next((_UNSUPPORTED[name] for name in callers if name in _UNSUPPORTED), None)

@@ -1,0 +1,167 @@
+"""Decides, when an HTTP server is about to listen, whether the node listens in its place or it stays a stock server.
+
+Invariants:
+- The node gets only the addresses of one HTTP application of a command, and that one leads to a Socket.IO server.
+- A process links after the node has those addresses, and before its server accepts a connection.
+"""
+
+import contextlib
+import os
+import socket
+import sys
+from collections.abc import Coroutine, Sequence
+from importlib import import_module
+from typing import Any, NamedTuple
+
+from . import control, listeners, records
+from .listeners import Address, Reservation
+
+TLS = "its HTTP server uses TLS"
+UNIX = "its HTTP server listens on a Unix socket"
+GIVEN_SOCKET = "its HTTP server gets a socket that is already open"
+UNKNOWN_SERVER = "its HTTP server is not supported, or does not visibly lead to the Socket.IO server"
+_LINKER = "starling_worker._linker"
+
+
+class Front(NamedTuple):
+    """An HTTP server. `obstacle` is the reason, if any, for which it must keep its listener."""
+
+    name: str
+    server: object
+    application: object
+    obstacle: str | None = None
+
+
+class _ObstacleError(Exception):
+    """The text is the reason to serve as stock."""
+
+
+class _Taken(NamedTuple):
+    front: Front
+    target: Any
+    addresses: list[Address]
+
+
+class Placement:
+    def __init__(self) -> None:
+        self._taken: _Taken | None = None
+        self._stock_reason: str | None = None
+        self._shares_private_port = False
+
+    def take(self, front: Front, addresses: list[Address]) -> socket.socket | None:
+        """Returns the private socket for a server, or None if that must bind the addresses itself."""
+        if (target := self._choose(front, addresses)) is None:
+            return None
+        private = listeners.private_address()
+        listener = private.new_socket()
+        try:
+            if self._move(front, target, [Reservation(listener, addresses[0])], addresses):
+                return listener
+        except OSError:
+            listener.close()
+            raise
+        listener.close()
+        return None
+
+    def settle(self, front: Front, reservations: Sequence[Reservation]) -> bool:
+        """Binds the sockets of a server. Returns whether the node has their addresses."""
+        addresses = [each.address for each in reservations]
+        self._shares_private_port |= listeners.is_private(reservations[0].listener)
+        target = self._choose(front, addresses)
+        if target is not None and self._move(front, target, reservations, addresses):
+            return True
+        for each in reservations:
+            each.bind_requested()
+        return False
+
+    def wants(self, front: Front, addresses: list[Address]) -> bool:
+        """Whether the node should get the addresses of a server that has already bound them."""
+        return self._choose(front, addresses) is not None
+
+    def leave(self, front: Front, reason: str) -> None:
+        """Notes a server whose listener the node cannot replace."""
+        self._choose(front._replace(obstacle=front.obstacle or reason), [])
+
+    def link(self) -> Coroutine[Any, Any, None] | None:
+        """Follows a successful `take` or `settle`. With an `AsyncServer`, the result must be awaited."""
+        return sys.modules[_LINKER].link(self._taken.target) if self._taken else None
+
+    def drain(self, server: object) -> Any:
+        """Makes the clients leave if this is their HTTP server. Returns a future for the end of that, or None."""
+        if self._taken and self._taken.front.server is server:
+            return sys.modules[_LINKER].drain(self._taken.target.server)
+        return None
+
+    def has(self, server: object) -> bool:
+        """Whether the node serves this HTTP server."""
+        return self._taken is not None and server is self._taken.front.server
+
+    def decline(self, reason: str) -> None:
+        """Makes this process a stock server, unless the node serves it."""
+        if self._taken is None:
+            self._become_stock(reason)
+
+    def _choose(self, front: Front, addresses: list[Address]) -> Any:
+        """The Socket.IO application to link for this HTTP server, or None."""
+        if self._taken and not listeners.is_private_port_taken():
+            # The application has closed its first server.
+            self._taken = None
+        try:
+            target = self._inspect(front, addresses)
+        except _ObstacleError as obstacle:
+            self._become_stock(str(obstacle))
+            return None
+        if target is None and self._taken is None and any(address.is_held_by_node() for address in addresses):
+            control.report_stock(self._stock_reason or "its HTTP server leads to no Socket.IO server")
+        return target
+
+    def _inspect(self, front: Front, addresses: list[Address]) -> Any:
+        if not records.servers or self._stock_reason:
+            return None
+        try:
+            target = import_module(_LINKER).find(front.name, front.application)
+        except (ImportError, AttributeError) as error:
+            raise _ObstacleError(f"Starling needs python-socketio 5.12 or a later 5.x ({error})") from None
+        if target is None:
+            return None
+        if isinstance(target, str) or front.obstacle:
+            raise _ObstacleError(front.obstacle or target)
+        # All requests arrive at one private port, and so would pass the guards of only one of the servers.
+        if self._taken and self._taken.front.server is not front.server:
+            raise _ObstacleError("several of its HTTP servers lead to Socket.IO")
+        if not all(address.port for address in addresses):
+            raise _ObstacleError("its HTTP server listens on a random port")
+        return target
+
+    def _move(self, front: Front, target: Any, reservations: Sequence[Reservation], addresses: list[Address]) -> bool:
+        # The sockets of further addresses only have to exist.
+        ports = [0 if self._taken else listeners.private_address().port] + [0] * len(reservations)
+        if not all(map(Reservation.bind_private, reservations, ports)):
+            self._become_stock("another of its processes already serves Socket.IO")
+            return False
+        listeners.give_to_node(addresses)
+        self._taken = self._taken or _Taken(front, target, [])
+        self._taken.addresses.extend(addresses)
+        records.front[:] = [self._taken.front.server, *target.route]
+        return True
+
+    def _become_stock(self, reason: str) -> None:
+        taken, is_new = self._taken, self._stock_reason is None
+        self._taken, self._stock_reason = None, self._stock_reason or reason
+        linker = sys.modules.get(_LINKER)
+        with linker.unlinking(taken.addresses if taken else []) if linker else contextlib.nullcontext():
+            if not is_new:
+                return
+            if taken or self._shares_private_port or not listeners.is_private_port_taken():
+                control.report_stock(reason)
+            else:
+                # Another process of the command is a worker, and the node must keep its addresses.
+                print(f"Starling: process {os.getpid()} serves as a stock server, because {reason}", file=sys.stderr)
+
+    def forget(self) -> None:
+        """A forked child serves nothing until it starts a server."""
+        self._taken = None
+
+
+placement = Placement()
+os.register_at_fork(after_in_child=placement.forget)

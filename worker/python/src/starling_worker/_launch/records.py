@@ -1,0 +1,10 @@
+"""What the hooks have seen in this process. A search of the heap would miss it after `gc.freeze()`."""
+
+from typing import Any
+from weakref import WeakSet
+
+servers: WeakSet[Any] = WeakSet()
+"""The Socket.IO servers."""
+
+front: list[object] = []
+"""The HTTP server whose address the node has, and the objects that lead from it to Socket.IO."""

@@ -1,0 +1,118 @@
+"""Inspects and links the Socket.IO server behind an HTTP server, for the hooks of `_launch`."""
+
+import contextlib
+import socket
+import time
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future
+from typing import Any, NamedTuple
+
+from . import _forks, _startup
+from ._application import Application, check_monkey_patching
+from ._errors import StarlingError
+from ._http.finder import Found
+from ._launch import control, records
+from ._launch.listeners import Address
+from ._launch.wrapping import overridden
+from ._loop import on_loop
+from ._mounts import route_to
+from ._worker import Worker
+
+_ASYNC_MODES = {"Uvicorn": "asgi", "aiohttp": "aiohttp", "Tornado": "tornado"}
+_LIBRARIES = ("socketio", "engineio")
+_ACCEPT_PAUSE_SECONDS = 0.1
+
+
+class Target(NamedTuple):
+    server: Any
+    route: list[Any]
+
+
+def find(http_server: str, application: object) -> Target | str | None:
+    """The Socket.IO server to which a web application leads, or the reason why that cannot be a worker."""
+    targets = [Target(server, route) for server in [*records.servers] if (route := route_to(server, application))]
+    targets = [each for each in targets if not any(_hides(other, each) for other in targets)]
+    targets = [each for each in targets if _startup.worker_of(each.server)] or targets
+    if len(targets) != 1:
+        return "it has several Socket.IO servers: pass one to use_starling" if targets else None
+    try:
+        return _obstacle(http_server, targets[0].server) or targets[0]
+    except StarlingError as error:
+        return str(error)
+
+
+def link(target: Target) -> Coroutine[Any, Any, object] | None:
+    """Does nothing if the application has called `use_starling`."""
+    if worker := _startup.worker_of(target.server):
+        worker.site.search_mounts()
+        return None
+    application = Application.inspect(target.server)
+    if flask_app := getattr(target.route[-1], "flask_app", None):
+        application.environ["flask.app"] = flask_app
+    started = _startup.start(application, _startup.automatic_options(), None)
+    return started if isinstance(started, Coroutine) else None
+
+
+def drain(server: object) -> "Future[None] | None":
+    worker = _startup.worker_of(server)
+    return worker.drain(0) if worker and worker.is_automatic else None
+
+
+@contextlib.contextmanager
+def unlinking(addresses: list[Address]) -> Iterator[None]:
+    """Makes the servers stock ones. After the block, this process listens at `addresses` in the node's place."""
+    workers = {worker: worker.site.destination() for each in [*records.servers] if (worker := _startup.worker_of(each))}
+    for worker in workers:
+        worker.abandon()
+    yield
+    for worker, found in workers.items():
+        if isinstance(found, Found):
+            for address in addresses:
+                _listen(worker, found, address)
+
+
+def _hides(outer: Target, inner: Target) -> bool:
+    """A second `init_app` of Flask-SocketIO mounts a new server in front of the first one."""
+    mount = outer.route[-1]
+    has_same_path = getattr(mount, "engineio_path", 0) == getattr(inner.route[-1], "engineio_path", None)
+    return has_same_path and any(each is mount for each in inner.route[:-1])
+
+
+def _obstacle(http_server: str, server: Any) -> str | None:
+    mode = _ASYNC_MODES.get(http_server)
+    if server.async_mode != mode if server.is_asyncio_based() else mode not in (None, "asgi"):
+        return f"Starling does not support async_mode {server.async_mode!r} on {http_server}"
+    if _startup.worker_of(server):
+        return None
+    if not control.has("auto_link"):
+        return "it has not called use_starling"
+    Application.inspect(server)
+    check_monkey_patching(http_server.lower())
+    own_handshake = overridden(server.eio, ("_handle_connect", "generate_id", "send", "send_packet"), _LIBRARIES)
+    return own_handshake or overridden(server, ("_send_packet", "_send_eio_packet"), _LIBRARIES)
+
+
+def _listen(worker: Worker, found: Found, address: Address) -> None:
+    """The HTTP server already runs on its private port, so a thread passes it the connections of its own address."""
+    listener = address.bound_socket(address.reuse_port)
+    listener.listen(socket.SOMAXCONN)
+    accepted: list[tuple[socket.socket, Any]] = []
+
+    def pass_on() -> None:
+        stream, peer = accepted.pop(0)
+        found.server.accept(stream, peer[0])
+
+    notify: Callable[[], object] = on_loop(pass_on) if worker.application.server.is_asyncio_based() else pass_on
+
+    def accept() -> None:
+        with _forks.private(listener):
+            while True:
+                try:
+                    accepted.append(listener.accept())
+                except OSError:
+                    # The process has no free descriptor, or the visitor has gone.
+                    time.sleep(_ACCEPT_PAUSE_SECONDS)
+                else:
+                    notify()
+
+    _forks.spawn(accept)
