@@ -215,7 +215,8 @@ impl Run<'_> {
             UNNUMBERED => self.checkpoint(|it| it.time_us <= entry.time_us),
             source => self.checkpoint(|it| it.applied.of(source) < entry.position),
         };
-        (!entry.local || self.replay.trail.checkpoints()[at].owner == entry.source)
+        // Each worker delivers a broadcast of the application's adapter to its own sockets, without a position.
+        (!entry.local || entry.source == UNNUMBERED || self.replay.trail.checkpoints()[at].owner == entry.source)
             && entry.rooms.iter().any(|room| self.was_in(room, at))
             && !entry.except.iter().any(|room| self.was_in(room, at))
     }
