@@ -124,10 +124,9 @@ async function dismissPredecessor(run: Run, io: Server): Promise<void> {
 async function takeOver(run: Run, io: Server, isCertain: () => boolean): Promise<void> {
   if (run.isPackageLoaded) await until(() => Boolean(run.takeover), OWN_CALL_MS);
   const { createWorker } = await import("./create.js");
-  const { isBuiltIn } = await import("./adapter/install.js");
   if (run.takeover?.io === io) return;
   if (isSideServer(run, io, isCertain())) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
-  run.isPlain = isBuiltIn(io.sockets.adapter) && !(cluster as { isWorker?: boolean }).isWorker;
+  run.isPlain = !(cluster as { isWorker?: boolean }).isWorker;
   // As on a stock server, what the application emits before it serves reaches no client, and is no fault.
   const [warn, quiet] = [warningPrinter(), new Set(["node_unreachable"])];
   await createWorker(io, { onWarning: (warning) => quiet.has(warning.code) || warn(warning) }).start();
