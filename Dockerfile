@@ -1,4 +1,5 @@
-# The image contains the server, the shared libraries that it needs, their licences and an empty data directory.
+# The image contains the server, the shared libraries that it needs, their licences, an empty data directory, and the
+# worker packages in /lib/starling, which `starling copy` brings into an application's container.
 # It has no shell. Certificate authorities for HTTPS are built into the binary; SSL_CERT_FILE names a mounted file to
 # use instead.
 #

@@ -51,6 +51,19 @@ pub(crate) fn copy(from: &Path, folder: &Path, path: &str) -> Result<()> {
     Ok(())
 }
 
+/// Copies the contents of a folder, except for Python's caches. Symbolic links are followed.
+pub(crate) fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+    for path in run::list(from)? {
+        let name = path.file_name().unwrap_or_default();
+        if !path.is_dir() {
+            copy(&path, to, &name.to_string_lossy())?;
+        } else if name != "__pycache__" {
+            copy_folder(&path, &to.join(name))?;
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

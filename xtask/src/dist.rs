@@ -12,7 +12,7 @@ mod programs;
 use crate::archive::{self, Owner};
 use crate::image::{self, Libraries};
 use crate::run::{self, Finished};
-use crate::{binaries, install, notices};
+use crate::{binaries, bundle, install, notices};
 use anyhow::{Context, Result, ensure};
 use gateway::Server;
 use platform::{Architecture, Platform, System};
@@ -65,21 +65,22 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         None if options.native => vec![Programs::of_host(&run::build_dist()?, stripped.path())?],
         None => Programs::build_static()?,
     };
+    packages::write(&out)?;
+    let workers = bundle::with_package(&out.join(concat!("starling-worker-", env!("CARGO_PKG_VERSION"), ".tgz")))?;
     for programs in &builds {
         let server_bytes = programs.server().metadata()?.len();
         check_size(server_bytes)?;
         let architecture = programs.architecture().name;
         println!("The server for {architecture} has {:.1} MiB.", mib(server_bytes));
         let name = format!("starling-{}-linux-{architecture}", env!("CARGO_PKG_VERSION"));
-        write_archive(programs, &name, &out)?;
+        write_archive(programs, workers.path(), &name, &out)?;
         servers.push(Server::new(programs.server(), programs.platform()));
         if architecture == std::env::consts::ARCH {
-            write_image(programs, &name, &out)?;
+            write_image(programs, workers.path(), &name, &out)?;
         } else {
             install::programs(&[(&format!("qemu-{architecture}"), "qemu-user")])?;
         }
     }
-    packages::write(&out)?;
     gateway::write(&servers, &out)?;
     ensure!(run::tee(&mut gateway::test(&out)?)?.success, "the packages failed their test");
     write_checksums(&out)?;
@@ -120,11 +121,12 @@ fn check_size(server_bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Packs the programs with the manual, the licences and the system requirements.
-fn write_archive(programs: &Programs, name: &str, out: &Path) -> Result<()> {
+/// Packs the programs with the worker packages, the manual, the licences and the system requirements.
+fn write_archive(programs: &Programs, workers: &Path, name: &str, out: &Path) -> Result<()> {
     let work = tempfile::tempdir()?;
     let folder = work.path().join(name);
     programs.copy_to(&folder)?;
+    archive::copy_folder(workers, &folder.join(bundle::FOLDER))?;
     copy_tracked(&run::root(), &MANUAL, &folder)?;
     copy_tracked(&run::root(), &LICENCES, &folder)?;
     archive::put(&folder, "NOTICES", notices::of(&["node", "loadtest"])?)?;
@@ -141,13 +143,13 @@ fn write_archive(programs: &Programs, name: &str, out: &Path) -> Result<()> {
 }
 
 /// Writes the image, and the sources of its shared libraries if it has any.
-fn write_image(programs: &Programs, name: &str, out: &Path) -> Result<()> {
+fn write_image(programs: &Programs, workers: &Path, name: &str, out: &Path) -> Result<()> {
     if programs.glibc().is_some() {
         let libraries = Libraries::of(&programs.server())?;
         libraries.check_publishable()?;
         archive::put(out, &format!("{name}-image-sources.txt"), libraries.notice())?;
     }
-    image::write(&programs.server(), &[image::NAME], &out.join(format!("{name}-image.tar")))
+    image::write(&programs.server(), workers, &[image::NAME], &out.join(format!("{name}-image.tar")))
 }
 
 /// Copies the files below `from` that git tracks and that match `patterns`, so that no local file, such as a key, ships.

@@ -9,7 +9,7 @@ mod libraries;
 pub(crate) use libraries::Libraries;
 
 use crate::archive::{self, Owner};
-use crate::{notices, run};
+use crate::{bundle, notices, run};
 use anyhow::{Context, Result, bail, ensure};
 use dockerfile::{CopyStep, Dockerfile};
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         None => build()?,
     };
     // The Dockerfile expects this path in the tree, regardless of `CARGO_TARGET_DIR`.
-    lay_out(&binary, &run::root().join(FOLDER))?;
+    lay_out(&binary, bundle::of_tree()?.path(), &run::root().join(FOLDER))?;
     follow_dockerfile(&run::root(), &[NAME], &run::root().join("target/image.tar"))?;
     if let Err(reason) = Libraries::of(&binary)?.check_publishable() {
         eprintln!("warning: do not publish this image: {reason}");
@@ -48,20 +48,22 @@ pub(crate) fn build() -> Result<PathBuf> {
     Ok(run::build_dist()?.join("starling"))
 }
 
-/// Writes the image of this server binary to `file`, in the format of `docker save`. Each name needs a tag.
-pub(crate) fn write(binary: &Path, names: &[&str], file: &Path) -> Result<()> {
+/// Writes the image of this server binary to `file`, in the format of `docker save`. `packages` is the folder of
+/// [`bundle`]. Each name needs a tag.
+pub(crate) fn write(binary: &Path, packages: &Path, names: &[&str], file: &Path) -> Result<()> {
     let context = tempfile::tempdir()?;
-    lay_out(&std::path::absolute(binary)?, &context.path().join(FOLDER))?;
+    lay_out(&std::path::absolute(binary)?, packages, &context.path().join(FOLDER))?;
     follow_dockerfile(context.path(), names, file)
 }
 
 /// Creates the folder that the Dockerfile copies, with this binary.
-fn lay_out(binary: &Path, folder: &Path) -> Result<()> {
+fn lay_out(binary: &Path, packages: &Path, folder: &Path) -> Result<()> {
     run::empty_folder(folder)?;
     // Add a file, because some image builders do not copy an empty folder.
     archive::put(folder, "data/.keep", "")?;
     let root = folder.join("root");
     archive::copy(binary, &root, "starling")?;
+    archive::copy_folder(packages, &root.join(bundle::FOLDER))?;
     let libraries = Libraries::of(binary)?;
     libraries.copy_to(&root)?;
     archive::put(&root, "NOTICES", format!("{}\n{}", libraries.notice(), notices::of(&["node"])?))?;
@@ -119,7 +121,9 @@ mod tests {
     fn unpacked(folder: &Path) {
         let file = folder.join("image.tar");
         std::fs::write(&file, "an older image").unwrap();
-        write(&run::which(&["echo"]).unwrap(), &["a:1", "localhost:5000/b:2"], &file).unwrap();
+        archive::put(folder, "packages/python/sitecustomize.py", "").unwrap();
+        write(&run::which(&["echo"]).unwrap(), &folder.join("packages"), &["a:1", "localhost:5000/b:2"], &file)
+            .unwrap();
         run::check(run::command("tar").args(["-xf", "image.tar"]).current_dir(folder)).unwrap();
     }
 
@@ -143,6 +147,7 @@ mod tests {
         assert!(has("drwxr-xr-x 10001/10001", " ./var/lib/starling/"), "{listing}");
         assert!(has("-rwxr-xr-x 0/0", " ./starling") && has("drwxr-xr-x 0/0", " ./var/lib/"), "{listing}");
         assert!(has("-rwxr-xr-x 0/0", "/libc.so.6") && listing.contains("/ld-linux"), "{listing}");
+        assert!(has("-rw-r--r-- 0/0", " ./lib/starling/python/sitecustomize.py"), "{listing}");
         let notices = std::fs::read_to_string(folder.join("NOTICES")).unwrap();
         if run::which(&["dpkg-query"]).is_some() {
             assert!(notices.contains("apt-get source --download-only glibc=2."), "{notices}");

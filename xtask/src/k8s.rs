@@ -6,12 +6,14 @@
 mod application;
 mod own;
 
-use crate::{chaos, image, install, kube, run};
+use crate::{bundle, chaos, image, install, kube, run};
 use anyhow::{Context as _, Result, ensure};
+use application::Application;
 use clap::{Args, Subcommand, ValueEnum};
 use own::OwnCluster;
 use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
@@ -73,7 +75,7 @@ struct Trials {
     /// Megabytes of history that are stored before the trials and read back after each.
     #[arg(long, value_name = "MB", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
     history: u32,
-    /// Number of subscribers. The trials with workers have a fixed load.
+    /// Number of subscribers. The trials with an application have a fixed load.
     #[arg(long, default_value_t = 1_500, value_parser = clap::value_parser!(u32).range(100..))]
     clients: u32,
     /// Messages a second, over all rooms.
@@ -124,7 +126,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         Some(Action::Render) => return kube::generated::write().map(|()| true),
         Some(Action::Up(cluster)) => {
             by_hand.prepare()?;
-            by_hand.add_image(&server(cluster, false)?, &[image::NAME, NEXT_IMAGE])?;
+            by_hand.add_image(&server(cluster, false)?, bundle::of_tree()?.path(), &[image::NAME, NEXT_IMAGE])?;
             by_hand.script("up", cluster.ipv6)?
         }
         Some(Action::Exec { command }) => {
@@ -150,7 +152,6 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
     }
     // Reject a misspelt name before minutes of building.
     let selected = run::output(run::command("node").arg(&main).arg("select").args(&trials.names))?;
-    let (with_workers, without): (Vec<&str>, Vec<&str>) = selected.lines().partition(|it| it.starts_with("workers-"));
     let mut settings = json!({
         "trials": trials,
         "folder": folder().join("results"),
@@ -170,36 +171,44 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
         let own = OwnCluster::at(folder().join("trial-cluster"));
         own.prepare()?;
         install::redis()?;
-        own.add_image(&server(cluster, trials.debug)?, &[image::NAME, NEXT_IMAGE])?;
-        if selected.contains("upgrade") {
-            let given = trials.released_binary.as_deref().map(existing_file);
-            own.add_image(&given.unwrap_or_else(|| chaos::build_released(trials.debug))?, &[RELEASED_IMAGE])?;
-        }
-        if !with_workers.is_empty() {
-            own.add_application()?;
-        }
+        let server = server(cluster, trials.debug)?;
+        add_images(&own, &server, trials, &selected)?;
         settings["cluster"] = json!({
             "own": true,
+            "isStatic": image::Libraries::of(&server)?.is_empty(),
             "kubectl": "kubectl",
             "kubeconfig": own::KUBECONFIG,
             "images": {
                 "current": image::NAME,
                 "next": NEXT_IMAGE,
                 "released": RELEASED_IMAGE,
-                "application": application::NAME,
+                "application": Application::Worker.image(),
             },
         });
         let mut script = own.script("run", cluster.ipv6)?;
         script.arg("node").arg(&main);
         script
     };
-    if !without.is_empty() {
+    if selected.lines().any(|name| Application::of_trial(name).is_none()) {
         install::openssl()?;
         settings["chaos"] = json!(chaos::build(trials.debug)?);
         program.env("STARLING_E2E", install::tests()).env("STARLING_PYTHON", install::python()?);
     }
     program.arg("run").arg(settings.to_string());
     Ok(program)
+}
+
+/// Writes the images that the `selected` trials need, of which each line names one.
+fn add_images(own: &OwnCluster, server: &Path, trials: &Trials, selected: &str) -> Result<()> {
+    let packages = bundle::of_tree()?;
+    own.add_image(server, packages.path(), &[image::NAME, NEXT_IMAGE])?;
+    if selected.contains("upgrade") {
+        let given = trials.released_binary.as_deref().map(existing_file);
+        let released = given.unwrap_or_else(|| chaos::build_released(trials.debug))?;
+        own.add_image(&released, packages.path(), &[RELEASED_IMAGE])?;
+    }
+    let applications: BTreeSet<Application> = selected.lines().filter_map(Application::of_trial).collect();
+    applications.into_iter().try_for_each(|application| own.add_application(application, packages.path()))
 }
 
 /// The server for the image, built if necessary.

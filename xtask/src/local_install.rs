@@ -1,8 +1,8 @@
-//! `cargo xtask install`: installs what `starling run` needs, the server and the worker package for Node.js.
+//! `cargo xtask install`: installs the server and both worker packages.
 //!
-//! Invariant: the package lies in `PREFIX/lib/starling`, where `starling run` finds it if the application has none.
+//! Invariant: the packages lie in `PREFIX/lib/starling`, where the server finds them.
 
-use crate::{install, run};
+use crate::{archive, bundle, install, run};
 use anyhow::{Context, Result};
 use clap::Args;
 use std::{fs, path::PathBuf};
@@ -22,7 +22,7 @@ pub(crate) struct Options {
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let prefix = options.prefix.clone().or_else(|| Some(std::env::home_dir()?.join(".local")));
     let prefix = std::path::absolute(prefix.context("there is no home directory: pass --prefix")?)?;
-    let (bin, lib) = (prefix.join("bin"), prefix.join("lib/starling"));
+    let (bin, lib) = (prefix.join("bin"), prefix.join(bundle::FOLDER));
     for folder in [&bin, &lib] {
         fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     }
@@ -35,21 +35,15 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
             run::target().join("release/starling")
         }
     };
-    let (source, packed) = (install::worker_js()?, tempfile::tempdir()?);
-    let mut pack = run::command("npm");
-    pack.args(["pack", "--ignore-scripts", "--loglevel=warn", "--pack-destination"]).arg(packed.path());
-    run::check(pack.current_dir(source))?;
-    // An application that imports the package copies this archive. Its name has no version, so that pages can name it.
-    let archive = lib.join("starling-worker.tgz");
-    fs::copy(run::list(packed.path())?.first().context("npm has packed nothing")?, &archive)?;
-    // The application brings its own socket.io.
-    let mut add = run::command("npm");
-    add.args(["install", "--no-save", "--no-audit", "--no-fund", "--legacy-peer-deps", "--prefix"]).arg(&lib);
-    run::check(add.arg(archive))?;
+    let packages = bundle::of_tree()?;
+    for earlier in ["node_modules", "python"] {
+        run::empty_folder(&lib.join(earlier))?;
+    }
+    archive::copy_folder(packages.path(), &lib)?;
     // A running program cannot be overwritten, but it can be replaced.
     let staged = bin.join(".starling.new");
     fs::copy(&binary, &staged).with_context(|| format!("cannot copy {}", binary.display()))?;
     fs::rename(staged, bin.join("starling"))?;
-    println!("In your application's folder, run: {} run -- node server.js", bin.join("starling").display());
+    println!("In your application's folder, run: {} start -- node server.js", bin.join("starling").display());
     Ok(true)
 }

@@ -8,6 +8,7 @@ mod apps;
 mod archive;
 mod bench;
 mod binaries;
+mod bundle;
 mod chaos;
 mod clock;
 mod compat;
@@ -72,7 +73,7 @@ enum Command {
     Image(image::Options),
     /// Build the files of a release in target/artifacts: archives, image, npm packages, wheels, chart and checksums.
     Dist(dist::Options),
-    /// Build and install what `starling run` needs: the server, and the worker package for Node.js.
+    /// Build and install the server, with the worker packages for Node.js and Python.
     Install(local_install::Options),
     /// Benchmark Starling against other servers; writes docs/benchmarks.md.
     Bench(bench::Options),

@@ -43,6 +43,11 @@ impl Libraries {
         Ok(libraries)
     }
 
+    /// Whether the binary is static.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.packaged.is_empty() && self.unknown.is_empty()
+    }
+
     /// Fails unless the notice names the source of every library, without which the image must not be published.
     pub(crate) fn check_publishable(&self) -> Result<()> {
         if !self.unknown.is_empty() {
@@ -70,7 +75,7 @@ impl Libraries {
 
     /// The text that names each library's package, licence and source.
     pub(crate) fn notice(&self) -> String {
-        if self.packaged.is_empty() && self.unknown.is_empty() {
+        if self.is_empty() {
             return "The image contains no shared library.\n".to_owned();
         }
         let mut text = format!("The image contains these unmodified shared libraries of {}.\n", distribution());

@@ -2,7 +2,7 @@
 //!
 //! Invariant: Kubernetes and containerd are unpacked into the target directory, so no daemon starts on the machine.
 
-use super::application;
+use super::application::Application;
 use crate::{image, install, run};
 use anyhow::{Context as _, Result};
 use serde_json::json;
@@ -43,17 +43,17 @@ impl OwnCluster {
     }
 
     /// Writes an image of this server, which the cluster imports when it starts.
-    pub(super) fn add_image(&self, server: &Path, names: &[&str]) -> Result<()> {
-        image::write(
-            server,
-            names,
-            &self.folder.join("images").join(format!("{}.tar", names.join("+").replace(':', "-"))),
-        )
+    pub(super) fn add_image(&self, server: &Path, packages: &Path, names: &[&str]) -> Result<()> {
+        image::write(server, packages, names, &self.image_file(&names.join("+")))
     }
 
-    /// Writes the image of the trials' workers.
-    pub(super) fn add_application(&self) -> Result<()> {
-        application::write(&self.folder.join("images/application.tar"))
+    /// Writes the image of an application.
+    pub(super) fn add_application(&self, application: Application, packages: &Path) -> Result<()> {
+        application.write(packages, &self.image_file(application.image()))
+    }
+
+    fn image_file(&self, name: &str) -> PathBuf {
+        self.folder.join("images").join(format!("{}.tar", name.replace(':', "-")))
     }
 
     /// The command that runs `cluster.sh ACTION` for this cluster.
