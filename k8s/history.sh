@@ -106,6 +106,8 @@ import_all() {
 trap 'exit 1' HUP INT TERM
 folder=${folder%/}
 container='template.spec.containers[?(@.name=="starling")]'
+[ "$(field "$container.command[1]")" != start ] ||
+  fail "$name runs an application's image: use \`starling history backup\` and \`restore\` instead"
 replicas=$(field replicas)
 [ "$replicas" = 0 ] || fail "$name has $replicas replicas: scale it to 0 first"
 stopping=$(ordinals pods "$name")

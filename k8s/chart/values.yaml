@@ -12,6 +12,24 @@ image:
 # For the nodes and the workers, such as [{name: registry}].
 imagePullSecrets: []
 
+# Your Socket.IO application's unedited image, which then runs under `starling start` in each node's pod.
+application:
+  image: ""
+  # Default: that of Kubernetes.
+  pullPolicy: null
+  # The image's ENTRYPOINT and CMD together, such as [node, server.js].
+  command: []
+  # The port on which the application listens. The chart does not set PORT.
+  port: null
+  # Flags of `starling start`, such as [--recover, --workers=2].
+  flags: []
+  env: []
+  envFrom: []
+  # For the application and the node together. Default: `resources`.
+  resources: {}
+  # Of the container. By default it has the image's user and a writable root.
+  securityContext: {}
+
 # Replaces the prefix of all object names. Default: the release name, plus "-starling" unless it contains "starling".
 fullnameOverride: ""
 
@@ -53,8 +71,9 @@ api:
 tls:
   secretName: ""
 
-# Exposes the Socket.IO path, or every path with config.server.upstream or config.workers.serve_http. k8s/samples has
-# the annotations for common controllers. Add the controller's networks to config.server.trusted_proxies.
+# Exposes the Socket.IO path, or every path with application.image, config.server.upstream or config.workers.serve_http.
+# k8s/samples has the annotations for common controllers. Without application.image, add the controller's networks to
+# config.server.trusted_proxies.
 ingress:
   enabled: false
   className: ""
@@ -113,7 +132,7 @@ extraVolumes: []
 extraVolumeMounts: []
 
 # Scales by connections. Needs `starling_connections` in the custom metrics API: see
-# k8s/components/hpa/prometheus-adapter.yaml.
+# k8s/components/hpa/prometheus-adapter.yaml. With application.image, it scales by CPU time instead.
 autoscaling:
   enabled: false
   minReplicas: 3
@@ -123,6 +142,8 @@ autoscaling:
   omitReplicas: false
   # Per node: 60 % of the default limits.connections, which leaves room for the clients of a failed node.
   connections: 12000
+  # With application.image: the target, as a percentage of the pod's CPU request.
+  cpuPercent: 70
   # Removing a pod disconnects its clients, so scale down late, and one pod at a time.
   behavior:
     scaleUp:
@@ -144,7 +165,8 @@ networkPolicy:
   enabled: false
   # The admin port is open to this namespace, and to pods labelled `starling-api: "yes"`.
   monitoringNamespace: monitoring
-  # Further rules. Add egress for [backend], [bridge.redis] and auth.jwt.jwks if you use them.
+  # Further rules. Add egress for [backend], [bridge.redis] and auth.jwt.jwks if you use them. With application.image,
+  # all egress is allowed unless extraEgress has a rule.
   extraIngress: []
   extraEgress: []
 
@@ -154,7 +176,7 @@ monitoring:
   # kube-prometheus-stack selects only monitors and rules with the label `release: ITS-RELEASE-NAME`.
   labels: {}
 
-# Your own Socket.IO application behind the nodes (docs/how-to/workers.md).
+# An application that calls `useStarling`, in pods of its own (docs/how-to/workers.md).
 workers:
   # Puts the nodes in worker mode.
   enabled: false

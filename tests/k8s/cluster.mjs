@@ -9,6 +9,7 @@ import { isIPv6 } from "node:net";
 /**
  * @typedef {object} Access
  * @property {boolean} [own] The trials started this cluster, and run as root on its node.
+ * @property {boolean} [isStatic] The server of the images needs no shared library.
  * @property {string} kubectl
  * @property {string} kubeconfig
  * @property {string | null} [address] Where the node ports are reached.
@@ -89,12 +90,13 @@ export class Cluster {
   }
 
   /**
-   * Creates a namespace that enforces the Pod Security Standard `restricted`, and returns its name.
+   * Creates a namespace that enforces a Pod Security Standard, and returns its name.
    * @param {string} purpose
+   * @param {"restricted" | "baseline"} standard
    */
-  async createNamespace(purpose) {
+  async createNamespace(purpose, standard) {
     const name = `starling-${this.#run}-${purpose}`;
-    const labels = { "pod-security.kubernetes.io/enforce": "restricted" };
+    const labels = { "pod-security.kubernetes.io/enforce": standard };
     this.#namespaces.push(name);
     await this.kubectl(["create", "--filename=-"], { apiVersion: "v1", kind: "Namespace", metadata: { name, labels } });
     return name;

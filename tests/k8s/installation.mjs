@@ -58,14 +58,19 @@ export class Installation {
     this.#purpose = purpose;
   }
 
+  /** @param {"restricted" | "baseline"} standard The Pod Security Standard to enforce. */
+  async createNamespace(standard) {
+    mkdirSync(this.folder);
+    this.namespace = await this.cluster.createNamespace(this.#purpose, standard);
+  }
+
   /**
    * Installs three nodes. Unless the variant is `empty`, waits for them. Without workers, it also stores the history.
    * @param {Variant} variant
    */
   async install(variant) {
     const { from, history } = this.settings.trials;
-    mkdirSync(this.folder);
-    this.namespace = await this.cluster.createNamespace(this.#purpose);
+    await this.createNamespace("restricted");
     this.pods = new Pods(this, "statefulset.kubernetes.io/pod-name");
     if (variant.workers) this.workers = new Pods(this, "app.kubernetes.io/name=starling-worker");
     if (variant.prefix) this.name = `${variant.prefix}-starling`;
@@ -231,10 +236,16 @@ export class Installation {
     return since - began;
   }
 
-  async #assertHealthy() {
+  /** The pods. Fails unless exactly the wanted ones exist, and all are ready. */
+  readyPods() {
     const pods = this.pods.all();
     const ready = pods.filter((pod) => pod.ready).length;
     if (pods.length !== this.replicas || ready !== pods.length) throw new Error(`${ready} of ${pods.length} are ready`);
+    return pods;
+  }
+
+  async #assertHealthy() {
+    const pods = this.readyPods();
     for (const { name } of pods) {
       const report = JSON.parse(await this.admin(name, "/api/cluster"));
       if (liveNodes(report).length !== pods.length) throw new Error(`${name} knows only ${liveNodes(report)}`);

@@ -7,11 +7,13 @@ import { Cluster } from "./cluster.mjs";
 import { Installation } from "./installation.mjs";
 import { check, failedChecks, seconds } from "./report.mjs";
 import * as faults from "./trials/faults.mjs";
+import * as images from "./trials/images.mjs";
 import * as scaling from "./trials/scaling.mjs";
 import * as settings from "./trials/settings.mjs";
 import * as startup from "./trials/startup.mjs";
 import * as updates from "./trials/updates.mjs";
 import * as workers from "./trials/workers.mjs";
+import { Unedited } from "./unedited.mjs";
 
 /**
  * @typedef {{ history: number, clients: number, rate: number, pauseMax: number }} Load
@@ -28,8 +30,8 @@ import * as workers from "./trials/workers.mjs";
  * @property {string} name
  * @property {string} summary
  * @property {boolean} [needsMachine] It needs root on the cluster's node.
- * @property {import("./manifests.mjs").Variant} [install] It needs an installation of its own.
- * @property {(installation: Installation) => Promise<void>} run
+ * @property {import("./manifests.mjs").Variant | import("./unedited.mjs").Release} [install] Its own installation.
+ * @property {(installation: Installation) => Promise<unknown>} run
  */
 
 /** @type {Trial[]} */
@@ -58,11 +60,12 @@ const TRIALS = [
   faults.redis,
   updates.upgrade,
   updates.upgradeStopped,
-  // xtask/src/k8s.rs recognizes these by the start of their names.
+  // xtask/src/k8s/application.rs selects the images of these by their names.
   workers.newVersion,
   workers.broken,
   workers.roll,
   workers.scale,
+  ...images.trials,
 ];
 
 /** @param {string[]} names */
@@ -80,7 +83,9 @@ function select(names) {
 function obstacle(trial, { cluster }) {
   if (trial.needsMachine && !cluster.own) return "it needs root on the node, so it cannot run with --kubeconfig";
   if (trial.install?.released && !cluster.images.released) return "it needs --released-image";
-  if (trial.install?.workers && !cluster.images.application) return "it needs the built-in cluster's images";
+  const { workers, runtime } = trial.install ?? {};
+  if ((workers || runtime) && !cluster.images.application) return "it needs the built-in cluster's images";
+  if (runtime === "musl" && !cluster.isStatic) return "it needs a static server as --binary";
   return undefined;
 }
 
@@ -109,7 +114,8 @@ async function run(cluster, settings) {
     try {
       if (trial.install) await uninstall();
       if (!installation) {
-        installation = new Installation(cluster, settings, trial.name);
+        const Kind = trial.install?.runtime ? Unedited : Installation;
+        installation = new Kind(cluster, settings, trial.name);
         await installation.install(trial.install ?? {});
       }
       await trial.run(installation);

@@ -26,6 +26,7 @@ import { execute } from "./cluster.mjs";
  */
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
+export const CHART = join(ROOT, "k8s/chart");
 export const DRAIN_WINDOW_S = 5;
 export const REDIS_PORT = 6379;
 /** The test clients share one address. */
@@ -53,7 +54,7 @@ const variables = (values) => Object.entries(values).map(([name, value]) => ({ n
  * @param {string} name
  * @param {string} folder
  */
-function writeFromGuide(name, folder) {
+export function writeFromGuide(name, folder) {
   const guide = readFileSync(join(ROOT, "docs/how-to/kubernetes.md"), "utf8");
   writeFileSync(join(folder, name), guide.split(` file=${name}\n`)[1].split("```")[0]);
   return join(folder, name);
@@ -85,7 +86,7 @@ function environment({ settings, cluster }, variant) {
  * @param {Installation} installation
  * @param {Variant} variant
  */
-function image({ settings }, variant) {
+export function image({ settings }, variant) {
   const full = settings.cluster.images[variant.released ? "released" : (variant.image ?? "current")];
   const [, repository, tag] = /^([^@]+):([^:/]+)$/.exec(full) ?? [];
   if (!tag) throw new Error(`the image ${full} must have the form NAME:TAG`);
@@ -115,15 +116,15 @@ export class Chart {
       ...(variant.workers && this.#workerValues(variant)),
     };
     const { folder } = this.#installation;
-    const [chart, file] = [join(ROOT, "k8s/chart"), join(folder, "values.json")];
+    const file = join(folder, "values.json");
     writeFileSync(file, JSON.stringify(values, null, 2));
     this.keySecret = `${this.#installation.name}-cluster-key`;
-    const files = [join(chart, "values-local.yaml"), file];
+    const files = [join(CHART, "values-local.yaml"), file];
     if (variant.workers) {
       const guide = ["values.yaml", "workers.yaml"].map((name) => writeFromGuide(name, folder));
-      files.unshift(join(chart, "values-production.yaml"), ...guide);
+      files.unshift(join(CHART, "values-production.yaml"), ...guide);
     }
-    await this.helm("upgrade", "--install", prefix ?? "starling", chart, ...files.map((path) => `--values=${path}`));
+    await this.helm("upgrade", "--install", prefix ?? "starling", CHART, ...files.map((path) => `--values=${path}`));
   }
 
   /** @param {Variant} variant */

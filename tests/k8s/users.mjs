@@ -64,6 +64,11 @@ export class Users {
     return [...new Set((await Promise.all(this.#pages)).flatMap(({ version }) => version ?? []))];
   }
 
+  /** How many broadcasts have been requested so far. */
+  get broadcasts() {
+    return this.#broadcasts;
+  }
+
   /** How often a client has reconnected so far. */
   get reconnects() {
     return sum(this.#clients.map(({ record }) => record.connections.length - 1));

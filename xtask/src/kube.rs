@@ -4,6 +4,7 @@
 //! Invariant: the checks apply to the output of `helm template` and `kubectl kustomize`, never to a single source file.
 
 mod alerts;
+mod application;
 mod chart;
 mod compare;
 pub(crate) mod generated;
@@ -64,7 +65,8 @@ pub(crate) fn run() -> Result<Count> {
     let folder = run::target().join("k8s-static");
     let renderer = Renderer::new(&folder)?;
     let installations = render_all(&renderer)?;
-    schema::kubernetes(&installations, &folder)?;
+    let applications = application::render(&renderer)?;
+    schema::kubernetes(&installations.clone().into_iter().chain(applications.clone()).collect(), &folder)?;
     let mut report = Report { checks: 1 + VERSIONS.len(), findings: Vec::new() };
 
     let files = pod::Files::create(&folder.join("pod"))?;
@@ -87,6 +89,7 @@ pub(crate) fn run() -> Result<Count> {
     mistakes::check(&installations, &mut report)?;
     chart::check(&mut report)?;
     options::check(&renderer, &installations, &mut report)?;
+    application::check(&applications, &files, &mut report)?;
     if !report.findings.is_empty() {
         bail!("{} findings in the chart and the manifests:\n{}", report.findings.len(), report.findings.join("\n"));
     }

@@ -12,7 +12,7 @@
 {{- if .Values.api.enabled -}}
   {{- $keys = prepend $keys (dict "role" "publish" "key_file" "/etc/starling-key/publish.key") -}}
 {{- end -}}
-{{- if .Values.workers.enabled -}}
+{{- if or .Values.workers.enabled (.Values.application).image -}}
   {{- $keys = append $keys (dict "role" "worker" "key_file" "/etc/starling-key/worker.key") -}}
   {{- $_ := mergeOverwrite $config (dict "workers" (dict "enabled" true)) -}}
 {{- else if not $config.auth -}}
@@ -35,8 +35,12 @@
 {{- end -}}
 
 {{- /* "[::]" accepts IPv4 and IPv6. drain.grace is the grace period of the pod without its preStop delay. */ -}}
+{{- $server := dict "admin_listen" (printf "[::]:%s" (include "starling.adminPort" .)) -}}
+{{- if or (not (.Values.application).image) .Values.tls.secretName -}}
+  {{- $_ := set $server "listen" (printf "[::]:%s" (include "starling.clientPort" .)) -}}
+{{- end -}}
 {{- $_ := mergeOverwrite $config (dict
-  "server" (dict "listen" "[::]:3000" "admin_listen" "[::]:3001")
+  "server" $server
   "admin" (dict "keys" (concat $keys (dig "admin" "keys" list $config | default list)))
   "cluster" (dict "mesh_listen" "[::]:3002" "key_file" "/etc/starling-key/cluster.key")
   "store" (dict "dir" "/var/lib/starling")

@@ -13,6 +13,15 @@ spec:
   minReplicas: {{ .minReplicas }}
   maxReplicas: {{ .maxReplicas }}
   metrics:
+    {{- if ($.Values.application).image }}
+    # The application's handlers and pages use more CPU time than its connections.
+    - type: Resource
+      resource:
+        name: cpu
+        target:
+          type: Utilization
+          averageUtilization: {{ .cpuPercent | default 70 }}
+    {{- else }}
     # Scales by connections, because idle clients use memory and descriptors but almost no CPU.
     - type: Pods
       pods:
@@ -21,6 +30,7 @@ spec:
         target:
           type: AverageValue
           averageValue: {{ .connections | int | quote }}
+    {{- end }}
   behavior: {{- toYaml .behavior | nindent 4 }}
 {{- end }}
 {{- end }}

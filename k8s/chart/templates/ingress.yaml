@@ -21,7 +21,7 @@ spec:
       http:
         paths:
           {{- $path := ($.Values.config.socketio).path | default "/socket.io/" }}
-          {{- $pages := or ($.Values.config.server).upstream ($.Values.config.workers).serve_http }}
+          {{- $pages := or ($.Values.config.server).upstream ($.Values.config.workers).serve_http ($.Values.application).image }}
           - path: {{ empty $pages | ternary $path "/" | quote }}
             pathType: Prefix
             backend:

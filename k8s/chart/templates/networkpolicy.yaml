@@ -20,6 +20,11 @@ spec:
         - podSelector:
             matchLabels:
               starling-api: "yes"
+        {{- if (.Values.application).image }}
+        # Each application process links to every node.
+        - podSelector:
+            matchLabels: {{- include "starling.selector" . | nindent 14 }}
+        {{- end }}
       ports:
         - port: admin
           protocol: TCP
@@ -54,6 +59,17 @@ spec:
           {{- with .Values.workers.port }}
           port: {{ . }}
           {{- end }}
+    {{- end }}
+    {{- if and (.Values.application).image (not .Values.networkPolicy.extraEgress) }}
+    # The chart does not know which services the application calls.
+    - {}
+    {{- else if (.Values.application).image }}
+    - to:
+        - podSelector:
+            matchLabels: {{- include "starling.selector" . | nindent 14 }}
+      ports:
+        - port: admin
+          protocol: TCP
     {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}

@@ -36,7 +36,7 @@ spec:
       port: 3002
       targetPort: mesh
       protocol: UDP
-{{- if or .Values.api.enabled .Values.workers.enabled }}
+{{- if or .Values.api.enabled .Values.workers.enabled (.Values.application).image }}
 ---
 # For backends and workers. Do not expose it through an Ingress.
 apiVersion: v1

@@ -1,4 +1,6 @@
+{{- include "starling.checkApplication" . -}}
 {{- $name := include "starling.name" . -}}
+{{- $application := empty (.Values.application).image | ternary dict .Values.application -}}
 {{- /*
 Kubernetes resets `replicas` to 1 when a manifest stops setting it. So only a StatefulSet that was created
 without the field omits it; any other keeps its current count. `helm template` cannot see the StatefulSet, and so needs
@@ -64,7 +66,13 @@ spec:
       # A service called `starling` would inject STARLING_PORT and the like into every pod of the namespace.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- if $application }}
+      # The application keeps its image's user, whom fsGroup gives access to the volume and the keys.
+      securityContext: {{- omit (.Values.podSecurityContext | default dict) "runAsNonRoot" "runAsUser" "runAsGroup" | toYaml | nindent 8 }}
+      initContainers: {{- include "starling.copyContainer" . | nindent 8 }}
+      {{- else }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- end }}
       {{- range $field, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
       {{- if $value }}
       {{ $field }}: {{- toYaml $value | nindent 8 }}
@@ -84,9 +92,13 @@ spec:
         {{- end }}
       containers:
         - name: starling
+          {{- if $application }}
+          {{- include "starling.applicationCommand" . | nindent 10 }}
+          {{- else }}
           image: {{ include "starling.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: ["serve", "--config", "/etc/starling/starling.toml"]
+          {{- end }}
           # `kubectl describe pod` then shows why a node exited, for example an invalid configuration.
           terminationMessagePolicy: FallbackToLogsOnError
           env:
@@ -122,18 +134,27 @@ spec:
               value: /etc/starling-tls/tls.key
             {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- with $application.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - name: http
-              containerPort: 3000
+              containerPort: {{ include "starling.clientPort" . }}
               protocol: TCP
             # Probes, metrics and the HTTP API. Never on the public route.
             - name: admin
-              containerPort: 3001
+              containerPort: {{ include "starling.adminPort" . }}
               protocol: TCP
             # Node to node, QUIC with mutual TLS.
             - name: mesh
               containerPort: 3002
               protocol: UDP
+          {{- if $application }}
+          # Allows ten minutes for the application to listen. A version that takes another port never becomes ready.
+          startupProbe:
+            tcpSocket:
+              port: {{ $application.port }}
+            periodSeconds: 1
+            failureThreshold: 600
+          {{- else }}
           # Allows two minutes for store recovery. It does not depend on peers.
           startupProbe:
             httpGet:
@@ -141,6 +162,7 @@ spec:
               port: admin
             periodSeconds: 1
             failureThreshold: 120
+          {{- end }}
           # Ready means joined, listening, store writable and not draining. Losing peers later does not fail it, because
           # a partition must not empty the service.
           readinessProbe:
@@ -164,10 +186,14 @@ spec:
               # Lets endpoints remove the pod before SIGTERM starts the drain. The image has no shell to sleep in.
               sleep:
                 seconds: 5
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- $application.resources | default .Values.resources | toYaml | nindent 12 }}
+          {{- if $application }}
+          securityContext: {{- $application.securityContext | default dict | toYaml | nindent 12 }}
+          {{- else }}
           securityContext:
             readOnlyRootFilesystem: true
             {{- include "starling.containerSecurity" . | nindent 12 }}
+          {{- end }}
           # Secrets are mounted as directories, because subPath mounts receive no updates.
           volumeMounts:
             - name: data
@@ -181,6 +207,11 @@ spec:
             {{- if .Values.tls.secretName }}
             - name: tls
               mountPath: /etc/starling-tls
+              readOnly: true
+            {{- end }}
+            {{- if $application }}
+            - name: program
+              mountPath: /opt/starling
               readOnly: true
             {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
@@ -198,6 +229,10 @@ spec:
           secret:
             secretName: {{ quote . }}
             defaultMode: 0440
+        {{- end }}
+        {{- if $application }}
+        - name: program
+          emptyDir: {}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:

@@ -36,9 +36,9 @@ async function deploy(installation, changes) {
 /**
  * Returns a trial's `run`, which calls `operate` while the application has users, and then checks what they saw.
  * @param {(installation: Installation, users: Users) => Promise<void>} operate
- * @returns {Trial["run"]}
+ * @returns {(installation: Installation) => Promise<Users>}
  */
-function withUsers(operate) {
+export function withUsers(operate) {
   return async (installation) => {
     const users = new Users(`http://${installation.addresses.service.client}`, installation.folder);
     try {
@@ -46,6 +46,7 @@ function withUsers(operate) {
       await operate(installation, users);
       await users.verify();
       check(users.reconnects > 0, "clients had to reconnect");
+      return users;
     } finally {
       users.stop();
     }
@@ -56,7 +57,7 @@ function withUsers(operate) {
  * @param {Users} users
  * @param {string[]} expected
  */
-async function checkVersions(users, expected) {
+export async function checkVersions(users, expected) {
   const versions = await users.versions();
   check(versions.join() === expected.join(), `pages came from the versions ${versions}`);
 }

@@ -14,7 +14,7 @@ const KEYS: &str = "k8s/chart/files/config-keys.txt";
 const REFERENCE: &str = "docs/reference/configuration-keys.md";
 
 /// Mistakes in the values, each with a text that the error must contain.
-const REFUSED: [(&str, &str); 16] = [
+const REFUSED: [(&str, &str); 21] = [
     ("replicaCount=3", "replicaCount"),
     ("replicas=three", "replicas"),
     ("image.tags=1", "tags"),
@@ -24,6 +24,11 @@ const REFUSED: [(&str, &str); 16] = [
     ("workers.enable=true", "enable"),
     ("workers.image=app:1", "needs workers.enabled"),
     ("workers.port=8080,workers.readyPort=8080", "must differ"),
+    ("application.port=80", "need application.image"),
+    ("application.image=app:1,application.port=80", "needs application.command"),
+    ("application.image=app:1,application.command={app}", "needs application.port"),
+    ("application.image=app:1,application.command={app},application.port=17948", "which the node uses"),
+    ("application.image=a,application.command={a},application.port=80,workers.enabled=true,workers.image=a", "either"),
     ("config.limits.conections=5", "config.limits.conections is not a configuration key"),
     ("config.namespace[0].name=/,config.namespace[0].allow_joins=member", "config.namespace.allow_joins is not"),
     ("config.auth.jwt=true", "config.auth.jwt is a table"),

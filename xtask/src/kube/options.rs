@@ -43,7 +43,7 @@ pub(super) fn check(renderer: &Renderer, all: &Installations, report: &mut Repor
 }
 
 /// A field of the first object of this kind, or null.
-fn field(objects: &[Value], kind: &str, pointer: &str) -> Value {
+pub(super) fn field(objects: &[Value], kind: &str, pointer: &str) -> Value {
     let object = objects.iter().find(|object| object["kind"] == kind);
     object.and_then(|object| object.pointer(pointer)).cloned().unwrap_or_default()
 }

@@ -120,6 +120,8 @@ fn grace(objects: &[Value]) -> Vec<String> {
 }
 
 fn image(objects: &[Value]) -> Vec<String> {
-    let (image, tag) = (&node_pod(objects)["containers"][0]["image"], concat!(":", env!("CARGO_PKG_VERSION")));
+    let pod = node_pod(objects);
+    let containers = pod.get("initContainers").unwrap_or(&pod["containers"]);
+    let (image, tag) = (&containers[0]["image"], concat!(":", env!("CARGO_PKG_VERSION")));
     unless(image.as_str().is_some_and(|image| image.ends_with(tag)), format!("{image} does not end in `{tag}`"))
 }

@@ -63,11 +63,16 @@ impl Renderer {
         Ok([self.kustomize(&own)?, add("values.yaml")?, add("workers.yaml")?])
     }
 
+    /// A file of the guide, which [`Renderer::guide`] has written.
+    pub(super) fn guide_file(&self, name: &str) -> PathBuf {
+        self.folder.join("guide").join(name)
+    }
+
     fn kustomize(&self, folder: &Path) -> Result<Vec<Value>> {
         self.parse_output(run::command(install::kubectl()?).arg("kustomize").arg(folder))
     }
 
-    fn parse_output(&self, command: &mut Command) -> Result<Vec<Value>> {
+    pub(super) fn parse_output(&self, command: &mut Command) -> Result<Vec<Value>> {
         let file = self.folder.join("output.yaml");
         std::fs::write(&file, run::output(command)?)?;
         objects(&[file])

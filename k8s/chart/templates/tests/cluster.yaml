@@ -4,7 +4,7 @@ A failed step is repeated until the deadline, because replicas are still being f
 */ -}}
 {{- $name := include "starling.name" . -}}
 {{- $nodes := include "starling.minNodes" . | int | max 1 | int -}}
-{{- $admin := printf "http://%s-%%d.%s-headless:3001" $name $name -}}
+{{- $admin := printf "http://%s-%%d.%s-headless:%s" $name $name (include "starling.adminPort" .) -}}
 {{- $key := list "--key-file" "/etc/starling-key/admin.key" -}}
 {{- $namespace := dig "name" "/" (.Values.config.namespace | default (list dict) | first) | replace "*" "helm-test" -}}
 {{- $room := concat (list "--namespace" $namespace) $key (list "helm-test") -}}

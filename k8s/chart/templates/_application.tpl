@@ -1,0 +1,68 @@
+{{/*
+The parts of the nodes' pods that run `application.image`. `helm upgrade --reuse-values` keeps the defaults of the
+earlier chart, so no template relies on a default of `application`.
+*/}}
+
+{{/* Applications often use 3001 themselves. */}}
+{{- define "starling.adminPort" -}}
+{{ empty (.Values.application).image | ternary 3001 17948 }}
+{{- end -}}
+
+{{/* The port behind the Service. The application's own port has no TLS, so TLS gets a further one. */}}
+{{- define "starling.clientPort" -}}
+{{- if not (.Values.application).image }}3000
+{{- else if .Values.tls.secretName }}17949
+{{- else }}{{ .Values.application.port }}
+{{- end -}}
+{{- end -}}
+
+{{- define "starling.checkApplication" -}}
+{{- with .Values.application -}}
+  {{- if not .image -}}
+    {{- if or .command .port }}{{ fail "application.command and application.port need application.image" }}{{ end -}}
+  {{- else if not .command -}}
+    {{- fail "application.image needs application.command: the image's ENTRYPOINT and CMD, such as [node, server.js]" -}}
+  {{- else if not .port -}}
+    {{- fail "application.image needs application.port: the port on which the application listens" -}}
+  {{- else if has (int .port) (list 17948 17949) -}}
+    {{- fail "application.port must not be 17948 or 17949, which the node uses" -}}
+  {{- else if $.Values.workers.image -}}
+    {{- fail "set either application.image or workers.image" -}}
+  {{- else if and $.Values.autoscaling.enabled .resources (not (or (.resources.requests).cpu (.resources.limits).cpu)) -}}
+    {{- fail "autoscaling needs application.resources.requests.cpu" -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Copies the program and the worker packages to where the application's container sees them. */}}
+{{- define "starling.copyContainer" -}}
+- name: copy
+  image: {{ include "starling.image" . | quote }}
+  imagePullPolicy: {{ .Values.image.pullPolicy }}
+  args: ["copy", "/opt/starling"]
+  terminationMessagePolicy: FallbackToLogsOnError
+  # Equal resources add nothing to the pod's, and keep its quality-of-service class.
+  resources: {{- .Values.application.resources | default .Values.resources | toYaml | nindent 4 }}
+  securityContext:
+    runAsNonRoot: true
+    readOnlyRootFilesystem: true
+    {{- include "starling.containerSecurity" . | nindent 4 }}
+  volumeMounts:
+    - name: program
+      mountPath: /opt/starling
+{{- end -}}
+
+{{- define "starling.applicationCommand" -}}
+{{- with .Values.application -}}
+image: {{ quote .image }}
+{{- with .pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+{{- $start := list "/opt/starling/bin/starling" "start" "--config" "/etc/starling/starling.toml" }}
+command: {{ concat $start (.flags | default list) (list "--") | toJson }}
+args: {{ toJson .command }}
+{{- with .envFrom }}
+envFrom: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,107 @@
+// Trials with an application's unedited image, in the chart's StatefulSet and in a Deployment of its own.
+
+import { check, seconds, waitFor } from "../report.mjs";
+import { checkVersions, withUsers } from "./workers.mjs";
+
+/** @typedef {import("../main.mjs").Trial} Trial */
+/** @typedef {import("../unedited.mjs").Unedited} Unedited */
+/** @typedef {import("../unedited.mjs").Release} Release */
+/** @typedef {import("../users.mjs").Users} Users */
+
+/** How long a broken version runs. It exceeds the 10 s after which an instance serves without its peers. */
+const BROKEN_MS = 20_000;
+
+/** @param {Unedited} installation @param {Partial<Release>} changes */
+async function deploy(installation, changes) {
+  await installation.update(changes);
+  await installation.rolledOut();
+  await installation.healthy();
+}
+
+/** @param {Unedited} installation @param {Users} users */
+async function roll(installation, users) {
+  await deploy(installation, { version: "2" });
+  await checkVersions(users, ["1", "2"]);
+}
+
+/** The roll also gives clients to the pods that are then removed. @param {Unedited} installation @param {Users} users */
+async function scaleAndRoll(installation, users) {
+  await deploy(installation, { replicas: 5 });
+  await roll(installation, users);
+  await deploy(installation, { replicas: 3 });
+}
+
+/** Stops all pods, and reads the stored room from their successors. @param {Unedited} installation @param {Users} users */
+async function checkHistory(installation, users) {
+  await installation.update({ replicas: 0 });
+  await installation.healthy();
+  await deploy(installation, { replicas: 3 });
+  const backup = await installation.cli("history", "backup", "-");
+  const stored = [...backup.matchAll(/"page\\?",(\d+)/g)].map(([, n]) => Number(n)).sort((one, other) => one - other);
+  // The application sends the odd broadcasts to the room with a history.
+  const sent = Array.from({ length: Math.ceil(users.broadcasts / 2) }, (_, index) => 2 * index + 1);
+  check(stored.join() === sent.join(), `the volumes have kept ${stored.length} of ${sent.length} messages`);
+}
+
+/**
+ * @param {string} name
+ * @param {Release["workload"]} workload
+ * @param {number} staying How many old pods stay. A StatefulSet stops a pod before it starts the successor.
+ * @returns {Trial}
+ */
+const broken = (name, workload, staying) => ({
+  name,
+  summary: `versions that crash, never listen or take another port halt the rollout of a ${workload}`,
+  install: { workload, runtime: "node" },
+  run: withUsers(async (installation, users) => {
+    const { pods } = installation;
+    const uids = () => pods.all().map(({ uid }) => uid);
+    const old = uids();
+    for (const version of ["crashing", "hanging", "misplaced"]) {
+      const known = uids();
+      await installation.update({ version });
+      const hasStarted = ({ uid, container, restarts }) => !known.includes(uid) && (container || restarts > 0);
+      await waitFor(`the ${version} version to start`, () => pods.all().some(hasStarted));
+      const outcome = await installation.rolledOut(BROKEN_MS).catch((error) => error.message);
+      const ready = pods.all().filter((pod) => pod.ready);
+      const hasHalted = outcome.includes("timed out") && ready.length === staying && ready.every(({ uid }) => old.includes(uid));
+      check(hasHalted, `after ${seconds(BROKEN_MS)} of the ${version} version, exactly ${staying} old pods are ready`);
+    }
+    const failed = new Set(pods.takeFailures().map(({ pod }) => pod));
+    check(failed.size === 1, `one pod has crashed: ${[...failed]}`);
+    await roll(installation, users);
+  }),
+});
+
+/** @type {Trial[]} */
+export const trials = [
+  {
+    name: "image-chart",
+    summary: "the chart scales an unedited image from three pods to five, rolls it, and returns to three with its history",
+    install: { workload: "statefulset", runtime: "node" },
+    async run(installation) {
+      await checkHistory(installation, await withUsers(scaleAndRoll)(installation));
+      await installation.source.helm("test", "chat");
+    },
+  },
+  {
+    name: "image-own",
+    summary: "a Deployment scales an unedited image from three pods to five, rolls it, and returns to three",
+    install: { workload: "deployment", runtime: "node" },
+    run: withUsers(scaleAndRoll),
+  },
+  broken("image-bad-chart", "statefulset", 2),
+  broken("image-bad-own", "deployment", 3),
+  {
+    name: "image-python",
+    summary: "the chart rolls an unedited Python image that runs as root",
+    install: { workload: "statefulset", runtime: "python" },
+    run: withUsers(roll),
+  },
+  {
+    name: "image-musl",
+    summary: "a Deployment rolls an unedited image without glibc",
+    install: { workload: "deployment", runtime: "musl" },
+    run: withUsers(roll),
+  },
+];

@@ -1,0 +1,50 @@
+//! Checks the guide's two ways to run an application's image. The policy schema does not apply to them, because the
+//! application keeps its own user and ports.
+
+use super::options::field;
+use super::render::{self, Renderer};
+use super::{Installations, Report, pod, relations};
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+
+const PLAIN: &str = "the guide's application";
+const COMPLETE: &str = "an application with all options";
+const OPTIONS: &str = "--set autoscaling.enabled=true,networkPolicy.enabled=true,tls.secretName=tls \
+    --set ingress.enabled=true,ingress.host=chat.example.com,application.envFrom[0].secretRef.name=chat";
+
+pub(super) fn render(renderer: &Renderer) -> Result<Installations> {
+    let values = renderer.guide_file("application.yaml");
+    let release = |options| renderer.parse_output(render::template("chat", options)?.arg("-f").arg(&values));
+    Ok(Installations::from([
+        (PLAIN.to_owned(), release("")?),
+        (COMPLETE.to_owned(), release(OPTIONS)?),
+        ("the guide's Deployment".to_owned(), render::objects(&[renderer.guide_file("deployment.yaml")])?),
+    ]))
+}
+
+pub(super) fn check(all: &Installations, files: &pod::Files, report: &mut Report) -> Result<()> {
+    for name in [PLAIN, COMPLETE] {
+        report.add(name, relations::RULES.len(), relations::check(&all[name]));
+        files.check(&all[name]).with_context(|| format!("a pod of {name} would not start"))?;
+    }
+    let pod = |name: &str, path: &str| field(&all[name], "StatefulSet", &format!("/spec/template/spec/{path}"));
+    let spec = |kind: &str, path: &str| field(&all[COMPLETE], kind, &format!("/spec/{path}"));
+    let own_pods = spec("NetworkPolicy", "podSelector");
+    for (subject, found, expected) in [
+        ("command", pod(PLAIN, "containers/0/args"), json!(["node", "server.js"])),
+        ("port", pod(PLAIN, "containers/0/ports/0/containerPort"), json!(8080)),
+        ("user", pod(PLAIN, "securityContext/runAsUser"), Value::Null),
+        ("restrictions", pod(PLAIN, "containers/0/securityContext"), json!({})),
+        ("resources", pod(PLAIN, "containers/0/resources"), json!({"requests": {"cpu": "500m", "memory": "512Mi"}})),
+        ("TLS port", pod(COMPLETE, "containers/0/ports/0/containerPort"), json!(17949)),
+        ("TLS listener", files.settings(&all[COMPLETE])?["server"]["listen"].clone(), json!("[::]:17949")),
+        ("route", spec("Ingress", "rules/0/http/paths/0/path"), json!("/")),
+        ("autoscaler", spec("HorizontalPodAutoscaler", "metrics/0/resource/name"), json!("cpu")),
+        ("links to other pods", spec("NetworkPolicy", "ingress/1/from/2/podSelector"), own_pods),
+        ("egress", spec("NetworkPolicy", "egress/2"), json!({})),
+    ] {
+        let finding = (found != expected).then(|| format!("expected {expected}, got {found}"));
+        report.add(&format!("the application's {subject}"), 1, finding);
+    }
+    Ok(())
+}
