@@ -9,6 +9,8 @@ export interface Hosting {
   readonly server: Server | undefined;
   /** The private port for pages. */
   readonly port: number | undefined;
+  /** Whether the application has closed that server. Undefined if closing it ends the worker. */
+  readonly isClosed?: boolean;
   readonly router: { readonly token: string };
   peerOf(address: string): string;
 }

@@ -1,21 +1,35 @@
 // Follows the HTTP servers that the application attaches. Closing the last of them ends a stock engine, and so a worker.
+//
+// A worker whose server may listen again pauses instead: it gets no new clients, and does not keep its process alive.
 
 import type { Server as NetServer } from "node:net";
+import type { Closer } from "./closing.js";
+import { type Report, StarlingError } from "./errors.js";
+import type { Hosting, WorkerOptions } from "./hosting.js";
+import type { Cluster } from "./link/cluster.js";
+import type { Profiler } from "./profile.js";
 import { setImmediate } from "./timers.js";
 
-export interface HttpServerEvents {
-  listening(): void;
-  /** Every server that has listened is closed. */
-  closed(): void;
+const REOPENED = "the HTTP server listens again, but closing it has ended the worker: create a new Server for it";
+
+export interface HttpServerParts {
+  cluster: Cluster;
+  closer: Closer;
+  profiler: Profiler;
+  report: Report;
+  /** Closes the worker. */
+  close(): Promise<void>;
 }
 
 export class HttpServers {
-  readonly #events: HttpServerEvents;
+  readonly #parts: HttpServerParts;
+  readonly #hosting: Hosting | undefined;
   readonly #known = new WeakSet<NetServer>();
   readonly #listening = new Set<NetServer>();
 
-  constructor(events: HttpServerEvents) {
-    this.#events = events;
+  constructor(parts: HttpServerParts, { hosting }: WorkerOptions) {
+    this.#parts = parts;
+    this.#hosting = hosting;
   }
 
   add(server: NetServer | undefined): void {
@@ -24,13 +38,30 @@ export class HttpServers {
     if (server.listening) this.#listening.add(server);
     server.on("listening", () => {
       this.#listening.add(server);
-      this.#events.listening();
+      if (this.#parts.closer.isClosing) this.#parts.report(new StarlingError("unsupported", REOPENED));
+      this.endPause();
+      this.#parts.profiler.update();
     });
     // An application may close its server to listen again, on another port or after a failure to listen.
     server.on("close", () => setImmediate(() => this.#closed(server)));
   }
 
-  #closed(server: NetServer): void {
-    if (!server.listening && this.#listening.delete(server) && this.#listening.size === 0) this.#events.closed();
+  endPause(): void {
+    process.off("beforeExit", this.#close);
+    for (const link of this.#parts.cluster.links) link.keepProcessAlive(true);
   }
+
+  #closed(server: NetServer): void {
+    if (server.listening || !this.#listening.delete(server) || this.#listening.size > 0) return;
+    const { cluster, closer, profiler } = this.#parts;
+    if (this.#hosting?.isClosed === undefined || closer.isClosing) return this.#close();
+    profiler.update();
+    for (const link of cluster.links) link.keepProcessAlive(false);
+    process.once("beforeExit", this.#close);
+  }
+
+  readonly #close = (): void => {
+    this.endPause();
+    void this.#parts.close();
+  };
 }

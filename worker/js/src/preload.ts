@@ -118,6 +118,8 @@ async function dismissPredecessor(run: Run, io: Server): Promise<void> {
   await previous.worker.close({ window: 0 });
   previous.dismiss?.();
   delete run.takeover;
+  // The preload has loaded the package for that worker, so there is no call of the application to wait for.
+  run.isPackageLoaded = false;
 }
 
 /** `isCertain` returns whether the HTTP server of a worker that exists is evidently the application's main one. */

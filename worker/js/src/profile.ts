@@ -49,7 +49,7 @@ export class Profiler {
       handlers: (this.#handlers ||= hasHandlers(this.#io, this.#engine)),
       // Until the start, `io.attach` may still replace the default.
       path: path !== DEFAULT_PATH || this.#timer || this.#io.httpServer ? path : undefined,
-      clients: this.#clients,
+      clients: this.#hosting?.isClosed ? false : this.#clients,
       guarded: this.#cluster.guarded,
       http_port: this.#httpPort ?? (this.#hosting ? this.#hosting.port : portOf(this.#io)),
       replays: this.#hosting?.server && true,

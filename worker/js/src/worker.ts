@@ -106,18 +106,19 @@ export class Worker implements Starling {
     this.#history = new History(cluster, broadcaster, sessions, codec, report);
     this.#queries = new Queries(cluster);
     const statuses = (this.#statuses = new Statuses(cluster, this.#scopes, report));
-    this.#profiler = new Profiler(io, engine, cluster, options, report);
+    const profiler = (this.#profiler = new Profiler(io, engine, cluster, options, report));
     const stop = () => {
       stopProbe();
-      this.#profiler.stop();
+      profiler.stop();
+      servers.endPause();
       recovery?.close();
     };
-    this.#closer = new Closer({ cluster, engine, keys, statuses, releaser, report, flush, stop });
-    const followHttpServer = this.#followHttpServers();
-    followHttpServer();
+    const closer = (this.#closer = new Closer({ cluster, engine, keys, statuses, releaser, report, flush, stop }));
+    const servers = new HttpServers({ cluster, closer, profiler, report, close: () => this.close() }, options);
+    servers.add(io.httpServer);
     bindEngine(io, engine, { ...options, report }, () => {
       this.#compareSettings();
-      followHttpServer();
+      servers.add(io.httpServer);
     });
     const services = { id: this.id, codec, cluster, engine, broadcaster, peers, migration, recovery, sessions, report };
     this.adapters = new Adapters(io, services, options);
@@ -315,19 +316,6 @@ export class Worker implements Starling {
         if (!link.wasEnded) this.#releaser?.departures.linkLost(link);
       },
     };
-  }
-
-  /** Returns the function that starts to follow the HTTP server that was attached last. */
-  #followHttpServers(): () => void {
-    const reopened = "the HTTP server listens again, but closing it has ended the worker: create a new Server for it";
-    const servers = new HttpServers({
-      listening: () => {
-        if (this.#closer.isClosing) this.#report(new StarlingError("unsupported", reopened));
-        this.#profiler.update();
-      },
-      closed: () => void this.close(),
-    });
-    return () => servers.add(this.#io.httpServer);
   }
 
   #checkRevision(link: Link): void {

@@ -1,10 +1,10 @@
 // Opens the connection for a link: an HTTP upgrade on a node's admin port.
 
-import { request as httpRequest, type IncomingMessage } from "node:http";
-import { request as httpsRequest } from "node:https";
+import type { IncomingMessage } from "node:http";
 import type { Socket } from "node:net";
 import type { ConnectionOptions } from "node:tls";
 import { StarlingError } from "../errors.js";
+import { request as send } from "../http_client.js";
 import { clearTimeout, setTimeout } from "../timers.js";
 import { explainTls } from "./tls.js";
 import { isWorkerPort, WorkerPortAgent } from "./worker_port.js";
@@ -30,10 +30,9 @@ export function dial(
   return new Promise((resolve, reject) => {
     const url = new URL("/api/workers/link", origin);
     const headers = { connection: "Upgrade", upgrade: "starling-worker/1", ...credentials };
-    const send = url.protocol === "https:" ? httpsRequest : httpRequest;
     const request = isWorkerPort(origin)
       ? new WorkerPortAgent(credentials).request(url.href, { ...options, headers })
-      : send(url, { ...options, headers, agent: false });
+      : send(url, { ...options, headers });
     const abort = () => request.destroy(new Error("the worker is closing"));
     const timer = setTimeout(() => request.destroy(new Error(`no response in ${TIMEOUT_MS} ms`)), TIMEOUT_MS);
     signal.addEventListener("abort", abort);

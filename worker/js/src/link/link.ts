@@ -187,6 +187,10 @@ export class Link {
     this.send(this.revised ? numbered : numbered.subarray(POSITION_BYTES), false, lazy);
   }
 
+  keepProcessAlive(isOn: boolean): void {
+    for (const handle of [this.#socket, this.#heartbeat]) handle[isOn ? "ref" : "unref"]();
+  }
+
   startTimings(): void {
     this.#timings = new Timings((frame) => this.send(frame));
   }
