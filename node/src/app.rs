@@ -3,7 +3,7 @@
 //! `start` builds the state and spawns the threads, and `join` waits for the cluster. `shard_thread` is the event loop
 //! of a shard, and `mesh_events` routes what peers send to the shards. `reload` applies a changed configuration.
 //! `drain`, `handover`, `last_statuses` and `saved_journal` are the graceful shutdown.
-//! `supervisor` runs the application of `starling run`.
+//! `supervisor` runs the application of `starling start` or `run`.
 //!
 //! Invariants:
 //! - Startup errors occur before any client is served, each with a one-sentence message.
@@ -64,6 +64,7 @@ use crate::{
 use start::{Node, Services, Serving, Started};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
+pub(crate) use supervisor::ApplicationExit;
 use supervisor::Supervisor;
 
 /// How often the admin thread sends a heartbeat and checks the store's status.

@@ -1,10 +1,11 @@
 //! The command line: `starling serve` and the operator commands.
 //!
-//! Each command has a module of its name. `admin_client` calls a running node, `sources` collects the configuration,
-//! `fatal` formats the reason why a node failed, and `archive` is the file format of `starling history`.
+//! Each command has a module of its name. `target` finds a running node, and `admin_client` calls it. `sources` and
+//! `launch` collect the configuration, `fatal` formats the reason why a node failed, and
+//! `archive` is the file format of `starling history`.
 //!
 //! Invariants:
-//! - Exit codes are those of [`Exit`].
+//! - Exit codes are those of [`Exit`], except that `start` passes on the application's.
 //! - A command's result goes to standard output, and everything else to standard error.
 //! - A closed pipe ends the output but is not an error.
 
@@ -12,12 +13,14 @@ mod admin_client;
 pub(crate) mod archive;
 mod bootstrap;
 mod config;
+mod console;
 mod dev;
 mod doctor;
 mod drain;
 mod explain;
 mod fatal;
 mod history;
+mod launch;
 mod publish;
 mod rebalance;
 mod reload;
@@ -26,8 +29,10 @@ mod rooms;
 mod run;
 mod sockets;
 mod sources;
+mod start;
 mod status;
 mod tap;
+mod target;
 mod token;
 mod top;
 mod trace;
@@ -45,6 +50,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use self::admin_client::AdminArgs;
+use crate::app::ApplicationExit;
 use crate::config::{Loaded, NodeConfig, Problem, check_path};
 
 /// Runs a node until it stops. Returns an error if the node could not start or failed.
@@ -87,9 +93,11 @@ struct Cli {
 enum Command {
     /// Run a node (the default). Without a configuration file it serves development defaults on loopback.
     Serve(ServeArgs),
-    /// Run a Socket.IO application behind a node, as in `starling run -- node server.js`.
+    /// Run a Socket.IO application with its own ports, headers and adapter, as in `starling start -- node server.js`.
+    Start(start::StartArgs),
+    /// Run an application on the node's port, with the node's limits and without its adapter.
     Run(run::RunArgs),
-    /// Deploy: stop the application of `starling run` and start it again, while requests wait; exits 0 if it serves.
+    /// Deploy: stop the application and start it again, while requests wait; exits 0 if it serves.
     Restart(reload::ReloadArgs),
     /// Deploy an application that can run twice: start its new processes while the old ones serve.
     Reload(reload::ReloadArgs),
@@ -100,6 +108,8 @@ enum Command {
     Config(ConfigCommand),
     /// Show the cluster's health; exits 0 if healthy, 4 if not, 3 if the node is unreachable.
     Status(AdminArgs),
+    /// Print the address of the console, with its key.
+    Console(AdminArgs),
     /// Watch the cluster: nodes, rates, links, the largest rooms and problems. Press q to quit.
     Top(top::TopArgs),
     /// Show a room's owner, replica and witness, or whether a client may use the room and which rule decides.
@@ -335,13 +345,15 @@ pub fn run(serve: Serve) -> ExitCode {
 pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> ExitCode {
     let cli = Cli::parse();
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
-        Command::Serve(arguments) => run_serve(sources::load(&arguments, overrides), serve),
-        Command::Run(arguments) => run_serve(run::load(arguments, overrides), serve),
+        Command::Serve(arguments) => return run_serve(sources::load(&arguments, overrides), serve),
+        Command::Start(arguments) => return run_serve(start::load(arguments, overrides), serve),
+        Command::Run(arguments) => return run_serve(run::load(arguments, overrides), serve),
         Command::Restart(arguments) => reload::run(arguments, true),
         Command::Reload(arguments) => reload::run(arguments, false),
         Command::Dev(arguments) => dev::run(arguments).unwrap_or_else(|error| fail(format_args!("{error:#}"))),
         Command::Config(command) => config::run(&command, overrides),
         Command::Status(node) => node.exit_code(status::run(&node)),
+        Command::Console(node) => node.exit_code(console::run(&node)),
         Command::Top(arguments) => arguments.ask.exit_code(top::run(&arguments)),
         Command::Explain(arguments) => arguments.ask.exit_code(explain::run(&arguments)),
         Command::Publish(arguments) => arguments.ask.exit_code(publish::run(&arguments)),
@@ -379,20 +391,23 @@ fn directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| check_path(&path).map(|()| path))
 }
 
-fn run_serve(loaded: Result<NodeConfig, Vec<Problem>>, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> Exit {
+fn run_serve(
+    loaded: Result<NodeConfig, Vec<Problem>>,
+    serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>,
+) -> ExitCode {
     let loaded = match loaded {
         Ok(loaded) => loaded,
         Err(problems) => {
             print_error(fatal::problems(&problems));
-            return Exit::BadConfig;
+            return Exit::BadConfig.into();
         }
     };
     loaded.warnings.iter().for_each(print_error);
     match serve(loaded) {
-        Ok(()) => Exit::Ok,
+        Ok(()) => Exit::Ok.into(),
         Err(error) => {
             print_error(fatal::error(&error));
-            Exit::Failed
+            error.downcast_ref().map_or(Exit::Failed.into(), ApplicationExit::code)
         }
     }
 }

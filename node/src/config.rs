@@ -58,7 +58,7 @@ pub use backend::{Backend, EnumSet, Webhooks};
 pub use bridge::{Bridge, BridgeMode, Channel, Commands, Redis, RedisUrl};
 pub(crate) use key::nearest;
 pub use key::{KEYS, Key};
-pub(crate) use launch::Launch;
+pub(crate) use launch::{AdapterMode, HeldKey, Keeps, Launch};
 pub use limits::Limits;
 pub(crate) use namespace::RECOVERY_WINDOW;
 pub use namespace::{Access, Class, HistoryRule, Namespace, Recovery, Relay, RoomRule};

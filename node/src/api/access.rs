@@ -21,7 +21,7 @@ use sha2::Sha256;
 
 use super::{Shared, refusal::ApiError};
 use crate::{
-    config::{ApiKey, KeyRole, KeyRow, Role, read_api_key},
+    config::{ApiKey, HeldKey, KeyRole, KeyRow, Role, read_api_key},
     files::file_watch,
     metrics::Metrics,
 };
@@ -29,7 +29,7 @@ use crate::{
 type KeyDigest = [u8; 32];
 
 /// The stored form of one API key.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct StoredKey {
     role: KeyRole,
     /// The digest that identifies the key.
@@ -41,6 +41,7 @@ struct StoredKey {
 /// The API keys of the admin port.
 pub struct Keys {
     files: ArcSwap<Vec<KeyRow>>,
+    held: Vec<StoredKey>,
     /// Computes key digests, with a random secret that is private to this process.
     hasher: Hmac<Sha256>,
     known: ArcSwap<Vec<StoredKey>>,
@@ -56,15 +57,16 @@ impl Keys {
     /// # Errors
     /// A message that names the unusable file and the reason.
     pub fn read(files: &[ApiKey]) -> Result<Keys, String> {
-        Keys::from_rows(&files.iter().map(KeyRow::from).collect::<Vec<_>>())
+        Keys::from_rows(&files.iter().map(KeyRow::from).collect::<Vec<_>>(), &[])
     }
 
-    /// As [`Keys::read`], and also for the keys of workers.
-    pub(crate) fn from_rows(files: &[KeyRow]) -> Result<Keys, String> {
+    /// As [`Keys::read`], and also for the keys of workers and those that have no file.
+    pub(crate) fn from_rows(files: &[KeyRow], held: &[HeldKey]) -> Result<Keys, String> {
         let mut secret = [0; 64];
         getrandom::fill(&mut secret).map_err(|error| format!("cannot read random bytes from the system: {error}"))?;
         let hasher = Hmac::new(&secret.into());
-        let keys = Keys { files: ArcSwap::default(), hasher, known: ArcSwap::default() };
+        let mut keys = Keys { files: ArcSwap::default(), held: Vec::new(), hasher, known: ArcSwap::default() };
+        keys.held = held.iter().map(|key| keys.stored(key.role, key.text.as_bytes())).collect::<Result<_, _>>()?;
         keys.set_files(files)?;
         Ok(keys)
     }
@@ -98,12 +100,12 @@ impl Keys {
     }
 
     fn load_files(&self, files: &[KeyRow]) -> Result<Vec<StoredKey>, String> {
-        let known = |file: &KeyRow| {
-            let key = read_api_key(&file.key_file)?;
-            let signer = signature(&key, TOKEN_CONTEXT).ok_or("cannot sign")?;
-            Ok(StoredKey { role: file.role, digest: self.digest(&key), signer })
-        };
-        files.iter().map(known).collect()
+        let read = files.iter().map(|file| self.stored(file.role, &read_api_key(&file.key_file)?));
+        read.chain(self.held.iter().cloned().map(Ok)).collect()
+    }
+
+    fn stored(&self, role: KeyRole, key: &[u8]) -> Result<StoredKey, String> {
+        Ok(StoredKey { role, digest: self.digest(key), signer: signature(key, TOKEN_CONTEXT).ok_or("cannot sign")? })
     }
 
     /// Reloads the keys whenever their files change. Never returns.
@@ -150,7 +152,7 @@ impl Keys {
     }
 
     fn are_required(&self) -> bool {
-        !self.files.load().is_empty()
+        !self.files.load().is_empty() || !self.held.is_empty()
     }
 }
 
@@ -226,10 +228,19 @@ fn check_loopback(state: &Shared, request: &Request) -> Result<(), ApiError> {
     if !request.headers().get(header::HOST).is_none_or(names_loopback) {
         return Err(ApiError::forbidden("the Host header must name the loopback address, unless admin.keys has a key"));
     }
+    if state.node.context().application.wants_admin_port() && is_proxied(request) {
+        return Err(ApiError::forbidden("this is Starling's admin port, which the application has requested too"));
+    }
     if !request.method().is_safe() && is_cross_origin(request.headers()) {
         return Err(ApiError::forbidden("pages of other sites may not change anything here"));
     }
     Ok(())
+}
+
+/// Whether the request has evidently passed a proxy. By default, nginx adds no header but uses HTTP/1.0.
+fn is_proxied(request: &Request) -> bool {
+    let is_forwarding = |name: &str| name.starts_with("x-forwarded-") || ["forwarded", "x-real-ip"].contains(&name);
+    request.version() == http::Version::HTTP_10 || request.headers().keys().any(|name| is_forwarding(name.as_str()))
 }
 
 /// Whether the request comes from a cross-origin page. Clients other than browsers send no `Origin`.

@@ -1,31 +1,35 @@
-//! Runs the application's processes beside the node, for `starling run`.
+//! Runs the application's processes beside the node, for `starling start` and `starling run`.
 //!
 //! | Module | Job |
 //! |---|---|
 //! | `slot`, `vitals` | Keep one process running, and report its health |
-//! | `instance`, `group` | One run of the command with its graceful stop, and its process group |
+//! | `instance`, `group`, `ending` | One run of the command with its graceful stop, its process group, and its exit |
 //! | `input`, `output` | Its standard streams |
-//! | `environment`, `directory`, `preload` | Its variables, its directory, and the Node.js package |
+//! | `environment`, `directory`, `preload` | Its variables, its directory, and the worker packages |
 //! | `control`, `members` | The connections on which its workers announce themselves and get requests |
 //! | `workers` | Those workers as the node sees them |
 //! | `claims` | Which of its Node.js processes are the application |
+//! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
+//! | `adapter` | Checks and reports how its rooms are shared |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `deploy`, `replacement` | A restart or a reload, of all slots and of one |
 //! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |
 //! | `stragglers` | The processes that were too slow for their reload |
-//! | `local_socket` | Lets a deploy command find the application, and pass it variables |
-//! | `signals` | The signals that stop the command |
+//! | `local_socket` | Lets a command find the application, and pass it variables |
+//! | `signals` | The signals that stop the command, and those for the application |
 //!
 //! Invariants:
 //! - The application starts after the node serves, and stops before the node's links end. Unless it is one plain
 //!   process, the node's clients have left by then.
 //! - No process of the application outlives this one.
 
+mod adapter;
 mod adoption;
 mod claims;
 mod control;
 mod deploy;
 mod directory;
+mod ending;
 mod environment;
 mod exclusive;
 mod group;
@@ -34,11 +38,14 @@ mod instance;
 mod local_socket;
 mod members;
 mod output;
+mod ports;
 mod preload;
 mod replacement;
 mod returns;
 mod signals;
+mod site;
 mod slot;
+mod stock;
 mod stragglers;
 mod summary;
 mod vitals;
@@ -50,6 +57,7 @@ use futures_util::future::join_all;
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::ending::ApplicationExit;
 use self::{
     control::Control, environment::Environment, instance::Launcher, signals::Signals, slot::Slot,
     stragglers::Stragglers, vitals::Troubles,
@@ -81,7 +89,9 @@ impl Supervisor {
     pub(crate) fn start(context: &Arc<Context>) -> Supervisor {
         let (mut task, shared) = (JoinSet::new(), Arc::<Shared>::default());
         if let Some(launch) = context.settings().config.launch.clone() {
-            tracing::info!("the console is at http://{}/", environment::admin_address(&context.settings().config));
+            let address = environment::admin_address(&context.settings().config);
+            let hint = if launch.keys.is_empty() { "" } else { " (`starling console` prints a link with its key)" };
+            tracing::info!("the console is at http://{address}/{hint}");
             let (context, shared, troubles) = (context.clone(), shared.clone(), Troubles::new(context));
             task.spawn(async move {
                 let _ended = shared.ended.drop_guard_ref();
@@ -132,10 +142,11 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
             Ok(result?)
         }
         Err(error) = group::reap_orphans() => Err(error.into()),
+        Err(error) = signals::pass_on(), if context.settings().config.keeps().signals => Err(error.into()),
         never = run_stragglers => match never {},
         never = control.serve() => match never {},
         never = local_socket::serve(context, &environment) => match never {},
-        never = deploy::serve(context, &environment, &senders) => match never {},
+        never = deploy::serve(&launcher, &senders) => match never {},
     }
 }
 

@@ -5,6 +5,7 @@
 use std::{
     io::{self, BufRead, BufReader, Read},
     path::PathBuf,
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -18,7 +19,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::Exit;
+use super::{
+    Exit,
+    target::{Endpoint, Target},
+};
 use crate::{
     config::read_api_key,
     logging::terminal::printable_json,
@@ -40,21 +44,28 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 /// The node to contact and the output format.
 #[derive(Clone, Debug, Args)]
 pub(super) struct AdminArgs {
-    /// Admin address of the node.
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:3001")]
-    pub(super) admin: String,
+    /// Admin address of the node [default: that of the application in this folder, or else 127.0.0.1:3001].
+    #[arg(long, value_name = "URL")]
+    admin: Option<String>,
+    /// Select an application of this machine by its port.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
     /// File with a key for the node's HTTP API [admin.keys].
     #[arg(long, value_name = "FILE")]
-    pub(super) key_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
     /// Print each response as one line of JSON.
     #[arg(long)]
     pub(super) json: bool,
+    #[arg(skip)]
+    endpoint: OnceLock<Endpoint>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AdminError {
     #[error("{0:?} is not an address such as http://127.0.0.1:3001")]
     Address(String),
+    #[error("{0}")]
+    Ambiguous(String),
     #[error("{0}")]
     Unreachable(String),
     #[error("the answer is not HTTP")]
@@ -94,13 +105,13 @@ pub(super) fn get_without_key(admin: &str, path: &str) -> Result<HttpResponse, A
 
 /// Sends `GET path` and parses a 200 response.
 pub(super) fn get<T: DeserializeOwned>(node: &AdminArgs, path: &str) -> Result<T, AdminError> {
-    let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
+    let (headers, (runtime, client)) = (node.headers()?, client(node.address()?, path, CALL_TIMEOUT)?);
     read(&runtime.block_on(client.get(headers))?)
 }
 
 /// Sends `POST path` with a JSON body and parses a 200 response.
 pub(super) fn post<T: DeserializeOwned>(node: &AdminArgs, path: &str, body: &impl Serialize) -> Result<T, AdminError> {
-    let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
+    let (headers, (runtime, client)) = (node.headers()?, client(node.address()?, path, CALL_TIMEOUT)?);
     read(&runtime.block_on(client.post(headers, serde_json::to_vec(body)?.into()))?)
 }
 
@@ -113,7 +124,7 @@ pub(super) struct RepeatedCall {
 
 impl RepeatedCall {
     pub(super) fn new(node: &AdminArgs, path: &str) -> Result<RepeatedCall, AdminError> {
-        let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, BULK_TIMEOUT)?);
+        let (headers, (runtime, client)) = (node.headers()?, client(node.address()?, path, BULK_TIMEOUT)?);
         Ok(RepeatedCall { headers, client: client.with_response_bytes(mesh::MAX_MESSAGE), runtime })
     }
 
@@ -127,7 +138,7 @@ pub(super) fn lines(
     node: &AdminArgs,
     path: &str,
 ) -> Result<impl Iterator<Item = io::Result<String>> + use<>, AdminError> {
-    let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
+    let (headers, (runtime, client)) = (node.headers()?, client(node.address()?, path, CALL_TIMEOUT)?);
     let body = runtime.block_on(client.stream(headers))?.map_err(|response| refused(&response))?;
     Ok(BufReader::new(BodyReader { body, unread: Bytes::new(), runtime }).lines())
 }
@@ -167,6 +178,39 @@ impl Read for BodyReader {
 }
 
 impl AdminArgs {
+    /// The node at this address.
+    #[cfg(test)]
+    pub(super) fn at(address: &str) -> AdminArgs {
+        let endpoint = Endpoint { address: address.to_owned(), key: None }.into();
+        AdminArgs { admin: None, port: None, key_file: None, json: false, endpoint }
+    }
+
+    /// Finds the node to which all later calls go. `has_secrets` is set if the command sends any, apart from its key.
+    pub(super) fn find(&self, has_secrets: bool) -> anyhow::Result<Target> {
+        let target = Target::find(self.admin.clone(), self.port, has_secrets || self.key_file.is_some())?;
+        self.endpoint.get_or_init(|| target.endpoint());
+        Ok(target)
+    }
+
+    fn endpoint(&self) -> Result<&Endpoint, AdminError> {
+        if let Some(endpoint) = self.endpoint.get() {
+            return Ok(endpoint);
+        }
+        // A message, a token or a backup may be secret.
+        let target = self.find(true).map_err(|error| AdminError::Ambiguous(format!("{error:#}")))?;
+        Ok(self.endpoint.get_or_init(|| target.endpoint()))
+    }
+
+    pub(super) fn address(&self) -> Result<&str, AdminError> {
+        Ok(&self.endpoint()?.address)
+    }
+
+    /// The key of `--key-file`, or else the supervisor's.
+    pub(super) fn key(&self) -> Result<Option<String>, AdminError> {
+        let Some(file) = &self.key_file else { return Ok(self.endpoint()?.key.clone()) };
+        Ok(Some(String::from_utf8_lossy(&read_api_key(file).map_err(AdminError::Key)?).into_owned()))
+    }
+
     /// The exit code of a command that has called this node. A failed request is printed.
     pub(super) fn exit_code(&self, result: Result<Exit, AdminError>) -> Exit {
         result.unwrap_or_else(|error| report_error(self, &error))
@@ -174,9 +218,9 @@ impl AdminArgs {
 
     fn headers(&self) -> Result<HeaderMap, AdminError> {
         let mut headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("application/json"))]);
-        if let Some(file) = &self.key_file {
-            let bearer = [b"Bearer ", &read_api_key(file).map_err(AdminError::Key)?[..]].concat();
-            let bearer = HeaderValue::from_bytes(&bearer).map_err(|error| AdminError::Key(error.to_string()))?;
+        if let Some(key) = self.key()? {
+            let bearer =
+                HeaderValue::try_from(format!("Bearer {key}")).map_err(|it| AdminError::Key(it.to_string()))?;
             headers.insert(header::AUTHORIZATION, bearer);
         }
         Ok(headers)
@@ -194,12 +238,15 @@ fn refused(response: &HttpResponse) -> AdminError {
 
 /// Prints a failed request's error and returns its exit code.
 pub(super) fn report_error(node: &AdminArgs, error: &AdminError) -> Exit {
-    super::print_error(format_args!("error: {}: {error}", node.admin));
+    let address = node.endpoint.get().map(|endpoint| format!("{}: ", endpoint.address));
+    super::print_error(format_args!("error: {}{error}", address.unwrap_or_default()));
     if matches!(error, AdminError::Refused { status: 401 | 403, .. }) {
-        super::print_error("pass a key of admin.keys with --key-file");
+        super::print_error(
+            "pass a key of admin.keys with --key-file; under `starling start`, run this as its user instead",
+        );
     }
     match error {
-        AdminError::Address(_) | AdminError::Key(_) => Exit::Usage,
+        AdminError::Address(_) | AdminError::Ambiguous(_) | AdminError::Key(_) => Exit::Usage,
         AdminError::Unreachable(_) | AdminError::Malformed => Exit::Unreachable,
         AdminError::Refused { .. } | AdminError::TooLong(_) | AdminError::Unreadable(_) => Exit::Failed,
     }
@@ -249,7 +296,7 @@ mod tests {
             stream.write_all(response.as_bytes()).unwrap();
             head
         });
-        (request(AdminArgs { admin, key_file: None, json: false }), server.join().unwrap())
+        (request(AdminArgs::at(&admin)), server.join().unwrap())
     }
 
     #[test]
@@ -270,7 +317,7 @@ mod tests {
     #[test]
     fn garbage_is_no_answer() {
         for garbage in ["", "SSH-2.0\r\n\r\n", "HTTP/1.1 abc\r\n\r\n", "HTTP/1.1 200 OK\r\n", "HTTP/1.\r\n\r\n"] {
-            let (result, _) = exchange(garbage, |node| probe(&node.admin, "/readyz"));
+            let (result, _) = exchange(garbage, |node| probe(node.address().unwrap(), "/readyz"));
             assert!(matches!(result, Err(AdminError::Malformed)), "{garbage:?}: {result:?}");
         }
     }

@@ -1,15 +1,12 @@
-//! `starling restart` and `starling reload`: replace the processes that `starling run` has started, and wait.
+//! `starling restart` and `starling reload`: replace the processes of the application, and wait.
 //!
 //! Invariant: a request has only the fields that it needs, so the commands also work with a node of an older release.
 
-mod target;
-
-use std::{env, path::PathBuf, thread::sleep, time::Duration};
+use std::{env, thread::sleep, time::Duration};
 
 use clap::Args;
 use serde_json::{Value, json};
 
-use self::target::Target;
 use super::{
     Exit,
     admin_client::{self, AdminArgs, AdminError},
@@ -34,27 +31,15 @@ pub(super) struct ReloadArgs {
     /// Seconds that a new process may take to serve.
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..=3600))]
     timeout: u16,
-    /// Client port of the application [default: that of the application in this folder].
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
-    port: Option<u16>,
-    /// Admin address of the node [default: that of the application in this folder, or else 127.0.0.1:3001].
-    #[arg(long, value_name = "URL")]
-    admin: Option<String>,
-    /// File with a key for the node's HTTP API [admin.keys].
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
-    /// Print the result as one line of JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    node: AdminArgs,
 }
 
 pub(super) fn run(arguments: ReloadArgs, is_restart: bool) -> Exit {
-    let ReloadArgs { update_env, force, stop_first, timeout, port, admin, key_file, json } = arguments;
-    let prepared = Target::find(admin, port, update_env || key_file.is_some()).and_then(|target| {
-        Ok((target.admin().to_owned(), target.send_update(update_env.then(|| env::vars_os().collect()))?))
-    });
-    let (admin, reply) = match prepared {
-        Ok(prepared) => prepared,
+    let ReloadArgs { update_env, force, stop_first, timeout, node } = arguments;
+    let variables = update_env.then(|| env::vars_os().collect());
+    let reply = match node.find(update_env).and_then(|target| target.send_update(variables)) {
+        Ok(reply) => reply,
         Err(error) => return fail(format_args!("{error:#}")),
     };
     let mut request = json!({"stop_first": stop_first || is_restart, "timeout_s": timeout});
@@ -64,7 +49,6 @@ pub(super) fn run(arguments: ReloadArgs, is_restart: bool) -> Exit {
             print_error(format_args!("the new environment lacks {}", reply.removed.join(", ")));
         }
     }
-    let node = AdminArgs { admin, key_file, json };
     let begun = begin(&node, &request, [("restart", is_restart), ("force", force)]);
     node.exit_code(begun.and_then(|report| follow(&node, report, if is_restart { "restarting" } else { "reloading" })))
 }
@@ -92,7 +76,7 @@ fn follow(node: &AdminArgs, mut report: ReloadReport, verb: &str) -> Result<Exit
             continue;
         }
         if report.directory != before.directory {
-            print_line(format_args!("{verb} the application in {} ({})", report.directory, node.admin));
+            print_line(format_args!("{verb} the application in {} ({})", report.directory, node.address()?));
         }
         if report.replaced > before.replaced {
             print_line(format_args!("replaced {} of {} process(es)", report.replaced, report.processes));

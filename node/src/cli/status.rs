@@ -49,7 +49,7 @@ impl Readiness {
 
 /// Fetches the node's readiness and its view of the cluster.
 pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterStatus), AdminError> {
-    let response = admin_client::get_without_key(&node.admin, "/readyz")?;
+    let response = admin_client::get_without_key(node.address()?, "/readyz")?;
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let checks = body["checks"].as_array().into_iter().flatten();
     let why = |name: &str| Some(checks.clone().find(|check| check["name"] == name)?["why"].as_str()?.to_owned());
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_stopped_node_is_unreachable_and_a_bad_address_is_a_usage_error() {
-        let admin_args = |admin: &str| AdminArgs { admin: admin.to_owned(), key_file: None, json: false };
+        let admin_args = AdminArgs::at;
         let status = |node: AdminArgs| node.exit_code(run(&node));
         assert_eq!(status(admin_args("http://127.0.0.1:1")), Exit::Unreachable);
         assert_eq!(status(admin_args("nonsense")), Exit::Usage);

@@ -43,7 +43,7 @@ pub(super) fn run(arguments: &TapArgs) -> Result<Exit, AdminError> {
             return Ok(Exit::Ok);
         }
     }
-    print_error(format_args!("error: {}: the node ended", node.admin));
+    print_error(format_args!("error: {}: the node ended", node.address()?));
     Ok(Exit::Unreachable)
 }
 

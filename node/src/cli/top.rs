@@ -73,7 +73,7 @@ pub(super) fn run(arguments: &TopArgs) -> Result<Exit, AdminError> {
     let poll_arguments = arguments.clone();
     // The thread is not joined at exit, because it may be blocked on an unresponsive node.
     thread::spawn(move || poll_node(&poll_arguments, first, &sender));
-    let watched = watch(&mut terminal, &samples, &arguments.ask.admin);
+    let watched = watch(&mut terminal, &samples, arguments.ask.address()?);
     ratatui::restore();
     Ok(watched.map_or_else(fail, |()| Exit::Ok))
 }

@@ -65,7 +65,7 @@ pub(super) fn run(arguments: &TraceArgs) -> Result<Exit, AdminError> {
             return Ok(Exit::Ok);
         }
     }
-    print_error(format_args!("error: {}: the node ended", node.admin));
+    print_error(format_args!("error: {}: the node ended", node.address()?));
     Ok(Exit::Unreachable)
 }
 

@@ -5,12 +5,17 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::admin_client::{self, AdminArgs};
-use crate::api::workers::directory::{NodeWorkers, WorkersReport};
+use crate::{
+    api::workers::directory::{NodeWorkers, WorkersReport},
+    state::application::sharing::{AdapterUse, SharingReport},
+};
 
 /// The workers of a cluster in worker mode.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Summary {
     workers: Vec<Worker>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    instances: Vec<Instance>,
     /// The nodes that refuse clients because no worker is available to them.
     nodes_without_worker: Vec<String>,
     /// Connections that wait for a worker, and those that have moved to another one.
@@ -22,6 +27,29 @@ pub(super) struct Summary {
     problems: Vec<String>,
     #[serde(skip)]
     nodes: usize,
+}
+
+/// One node under `starling start`.
+#[derive(Clone, Debug, Serialize)]
+struct Instance {
+    node: String,
+    #[serde(flatten)]
+    application: SharingReport,
+}
+
+impl Instance {
+    fn line(&self) -> String {
+        let Instance { node, application: SharingReport { stock_because, adapter, received, received_ago_s } } = self;
+        let Some(AdapterUse { mode, name }) = adapter else {
+            return format!("{node}: serves as a stock server, because {}", stock_because.as_deref().unwrap_or("?"));
+        };
+        let arrivals = match (name, received_ago_s) {
+            (None, _) => "the application has no adapter".to_owned(),
+            (Some(name), None) => format!("nothing has arrived through {name}"),
+            (Some(name), Some(ago)) => format!("{received} message(s) arrived through {name}, the last {ago} s ago"),
+        };
+        format!("{node}: adapter mode {}; {arrivals}", mode.as_str())
+    }
 }
 
 /// One worker, over all nodes.
@@ -60,8 +88,12 @@ impl Summary {
         if split_keys > 0 {
             problems.push(format!("keys of workers.route_by are open in more than one worker: {split_keys}"));
         }
+        problems.extend(report.mixed_modes());
+        let mut instances = Vec::new();
         for node in report.nodes {
-            if node.workers.iter().all(|link| link.state == "stopping") {
+            let is_stock = node.application.as_ref().is_some_and(|it| it.stock_because.is_some());
+            instances.extend(node.application.map(|application| Instance { node: node.node.clone(), application }));
+            if !is_stock && node.workers.iter().all(|link| link.state == "stopping") {
                 nodes_without_worker.push(node.node);
             }
             for link in node.workers {
@@ -83,6 +115,7 @@ impl Summary {
         }));
         Summary {
             workers: workers.into_values().collect(),
+            instances,
             nodes_without_worker,
             held,
             moved,
@@ -92,8 +125,8 @@ impl Summary {
         }
     }
 
-    /// One sentence for each node that running workers have not reached, for split keys, and for each worker that
-    /// refuses all clients.
+    /// One sentence for each node that running workers have not reached, for split keys, for mixed adapter modes, and
+    /// for each worker that refuses all clients.
     pub(super) fn problems(&self) -> Vec<String> {
         self.problems.clone()
     }
@@ -110,6 +143,7 @@ impl Summary {
             let blocked = blocked_ms.map_or_else(|| "-".to_owned(), |ms| format!("{}.{}s", ms / 1_000, ms / 100 % 10));
             lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {blocked:>7}  {name}"));
         }
+        lines.extend(self.instances.iter().map(Instance::line));
         if self.held + self.moved > 0 {
             lines.push(format!("connections: {} held for a worker, {} moved between workers", self.held, self.moved));
         }

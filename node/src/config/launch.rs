@@ -1,13 +1,16 @@
-//! What `starling run` starts, and the defaults that the command and the application give to configuration keys.
+//! What `starling start` or `run` starts, and the defaults that the command and the application give to configuration keys.
 //!
 //! Invariant: such a default applies only to a key that no file, variable, flag or override sets.
 
-use std::{ffi::OsString, net::IpAddr};
+use std::{ffi::OsString, fmt, net::IpAddr};
 
-use super::{Flag, NodeConfig, Origin, Problem, Sources, defaults, key::Diagnostics, source};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Flag, KeyRole, NodeConfig, Origin, Problem, Sources, defaults, key::Diagnostics, source};
 use crate::net::address;
 
-/// The application of `starling run`.
+/// The application that a node supervises.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Launch {
     pub(crate) program: OsString,
@@ -17,6 +20,11 @@ pub(crate) struct Launch {
     pub(crate) resume: bool,
     /// `--production`: the node runs on a platform, usually behind its router.
     pub(crate) production: bool,
+    pub(crate) keeps: Keeps,
+    /// `--adapter`. Without it, each process decides by whether the application has an adapter.
+    pub(crate) adapter: Option<AdapterMode>,
+    /// Keys of the admin port in addition to `[[admin.keys]]`. The supervisor passes on the first of each role.
+    pub(crate) keys: Vec<HeldKey>,
     /// The defaults of the command.
     pub(crate) defaults: Vec<Flag>,
     /// The defaults that the application's Socket.IO options give.
@@ -25,7 +33,95 @@ pub(crate) struct Launch {
     pub(crate) refuses_upgrades: bool,
 }
 
+/// What stays as it is without Starling. `start` keeps all of it, and `run` none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Keeps {
+    /// `PORT` and the like are unchanged, and the node listens where the application requests.
+    pub(crate) ports: bool,
+    /// Forwarding headers are unchanged, and a request's peer is the caller.
+    pub(crate) headers: bool,
+    /// A limit that a stock server lacks applies only if it is configured.
+    pub(crate) limits: bool,
+    /// Compression, header size, keep-alive and `serveClient` are the application's.
+    pub(crate) options: bool,
+    /// The application's adapter stays in use, unless `--adapter` selects another mode.
+    pub(crate) adapter: bool,
+    /// Only this node's own processes serve its visitors.
+    pub(crate) visitors: bool,
+    /// The application needs no edit: Python links by itself, and what cannot be a worker serves as a stock server.
+    pub(crate) code: bool,
+    /// The application gets the signals that it may handle, and its exit code is that of the command.
+    pub(crate) signals: bool,
+}
+
+impl Keeps {
+    pub(crate) const ALL: Keeps = Keeps {
+        ports: true,
+        headers: true,
+        limits: true,
+        options: true,
+        adapter: true,
+        visitors: true,
+        code: true,
+        signals: true,
+    };
+}
+
+/// What becomes of the application's own adapter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AdapterMode {
+    /// Broadcasts and queries go through the adapter.
+    Keep,
+    /// They go through Starling, and what the adapter receives is still delivered.
+    Listen,
+    /// They go through Starling, and the adapter is ignored.
+    Replace,
+}
+
+impl AdapterMode {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            AdapterMode::Keep => "keep",
+            AdapterMode::Listen => "listen",
+            AdapterMode::Replace => "replace",
+        }
+    }
+}
+
+/// A key of the admin port that exists only in memory.
+#[derive(Clone)]
+pub(crate) struct HeldKey {
+    pub(crate) role: KeyRole,
+    pub(crate) text: String,
+}
+
+impl fmt::Debug for HeldKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("HeldKey").field("role", &self.role).finish_non_exhaustive()
+    }
+}
+
 impl NodeConfig {
+    /// What the node leaves as the application has it. That is nothing if it supervises none.
+    pub(crate) fn keeps(&self) -> Keeps {
+        self.launch.as_ref().map(|launch| launch.keeps).unwrap_or_default()
+    }
+
+    pub(crate) fn held_keys(&self) -> &[HeldKey] {
+        self.launch.as_ref().map_or(&[], |launch| &launch.keys)
+    }
+
+    /// The held key that the supervisor passes to a caller with this role.
+    pub(crate) fn held_key(&self, role: KeyRole) -> Option<&str> {
+        self.held_keys().iter().find(|key| key.role == role).map(|key| key.text.as_str())
+    }
+
+    /// Whether visitors use `server.listen`. Otherwise it is a port on loopback that only the application knows.
+    pub(crate) fn has_public_client_port(&self) -> bool {
+        !self.keeps().ports || self.is_set_by_operator("server.listen")
+    }
+
     /// Whether a file, a variable or a flag sets the key, and not merely a default of the command or the application.
     pub(crate) fn is_set_by_operator(&self, path: &str) -> bool {
         let mut defaults = self.launch.iter().flat_map(|launch| launch.defaults.iter().chain(&launch.adopted));

@@ -1,6 +1,7 @@
 //! Listen addresses that cover both IP versions.
 //!
-//! Invariant: `[::]` accepts IPv4 and IPv6 whatever the system's default, and means `0.0.0.0` on a kernel without IPv6.
+//! Invariant: unless it is marked as IPv6 only, `[::]` accepts both whatever the system's default, and means `0.0.0.0`
+//! on a kernel without IPv6.
 
 use std::{
     io,
@@ -11,7 +12,7 @@ use socket2::{Domain, Socket, Type};
 
 use crate::platform;
 
-const BACKLOG: i32 = 1_024;
+const BACKLOG: i32 = 4_096;
 
 /// The address to bind for a configured one.
 pub(crate) fn bindable(address: SocketAddr) -> SocketAddr {
@@ -21,10 +22,36 @@ pub(crate) fn bindable(address: SocketAddr) -> SocketAddr {
     address
 }
 
+/// An address with the options of its listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Binding {
+    pub(crate) address: SocketAddr,
+    pub(crate) ipv6_only: bool,
+    pub(crate) reuse_port: bool,
+}
+
+impl From<SocketAddr> for Binding {
+    fn from(address: SocketAddr) -> Binding {
+        Binding { address, ipv6_only: false, reuse_port: false }
+    }
+}
+
 pub(crate) fn listen(address: SocketAddr) -> io::Result<tokio::net::TcpListener> {
-    let socket = platform::bound_socket(bindable(address), |socket| socket.set_nonblocking(true))?;
+    tokio::net::TcpListener::from_std(bind(address.into())?)
+}
+
+/// Returns a non-blocking listener.
+pub(crate) fn bind(Binding { address, ipv6_only, reuse_port }: Binding) -> io::Result<std::net::TcpListener> {
+    let address = if ipv6_only { address } else { bindable(address) };
+    let socket = platform::bound_socket(address, |socket| {
+        if ipv6_only && address.is_ipv6() {
+            socket.set_only_v6(true)?;
+        }
+        socket.set_reuse_port(reuse_port)?;
+        socket.set_nonblocking(true)
+    })?;
     socket.listen(BACKLOG)?;
-    tokio::net::TcpListener::from_std(socket.into())
+    Ok(socket.into())
 }
 
 /// The address with an IPv4-mapped IP, as a dual-stack socket reports it, converted to IPv4.

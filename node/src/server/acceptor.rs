@@ -58,8 +58,10 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Acceptor {
     port: Arc<ClientPort>,
-    /// Whether this is the application's own port, which has neither TLS nor the PROXY protocol.
+    /// Whether this is the application's own port.
     is_own: bool,
+    /// Whether TLS and the PROXY protocol apply, if they are configured. They do at the port that is meant for visitors.
+    is_main: bool,
     upstream: Option<Upstream>,
     handshakes: Semaphore,
     refusals: Semaphore,
@@ -73,7 +75,8 @@ impl Acceptor {
         let reserve = Reserve::of(platform::open_file_limit().unwrap_or(u64::MAX));
         let upstream = Upstream::new(port.upstream.as_ref(), &context.settings().config, reserve);
         let (handshakes, refusals) = (Semaphore::new(HANDSHAKES_MAX), Semaphore::new(REFUSALS_MAX));
-        Acceptor { port, is_own, upstream, handshakes, refusals, reserve, last_warning: Cell::new(None) }
+        let is_main = is_own != context.settings().config.has_public_client_port();
+        Acceptor { port, is_own, is_main, upstream, handshakes, refusals, reserve, last_warning: Cell::new(None) }
     }
 
     fn site(&self) -> Site<'_> {
@@ -81,7 +84,7 @@ impl Acceptor {
     }
 
     fn tls(&self) -> Option<&Tls> {
-        self.port.tls.as_ref().filter(|_| !self.is_own)
+        self.port.tls.as_ref().filter(|_| self.is_main)
     }
 
     /// Returns the connection unless another shard has taken it. One that uses the reserve must not wait for that.
@@ -111,11 +114,11 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
     let new = |is_own| Rc::new(Acceptor::new(port.clone(), is_own, shard.context()));
     let (for_clients, for_own) = (new(false), LazyCell::new(|| new(true)));
     let mut closed = pin!(shard.context().shutdown.port_closed().cancelled());
-    let mut own = OwnListener::new(&shard.context().application);
+    let mut own = OwnListener::new(shard.context().application.ports());
     loop {
         let (accepted, acceptor) = tokio::select! {
             () = shard.ending() => return,
-            () = &mut closed => return shard.context().application.set_own_port(None),
+            () = &mut closed => return shard.context().application.ports().replace(None),
             accepted = listener.accept() => (accepted, &for_clients),
             accepted = own.accept() => (accepted, &*for_own),
             passed = port.packing[0].accept(shard.number()) => (passed, &for_clients),
@@ -150,7 +153,7 @@ fn handle_accepted(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, p
         return;
     }
     let Some((tcp, permit)) = acquire_permit(shard, &acceptor, tcp, peer) else { return };
-    if acceptor.is_own || !shard.context().settings().config.server.proxy_protocol {
+    if !acceptor.is_main || !shard.context().settings().config.server.proxy_protocol {
         return serve_connection(&at, &acceptor, tcp, peer, permit);
     }
     shard.spawn(async move {

@@ -1,38 +1,38 @@
-//! What the client port needs to know about the application of `starling run`, apart from its workers.
-//!
-//! Invariant: the application's own port stays open between two of its processes, so that requests can wait there.
+//! What the rest of the node needs to know about the application that it supervises.
+
+pub(crate) mod ports;
+pub(crate) mod sharing;
 
 use std::{
-    io,
-    net::{SocketAddr, TcpListener},
+    collections::BTreeSet,
+    net::SocketAddr,
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
 
-use tokio::sync::watch;
-
-use crate::{net::dual_stack, worker::profile::PeerToken};
+use self::{ports::OwnPorts, sharing::Sharing};
+use crate::{config::NodeConfig, worker::profile::PeerToken};
 
 #[derive(Default)]
 pub(crate) struct Application {
     early_pages: Mutex<Vec<Weak<EarlyPages>>>,
-    own_port: watch::Sender<Option<OwnPort>>,
+    ports: OwnPorts,
+    sharing: Sharing,
+    /// The ids of the workers in this node's own processes.
+    workers: Mutex<BTreeSet<String>>,
+    /// Each other copy stands for a process whose inspector is open.
+    inspectors: Arc<()>,
     has_had_worker: AtomicBool,
+    has_served: AtomicBool,
+    wants_admin_port: AtomicBool,
 }
 
 /// An HTTP server of the application that has no Socket.IO server yet, such as that of a setup page.
 pub(crate) struct EarlyPages {
     pub(crate) address: SocketAddr,
     pub(crate) token: PeerToken,
-}
-
-/// The address that the application has requested, and at which the node listens in its place.
-#[derive(Clone)]
-pub(crate) struct OwnPort {
-    pub(crate) address: SocketAddr,
-    pub(crate) listener: Result<Arc<TcpListener>, io::ErrorKind>,
 }
 
 impl Application {
@@ -48,8 +48,13 @@ impl Application {
         self.early_pages.lock().unwrap_or_else(PoisonError::into_inner).iter().find_map(Weak::upgrade)
     }
 
-    pub(crate) fn note_worker(&self) {
+    pub(crate) fn add_worker(&self, id: &str) {
+        self.workers().insert(id.to_owned());
         self.has_had_worker.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn remove_worker(&self, id: &str) {
+        self.workers().remove(id);
     }
 
     /// Whether any process has announced a worker since the node started.
@@ -57,34 +62,52 @@ impl Application {
         self.has_had_worker.load(Ordering::Relaxed)
     }
 
-    /// Listens at `address` instead of the previous one.
-    pub(crate) fn set_own_port(&self, address: Option<SocketAddr>) {
-        self.own_port.send_if_modified(|own| {
-            let is_new = own.as_ref().map(|own| own.address) != address;
-            if is_new {
-                *own = address.map(OwnPort::bind);
-            }
-            is_new
-        });
+    /// Whether the node keeps its visitors away from this worker, because it is not one of its own processes.
+    ///
+    /// Every supervising node does so until its own application has served, so that a broken release fails its probes.
+    pub(crate) fn is_foreign(&self, config: &NodeConfig, worker: &str) -> bool {
+        let keeps_visitors = config.keeps().visitors || !self.has_served();
+        config.launch.is_some() && keeps_visitors && !self.workers().contains(worker)
     }
 
-    /// Tries again to listen on a port that was taken.
-    pub(crate) fn retry_own_port(&self) {
-        self.own_port.send_if_modified(|own| {
-            let Some(own) = own.as_mut().filter(|own| own.listener.is_err()) else { return false };
-            *own = OwnPort::bind(own.address);
-            own.listener.is_ok()
-        });
+    /// Records that a process serves. Returns whether it is the first.
+    pub(crate) fn note_served(&self) -> bool {
+        !self.has_served.swap(true, Ordering::Relaxed)
     }
 
-    pub(crate) fn own_port(&self) -> watch::Receiver<Option<OwnPort>> {
-        self.own_port.subscribe()
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served.load(Ordering::Relaxed)
     }
-}
 
-impl OwnPort {
-    fn bind(address: SocketAddr) -> OwnPort {
-        let listener = dual_stack::listen(address).and_then(tokio::net::TcpListener::into_std);
-        OwnPort { address, listener: listener.map(Arc::new).map_err(|error| error.kind()) }
+    /// Records an open inspector, for as long as the caller keeps the result.
+    pub(crate) fn open_inspector(&self) -> Arc<()> {
+        self.inspectors.clone()
+    }
+
+    /// Whether a process that does not respond may be at a breakpoint.
+    pub(crate) fn has_inspector(&self) -> bool {
+        Arc::strong_count(&self.inspectors) > 1
+    }
+
+    /// Records that the application has requested the admin port. Returns whether that is new.
+    pub(crate) fn note_wants_admin_port(&self) -> bool {
+        !self.wants_admin_port.swap(true, Ordering::Relaxed)
+    }
+
+    /// Whether the application's proxy may be sending visitors to the admin port.
+    pub(crate) fn wants_admin_port(&self) -> bool {
+        self.wants_admin_port.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn ports(&self) -> &OwnPorts {
+        &self.ports
+    }
+
+    pub(crate) fn sharing(&self) -> &Sharing {
+        &self.sharing
+    }
+
+    fn workers(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

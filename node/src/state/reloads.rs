@@ -108,11 +108,16 @@ impl fmt::Display for DeploySummary {
     }
 }
 
-/// What a supervisor sends to the deploy commands of its machine.
+/// What a supervisor sends to the commands of its machine. It can have a secret, and therefore no `Debug`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Description {
     pub(crate) port: u16,
+    /// The ports on which the node listens in the application's place.
+    #[serde(default)]
+    pub(crate) own_ports: Vec<u16>,
     pub(crate) admin: SocketAddr,
+    /// The held key with the role `admin`, if the caller may have it.
+    pub(crate) key: Option<String>,
     pub(crate) folders: Folders,
 }
 

@@ -60,6 +60,7 @@ pub(crate) struct Link {
     ready: AtomicBool,
     profile: Mutex<Option<Profile>>,
     serving: AtomicBool,
+    foreign: AtomicBool,
     /// The client packets that were queued after the worker last sent anything.
     unconfirmed: AtomicU64,
     /// The numbers of the last `EVICT` and of the last `EVICTED`.
@@ -258,9 +259,9 @@ impl Link {
         &self.pages_cut
     }
 
-    /// Where the worker serves HTTP: the port that it names, at the address from which it has linked.
+    /// Where the worker serves this node's pages: the port that it names, at the address from which it has linked.
     pub(crate) fn http_address(&self) -> Option<std::net::SocketAddr> {
-        let port = self.read_profile(Profile::http_port)??;
+        let port = self.read_profile(Profile::http_port)?.filter(|_| !self.is_foreign())?;
         Some((self.hello.addresses?.0, port).into())
     }
 
@@ -310,6 +311,15 @@ impl Link {
     /// Whether the worker may have clients, unlike a job that only emits.
     pub(crate) fn is_serving(&self) -> bool {
         self.serving.load(Relaxed)
+    }
+
+    pub(crate) fn set_foreign(&self, foreign: bool) {
+        self.foreign.store(foreign, Relaxed);
+    }
+
+    /// Whether the worker belongs to another instance. It then gets no pages, and clients only by `workers.route_by`.
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.foreign.load(Relaxed)
     }
 
     /// Whether the worker is linked and is not stopping.
@@ -371,7 +381,8 @@ impl Link {
 /// Equally loaded workers are taken in turn by `rotation`, so that nodes do not all prefer the same one. Standby
 /// workers are ranked by id alone, so that all nodes do choose the same one.
 pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize) -> Option<&'a Link> {
-    let (serving, others): (Vec<_>, Vec<_>) = links.filter(|link| link.is_open()).partition(|link| link.is_serving());
+    let (serving, others): (Vec<_>, Vec<_>) =
+        links.filter(|link| link.is_open()).filter(|link| !link.is_foreign()).partition(|link| link.is_serving());
     let (standby, mut active): (Vec<_>, Vec<_>) = serving.into_iter().partition(|link| link.hello.standby);
     if active.is_empty() {
         // A starting worker may have handlers by the time that it replies.

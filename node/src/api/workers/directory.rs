@@ -14,7 +14,13 @@ use mesh::{MemberState, NodeId, wire::request::Request};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{metrics::WorkerMove, state::NodeState, worker::link::Link};
+use crate::{
+    config::AdapterMode,
+    metrics::WorkerMove,
+    runtime::clock,
+    state::{NodeState, application::sharing::SharingReport},
+    worker::link::Link,
+};
 
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "workers";
@@ -27,6 +33,29 @@ pub(crate) struct WorkersReport {
     pub(crate) enabled: bool,
     /// Each node that replied, by its number.
     pub(crate) nodes: Vec<NodeWorkers>,
+}
+
+impl WorkersReport {
+    /// Describes the instances that miss broadcasts because of their adapter modes.
+    pub(crate) fn mixed_modes(&self) -> Option<String> {
+        let adapters = self.nodes.iter().filter_map(|it| Some((&*it.node, it.application.as_ref()?.adapter.as_ref()?)));
+        let (mut keeping, mut ignoring) = (Vec::new(), Vec::new());
+        for (node, adapter) in adapters {
+            match adapter.mode {
+                AdapterMode::Keep => keeping.push(node),
+                AdapterMode::Listen if adapter.name.is_some() => {}
+                AdapterMode::Listen | AdapterMode::Replace => ignoring.push(node),
+            }
+        }
+        (!keeping.is_empty() && !ignoring.is_empty()).then(|| {
+            format!(
+                "the clients of {} (replace) miss the broadcasts of {} (keep): deploy --adapter listen to all \
+                 instances before any drops the adapter",
+                ignoring.join(", "),
+                keeping.join(", "),
+            )
+        })
+    }
 }
 
 /// One node and the workers that are linked to it.
@@ -55,6 +84,9 @@ pub(crate) struct NodeWorkers {
     /// Why the node admits no clients, if running workers have not linked to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) waiting: Option<String>,
+    /// How its application shares its rooms, under `starling start`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) application: Option<SharingReport>,
 }
 
 /// One worker's link to one node.
@@ -86,7 +118,7 @@ impl WorkerReport {
         let hello = link.hello();
         let states = [
             (link.is_stopping(), "stopping"),
-            (!link.is_serving(), "job"),
+            (!link.is_serving() && !link.is_foreign(), "job"),
             (!link.is_responsive(), "slow"),
             (hello.standby, "standby"),
         ];
@@ -116,6 +148,7 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
         split_keys: node.metrics.worker_keys_split.get().unsigned_abs(),
         waiting: node.health.missing_workers(),
+        application: node.application.sharing().report(clock::now()),
     };
     with_address(entry, reachable)
 }
@@ -160,7 +193,7 @@ pub(super) async fn of_peers(node: &NodeState) -> impl Iterator<Item = NodeWorke
 }
 
 /// Collects the workers of all nodes.
-pub(super) async fn report(node: &NodeState) -> WorkersReport {
+pub(crate) async fn report(node: &NodeState) -> WorkersReport {
     if !node.settings().config.workers.enabled {
         return WorkersReport::default();
     }

@@ -68,7 +68,9 @@ fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Resul
         transport.push(Event::Welcome(&welcome(context)));
         context.workers.continuity().link(&mut hello, context.workers.is_complete());
         begin_journal(context, &hello);
-        context.workers.insert(hello, context.settings().session.max_payload)
+        let link = context.workers.insert(hello, context.settings().session.max_payload);
+        link.set_foreign(context.application.is_foreign(&context.settings().config, &id));
+        link
     };
     let link =
         Vetting(context).accept(&id, profile.as_ref(), register).map_err(|why| (WorkerLinkEnd::Malformed, why))?;

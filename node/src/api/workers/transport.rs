@@ -34,6 +34,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
 /// A worker that has been silent for this long gets new connections only if no other is responsive.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
+/// How long a worker may be silent while an inspector is open.
+const BREAKPOINT_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// How long a link that has ended may take to send its last frames.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The size of one read, and so of most batches.
@@ -196,11 +198,14 @@ impl Reader {
         if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
             self.buffer.reserve(READ_BYTES);
         }
-        let limit = context.settings().config.workers.timeout;
+        let mut limit = context.settings().config.workers.timeout;
         let mut input = input.take(READ_BYTES as u64);
         let mut read = timeout(limit.min(UNRESPONSIVE_AFTER), input.read_buf(&mut self.buffer)).await;
         if read.is_err() {
             set_silent(true);
+            if context.application.has_inspector() {
+                limit = limit.max(BREAKPOINT_MAX);
+            }
             read = timeout(limit.saturating_sub(UNRESPONSIVE_AFTER), input.read_buf(&mut self.buffer)).await;
         }
         match read {

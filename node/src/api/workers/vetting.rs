@@ -52,10 +52,16 @@ impl Vetting<'_> {
         let (links, mut leading) = (self.0.workers.links(), self.profiles(|_| true));
         leading.retain(|profile| facts.has_path(profile, path));
         let beside_unknown = links.iter().any(|link| link.is_open() && link.profile().is_none());
+        let config = &self.0.settings().config;
         for link in &links {
+            // A link of an own process stays one, because it can outlast the process's control connection.
+            if link.is_foreign() && !self.0.application.is_foreign(config, &link.hello().id) {
+                link.set_foreign(false);
+            }
             let Some(profile) = link.profile() else { continue };
             let checked = facts.check_path(&profile, &leading, path);
-            link.set_serving(checked.is_ok() && facts.serves(&profile, beside_unknown));
+            let is_eligible = !link.is_foreign() || config.workers.route_by.is_some();
+            link.set_serving(checked.is_ok() && is_eligible && facts.serves(&profile, beside_unknown));
             if let Err(why) = checked {
                 link.end(WorkerLinkEnd::Malformed, why);
             }

@@ -43,7 +43,8 @@ impl Layers {
     ) -> anyhow::Result<Layers> {
         let settings = live.load();
         let config = &settings.config;
-        let api_keys = Keys::from_rows(&KeyRow::of(config)).map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
+        let api_keys = Keys::from_rows(&KeyRow::of(config), config.held_keys())
+            .map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
         let (api_keys, visits) = (Arc::new(api_keys), Arc::new(AdminUiClients::default()));
         let handler = match hooks {
             Some(backend) => Arc::new(Hooks::new(backend, live.clone(), program)),

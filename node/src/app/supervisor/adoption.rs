@@ -7,6 +7,7 @@ use std::{
 
 use serde::Deserialize;
 
+use super::ports::check_admin_port;
 use crate::{
     config::{Flag, Launch, NodeConfig, Origin, Problem, Raw, canonical_origin, changes, merge_reloadable},
     state::{NodeState, settings::Settings},
@@ -42,9 +43,14 @@ pub(super) struct Requested {
 }
 
 impl Requested {
-    /// Makes the node listen there in the application's place.
-    pub(super) fn adopt(&self, node: &NodeState) {
-        node.application.set_own_port(self.address(node.settings().config.server.listen));
+    /// Makes the node listen there in the application's place. Fails if the application must not serve.
+    pub(super) fn adopt(&self, node: &NodeState) -> Result<(), String> {
+        if !node.settings().config.keeps().ports {
+            let address = self.address(node.settings().config.server.listen);
+            address.map_or(Ok(()), |address| check_admin_port(node, address))?;
+            node.application.ports().replace(address);
+        }
+        Ok(())
     }
 
     /// An application that requests all interfaces gets those of the client port.
@@ -64,6 +70,11 @@ impl Requested {
 }
 
 impl ServerOptions {
+    /// As [`Requested::adopt`], if the options include an address.
+    pub(super) fn adopt_port(&self, node: &NodeState) -> Result<(), String> {
+        self.own.as_ref().map_or(Ok(()), |own| own.adopt(node))
+    }
+
     fn flags(&self) -> Vec<Flag> {
         let amount =
             |value: Option<f64>, (min, max), unit| Some(Raw::Word(format!("{:.0}{unit}", value?.clamp(min, max))));
@@ -86,8 +97,6 @@ impl ServerOptions {
 
 /// Replaces the options that the node has adopted before. One that the node cannot use is logged and left out.
 pub(super) fn adopt(node: &NodeState, options: &ServerOptions) {
-    node.application.note_worker();
-    options.own.iter().for_each(|own| own.adopt(node));
     let before = node.settings().clone();
     let warn = |problems: Vec<Problem>| {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();

@@ -12,7 +12,7 @@ use std::{
 
 use serde::Deserialize;
 
-use super::adoption::Requested;
+use super::{adoption::Requested, site::Site};
 use crate::{
     state::{NodeState, application::EarlyPages},
     worker::profile::PeerToken,
@@ -72,17 +72,23 @@ pub(super) struct Grant {
 #[derive(Default)]
 pub(super) struct Claims(Mutex<Vec<Weak<Grant>>>);
 
-/// The variables by which a process recognizes the node's ports, and whether they may be public.
-pub(super) fn variables(node: &NodeState) -> impl Iterator<Item = (&'static str, String)> + use<> {
+/// The variables by which a process recognizes the node's ports, and whether they may be public. `previous` is the
+/// port of its predecessor.
+pub(super) fn variables(
+    node: &NodeState,
+    previous: Option<u16>,
+) -> impl Iterator<Item = (&'static str, String)> + use<> {
     let server = &node.settings().config.server;
     let host = if server.listen.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { server.listen.ip() };
-    let is_plain = server.tls.cert.is_none() && !server.proxy_protocol;
+    let is_plain =
+        (server.tls.cert.is_none() && !server.proxy_protocol) || !node.settings().config.has_public_client_port();
     let url = is_plain.then(|| format!("http://{}", SocketAddr::new(host, server.listen.port())));
-    let own = node.application.own_port().borrow().as_ref().map(|own| own.address.port().to_string());
+    let own = previous.or_else(|| node.application.ports().addresses().first().map(SocketAddr::port));
     [
         ("STARLING_RUN_DEVELOPMENT", node.settings().config.development.then(|| "1".to_owned())),
         ("STARLING_RUN_NODE_URL", url),
-        ("STARLING_RUN_OWN_PORT", own),
+        ("STARLING_RUN_OWN_PORT", own.map(|port| port.to_string())),
+        ("STARLING_RUN_CLUSTER", node.mesh.as_ref().map(|_| "1".to_owned())),
     ]
     .into_iter()
     .filter_map(|(name, value)| Some((name, value?)))
@@ -93,6 +99,7 @@ impl Claims {
     pub(super) fn replace(
         &self,
         node: &NodeState,
+        site: &Site,
         previous: Option<Arc<Grant>>,
         request: Request,
         has_workers: bool,
@@ -104,7 +111,9 @@ impl Claims {
         if (is_python && !request.is_worker) || held.iter().any(|grant| grant.claim.excludes(claim)) {
             return None;
         }
-        own.inspect(|own| own.adopt(node));
+        if let Some(Err(reason)) = own.map(|own| own.adopt(node)) {
+            site.refuse(reason);
+        }
         let pages = pages.map(|(address, token)| {
             tracing::info!(
                 port = address.port(),

@@ -4,6 +4,8 @@
 //! |---|---|---|
 //! | An [`Announcement`] as JSON | worker | First, and again when its options change |
 //! | `accepted` | supervisor | The node has adopted those options |
+//! | `refused TEXT` | supervisor | The process must not serve, and is about to be ended |
+//! | `received N` | worker | So many more messages have arrived through the application's adapter |
 //! | `drain WINDOW RESPONSES` | supervisor | Close within the window, and wait so long for HTTP responses |
 //! | `drained` | worker | It has closed |
 //! | `settle RESPONSES NEEDS_HANDLER` | supervisor | Finish the work in progress, and keep the clients |
@@ -12,6 +14,7 @@
 //! | `leaving FLAG` | supervisor | Whether the node may be closing the worker's connections |
 //!
 //! Times are in milliseconds, and flags are 0 or 1. A worker before revision 2 gets only `accepted` and `drain WINDOW`.
+//! The same port takes the requests of `claims` and `site`.
 //!
 //! Invariants:
 //! - A connection belongs to the instance whose token it presents. Any other is closed.
@@ -38,11 +41,18 @@ use tokio::{
 };
 
 use super::{
+    adapter,
     adoption::{ServerOptions, adopt},
     claims,
     members::{Members, Requests},
+    ports::{self, Ports},
+    site::{self, Action},
+    stock,
 };
-use crate::{logging::log_limit::warn_limited, shard::context::Context};
+use crate::{
+    api::workers::vetting::Vetting, logging::log_limit::warn_limited, net::dual_stack::Binding, runtime::clock,
+    shard::context::Context, state::application::sharing::AdapterUse,
+};
 
 const LINE_BYTES_MAX: u64 = 256 * 1024;
 const CONNECTIONS_MAX: usize = 4_096;
@@ -63,6 +73,10 @@ struct Announcement {
     plain: bool,
     #[serde(default)]
     settings: ServerOptions,
+    /// The name and the version of its Socket.IO library.
+    #[serde(default)]
+    server: String,
+    adapter: Option<AdapterUse>,
 }
 
 /// The listener, and the instances by their tokens.
@@ -101,8 +115,15 @@ impl Control {
         let members: HashMap<_, _> = self.running().iter().flat_map(|members| members.all()).collect();
         let mut serving = self.context.workers.links().into_iter().rev().filter(|link| link.takes_clients());
         if let Some(member) = serving.find_map(|link| members.get(&link.hello().id)) {
+            // This address has been accepted before.
+            let _ = member.options.adopt_port(&self.context);
             adopt(&self.context, &member.options);
+            member.adapter.iter().for_each(|adapter| _ = self.context.application.sharing().set_adapter(adapter));
         }
+    }
+
+    pub(super) fn ports(&self) -> Ports<'_> {
+        Ports::new(&self.context, self.running().iter().flat_map(|members| members.site().bindings()).collect())
     }
 
     fn running(&self) -> Vec<Arc<Members>> {
@@ -143,11 +164,59 @@ impl Control {
         let members = self.instance(&request.token)?;
         let mut grant = None;
         loop {
-            grant = members.claims().replace(&self.context, grant, request, !members.all().is_empty());
+            grant = members.claims().replace(&self.context, members.site(), grant, request, !members.all().is_empty());
             let _ = writer.write_all(if grant.is_some() { b"granted\n" } else { b"taken\n" }).await;
             let Some(line) = lines.next().await else { return Ok(()) };
             request = serde_json::from_slice(&line).map_err(|_| "its claim is malformed")?;
         }
+    }
+
+    /// Performs a request about an instance's site. Returns the reply, or the reason for refusing the instance.
+    async fn perform(&self, members: &Arc<Members>, action: Action) -> Result<String, String> {
+        let (node, site) = (&self.context, members.site());
+        match action {
+            Action::Listen(addresses) => {
+                let bindings: Vec<Binding> = addresses.into_iter().map(Binding::from).collect();
+                bindings.iter().try_for_each(|binding| ports::check_admin_port(node, binding.address))?;
+                return Ok(match self.ports().listen(site, &bindings).await {
+                    Ok(()) => "listening\n".to_owned(),
+                    Err(error) => format!("failed {} {error}\n", error.raw_os_error().unwrap_or_default()),
+                });
+            }
+            // Another process of the command is the application.
+            Action::Stock(_) if !members.all().is_empty() => {}
+            Action::Stock(reason) => {
+                let reason = reason.replace(char::is_control, " ");
+                if node.reloads.report(None).is_some_and(|it| it.running)
+                    && self.running().iter().any(|other| !other.all().is_empty())
+                {
+                    return Err(stock::refusal("`starling reload`", &reason));
+                }
+                stock::accept(node, members, &reason)?;
+                site.clear_bindings();
+                self.ports().close_unused().await;
+            }
+            Action::Inspector(is_open) => site.set_inspector(is_open.then(|| node.application.open_inspector())),
+        }
+        Ok("accepted\n".to_owned())
+    }
+
+    /// Applies an announcement. Returns the reply, or the reason for refusing the instance.
+    fn accept(&self, members: &Members, id: &str, announcement: Announcement) -> Result<String, String> {
+        let (node, Announcement { pid, plain, settings, server, adapter, .. }) = (&self.context, announcement);
+        let adapter = adapter.filter(|_| node.settings().config.keeps().adapter);
+        adapter::check(&node.settings().config, adapter.as_ref())?;
+        settings.adopt_port(node)?;
+        adopt(node, &settings);
+        adapter.iter().for_each(|adapter| adapter::report(node, &server, adapter));
+        members.site().set_stock(None);
+        members.update(id, |it| (it.pid, it.is_plain, it.options, it.adapter) = (pid, plain, settings, adapter));
+        node.application.add_worker(id);
+        // A Python process can link before it knows that it is no job.
+        if node.workers.links().iter().any(|link| link.is_foreign() && link.hello().id == id) {
+            Vetting(node).review();
+        }
+        Ok("accepted\n".to_owned())
     }
 
     async fn serve_connection(&self, stream: TcpStream) -> Result<(), &'static str> {
@@ -157,16 +226,21 @@ impl Control {
         if let Ok(request) = serde_json::from_slice(&first) {
             return self.serve_claims(request, lines, writer).await;
         }
+        if let Ok(site::Request { token, action }) = serde_json::from_slice(&first) {
+            let members = self.instance(&token)?;
+            let reply = self.perform(&members, action).await.unwrap_or_else(|reason| members.site().refuse(reason));
+            // A write fails only if the process has ended.
+            let _ = writer.write_all(reply.as_bytes()).await;
+            return Ok(());
+        }
         let first: Announcement = serde_json::from_slice(&first).map_err(|_| "its first line is malformed")?;
         let members = self.instance(&first.token)?;
         let (id, is_revised, mut announced) = (first.worker.clone(), first.revision >= 2, Some(first));
         let (mut requests, mut sent) = (members.requests(), Requests::default());
         loop {
             let mut text = String::new();
-            if let Some(Announcement { pid, plain, settings, .. }) = announced.take() {
-                adopt(&self.context, &settings);
-                members.update(&id, |member| (member.pid, member.is_plain, member.options) = (pid, plain, settings));
-                text += "accepted\n";
+            if let Some(announcement) = announced.take() {
+                text = self.accept(&members, &id, announcement).unwrap_or_else(|reason| members.site().refuse(reason));
             }
             text += &sent.advance(*requests.borrow_and_update(), is_revised);
             // A write fails only if the process has ended, which the next read reports.
@@ -176,15 +250,23 @@ impl Control {
                     Some(b"drained") => members.update(&id, |member| member.drained = true),
                     Some(b"settled") => members.update(&id, |member| member.settled = Some(true)),
                     Some(b"declined") => members.update(&id, |member| member.settled = Some(false)),
-                    Some(line) => announced = serde_json::from_slice(line).ok(),
+                    Some(line) => match received_in(line) {
+                        Some(messages) => self.context.application.sharing().note_received(messages, clock::now()),
+                        None => announced = serde_json::from_slice(line).ok(),
+                    },
                     None => break,
                 },
                 Ok(()) = requests.changed() => {}
             }
         }
         members.remove(&id);
+        self.context.application.remove_worker(&id);
         Ok(())
     }
+}
+
+fn received_in(line: &[u8]) -> Option<u64> {
+    str::from_utf8(line).ok()?.strip_prefix("received ")?.parse().ok()
 }
 
 struct Lines {

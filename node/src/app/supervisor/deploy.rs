@@ -4,15 +4,14 @@
 //! - A restart starts no process before all have stopped. A reload replaces one after the other, and ends at a failure.
 //! - A failed reload leaves the directory and the variables as they were.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, net::SocketAddr, sync::Arc};
 
 use futures_util::future::join_all;
 use tokio::sync::{Barrier, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    environment::Environment,
-    instance::Occasion,
+    instance::Launcher,
     replacement::{Failure, Replacement, STOPPING},
     slot::Slot,
     stragglers::Stragglers,
@@ -39,7 +38,7 @@ pub(super) struct Request {
 /// Runs a slot until `stop` is cancelled and its process has stopped.
 ///
 /// # Errors
-/// The application did not start. The node then shuts down.
+/// The application did not start, in which case the node shuts down, or it failed in its stop.
 pub(super) async fn run_slot<'a>(
     mut slot: Slot<'a>,
     mut requests: mpsc::Receiver<Request>,
@@ -64,11 +63,11 @@ pub(super) async fn run_slot<'a>(
         }
     }
     drop(requests);
-    tokio::join!(slot.stop(Occasion::Shutdown), stragglers.stop());
-    Ok(())
+    tokio::join!(slot.shut_down(), stragglers.stop()).0
 }
 
-pub(super) async fn serve(node: &NodeState, environment: &Environment, slots: &[mpsc::Sender<Request>]) -> Infallible {
+pub(super) async fn serve(launcher: &Launcher<'_>, slots: &[mpsc::Sender<Request>]) -> Infallible {
+    let (node, environment) = (launcher.node(), launcher.environment());
     loop {
         let (options, update) = node.reloads.requested().await;
         let before = environment.update(update);
@@ -77,7 +76,13 @@ pub(super) async fn serve(node: &NodeState, environment: &Environment, slots: &[
         let command = if options.strategy == Strategy::Restart { "restart" } else { "reload" };
         node.trace.add(Note::general(Kind::Deploy, &format!("a {command} has begun")));
         let count = Count::begin(node);
+        let addresses = node.application.ports().addresses();
         let failure = replace_all(node, options, slots).await.err();
+        // After a failed restart, requests wait at the old addresses for the next process.
+        if failure.is_none() || options.strategy == Strategy::StartFirst {
+            launcher.ports().close_unused().await;
+        }
+        warn_if_moved(node, &addresses);
         let result = if failure.is_some() { "has failed" } else { "is complete" };
         match &failure {
             Some(failure) => tracing::error!(reason = failure.reason, "the {command} failed"),
@@ -99,6 +104,18 @@ pub(super) async fn serve(node: &NodeState, environment: &Environment, slots: &[
         let summary = count.summary(true);
         node.reloads.settle(summary);
         node.trace.add(Note::general(Kind::Deploy, &format!("the {command} {result}; {summary}")));
+    }
+}
+
+/// The application's proxy may still send visitors to the addresses from `before` the deploy.
+fn warn_if_moved(node: &NodeState, before: &[SocketAddr]) {
+    let after = node.application.ports().addresses();
+    if !after.is_empty() && before.iter().any(|address| !after.contains(address)) {
+        let list = |all: &[SocketAddr]| all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let text =
+            format!("the application has changed its port: it listens on {} instead of {}", list(&after), list(before));
+        tracing::warn!("{text}");
+        node.reloads.update(|report| report.warning = Some(text));
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::process::Command;
 
 use super::{directory, preload};
 use crate::{
-    config::{KeyRole, KeyRow, Launch, NodeConfig, read_api_key},
+    config::{AdapterMode, KeyRole, KeyRow, Launch, NodeConfig, read_api_key},
     state::reloads::{Folders, Update},
 };
 
@@ -98,29 +98,28 @@ impl Environment {
         command.envs(variable("PATH").and_then(|path| Some(("PATH", self.follow_path(&path, &directory)?))));
         let inherited = variable(INSTANCE).unwrap_or_else(|| "0".into());
         // node-config also allows a name there.
-        if let Ok(number) = inherited.to_string_lossy().parse::<u16>() {
+        if let Ok(number) = inherited.to_string_lossy().parse::<u16>()
+            && (launch.processes > 1 || !launch.keeps.ports)
+        {
             command.env(INSTANCE, (u32::from(number) * u32::from(launch.processes) + u32::from(slot)).to_string());
         }
         let options = [("STARLING_RECOVER", launch.recover), ("STARLING_RESUME", launch.resume)];
         command.env("STARLING_RUN", control).envs(options.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, "1")));
         command.env("STARLING_RUN_REVISION", "2");
         command.env("STARLING_URL", format!("http://{admin}")).env("STARLING_KEY", worker_key(config)?);
+        command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
+        add_settings(&mut command, launch);
         if config.workers.serve_http {
-            // Other nodes connect to the address from which the worker has linked to them.
-            let host = config.cluster.key_file.as_ref().map_or(admin.ip(), |_| wildcard(config.cluster.mesh_listen));
-            let port = TcpListener::bind((host, 0)).and_then(|free| free.local_addr()).context("no port is free")?;
-            let names = ["PORT", "STARLING_HTTP_PORT", "UVICORN_PORT", "FLASK_RUN_PORT"];
-            command.envs(names.map(|name| (name, port.port().to_string())));
-            command.envs(["STARLING_HTTP_HOST", "UVICORN_HOST", "FLASK_RUN_HOST"].map(|name| (name, host.to_string())));
-            let address = SocketAddr::new(host, port.port());
-            command.env("GUNICORN_CMD_ARGS", gunicorn_options(address, variable("GUNICORN_CMD_ARGS")));
-            command.env("STARLING_RUN_NODE_PORT", config.server.listen.port().to_string());
+            add_ports(&mut command, config, variable("GUNICORN_CMD_ARGS"))?;
         }
         // The output is a pipe, which would otherwise be buffered and lose its colours.
         let has_colour = io::stdout().is_terminal() && variable("NO_COLOR").is_none();
         let wanted = [("PYTHONUNBUFFERED", true), ("FORCE_COLOR", has_colour)];
         command.envs(wanted.iter().filter(|(name, is_on)| *is_on && variable(name).is_none()).map(|it| (it.0, "1")));
         preload::add(&mut command, &directory, variable("NODE_OPTIONS"));
+        if launch.keeps.code {
+            preload::add_python(&mut command, variable("PYTHONPATH"));
+        }
         Ok(command)
     }
 
@@ -136,6 +135,46 @@ impl Environment {
     fn source(&self) -> MutexGuard<'_, Source> {
         self.source.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Passes on what the worker packages must leave as it is.
+fn add_settings(command: &mut Command, Launch { keeps, adapter, .. }: &Launch) {
+    let settings = [
+        (keeps.ports, "own_ports"),
+        (keeps.code, "stock_fallback"),
+        (keeps.code, "auto_link"),
+        (keeps.headers, "own_peer"),
+        (keeps.options, "own_options"),
+    ];
+    let settings: Vec<&str> = settings.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)).collect();
+    if !settings.is_empty() {
+        command.env("STARLING_RUN_SETTINGS", settings.join(","));
+    }
+    if keeps.adapter {
+        command.env("STARLING_RUN_ADAPTER", adapter.map_or("auto", AdapterMode::as_str));
+    }
+}
+
+/// Assigns the process a private port. `gunicorn` are the operator's options for that server.
+fn add_ports(command: &mut Command, config: &NodeConfig, gunicorn: Option<OsString>) -> anyhow::Result<()> {
+    let host = match &config.cluster.key_file {
+        _ if config.keeps().visitors => Ipv4Addr::LOCALHOST.into(),
+        // Other nodes connect to the address from which the worker has linked to them.
+        Some(_) => wildcard(config.cluster.mesh_listen),
+        None => admin_address(config).ip(),
+    };
+    let address = TcpListener::bind((host, 0)).and_then(|free| free.local_addr()).context("no port is free")?;
+    let (host, port) = (host.to_string(), address.port().to_string());
+    command.env("STARLING_HTTP_HOST", &host).env("STARLING_HTTP_PORT", &port);
+    if config.has_public_client_port() {
+        command.env("STARLING_RUN_NODE_PORT", config.server.listen.port().to_string());
+    }
+    if !config.keeps().ports {
+        command.envs(["PORT", "UVICORN_PORT", "FLASK_RUN_PORT"].map(|name| (name, &port)));
+        command.envs(["UVICORN_HOST", "FLASK_RUN_HOST"].map(|name| (name, &host)));
+        command.env("GUNICORN_CMD_ARGS", gunicorn_options(address, gunicorn));
+    }
+    Ok(())
 }
 
 fn is_of_manager(name: &OsStr) -> bool {
@@ -155,10 +194,14 @@ fn wildcard(family_of: SocketAddr) -> IpAddr {
 /// The key with which the application links; empty if the node needs none. It never gets a key with more rights.
 fn worker_key(config: &NodeConfig) -> anyhow::Result<String> {
     let rows = KeyRow::of(config);
+    // Other nodes know a configured key, but not a generated one.
+    let row = rows.iter().find(|row| row.role == KeyRole::Worker);
+    if let (None, Some(key)) = (row, config.held_key(KeyRole::Worker)) {
+        return Ok(key.to_owned());
+    }
     if rows.is_empty() && config.server.admin_listen.ip().is_loopback() {
         return Ok(String::new());
     }
-    let row = rows.iter().find(|row| row.role == KeyRole::Worker);
     let row = row.context("the application needs a key: add one with the role \"worker\" to [[admin.keys]]")?;
     Ok(String::from_utf8(read_api_key(&row.key_file).map_err(|why| anyhow!(why))?)?)
 }

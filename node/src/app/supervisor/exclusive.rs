@@ -55,6 +55,10 @@ impl Holdings {
         holdings
     }
 
+    pub(super) fn has_port(&self) -> bool {
+        !self.fixed_ports.is_empty() || !self.assignable_ports.is_empty()
+    }
+
     /// Keeps what `other` has too.
     pub(super) fn intersect(&mut self, other: &Holdings) {
         self.fixed_ports.retain(|port| other.fixed_ports.contains(port));

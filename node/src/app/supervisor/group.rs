@@ -29,6 +29,15 @@ fn commands() -> MutexGuard<'static, BTreeSet<u32>> {
     COMMANDS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Signals the first process of each running command.
+pub(super) fn signal_commands(signal: Signal) {
+    let pids = commands().clone();
+    for pid in pids.into_iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
+        // A failure means that it has just ended.
+        let _ = kill_process(pid, signal);
+    }
+}
+
 /// As process 1 of a container, waits for the orphans that it inherits. They would otherwise fill the process table.
 pub(super) async fn reap_orphans() -> io::Result<Infallible> {
     if std::process::id() != 1 {

@@ -4,22 +4,32 @@
 //! - An instance gets its signal only after its handlers and its HTTP responses have ended, or after the time for that.
 //! - A plain process then still has its clients, as on a stock server. The clients of any other have left.
 
-use std::{future::pending, io, process::ExitStatus, time::Duration};
+use std::{future::pending, io, time::Duration};
 
 use anyhow::Context as _;
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, Fuse},
+};
 use rustix::process::Signal;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
+};
 
 use super::{
     claims,
     control::Control,
+    ending::Ending,
     environment::Environment,
     exclusive::Holdings,
     group::{Group, Processes},
     input::Input,
     members::Drain,
     output::Output,
+    ports::Ports,
     signals::Signals,
+    stock,
     workers::Workers,
 };
 use crate::{shard::context::Context, state::shutdown::Urgency};
@@ -91,16 +101,22 @@ impl<'a> Launcher<'a> {
         self.environment
     }
 
-    /// Starts the process of the slot with this number.
-    pub(super) fn start(&self, slot: u16) -> anyhow::Result<Instance<'a>> {
+    pub(super) fn ports(&self) -> Ports<'a> {
+        self.control.ports()
+    }
+
+    /// Starts the process of the slot with this number. Its predecessor has requested `port`.
+    pub(super) fn start(&self, slot: u16, port: Option<u16>) -> anyhow::Result<Instance<'a>> {
         let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open()?);
         let mut command = self.environment.command(&self.node.settings().config, &control, slot)?;
-        command.envs(claims::variables(self.node));
+        command.envs(claims::variables(self.node, port));
         command.stdin(self.input.connect()?).stdout(stdout).stderr(stderr);
         let group =
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;
         let (pid, workers) = (group.pid(), Workers::new(self.node, members));
-        Ok(Instance { node: self.node, pid, group, output, workers, control: self.control, signals: self.signals })
+        let Launcher { node, control, signals, .. } = *self;
+        let detection = Mutex::new(stock::detect(node, group.processes(), workers.clone()).boxed().fuse());
+        Ok(Instance { node, pid, group, output, workers, detection, control, signals })
     }
 }
 
@@ -111,6 +127,8 @@ pub(super) struct Instance<'a> {
     group: Group,
     output: Output,
     workers: Workers<'a>,
+    /// Runs while the instance is watched for its exit. The mutex only makes the instance `Sync`.
+    detection: Mutex<Fuse<BoxFuture<'a, ()>>>,
     control: &'a Control,
     signals: &'a Signals,
 }
@@ -136,13 +154,20 @@ impl<'a> Instance<'a> {
         Holdings::of(self.processes(), &self.workers).await
     }
 
-    /// Completes with a description when the command has exited. Cancel safe.
-    pub(super) async fn exited(&mut self) -> String {
-        self.group.exited().await.as_ref().map_or_else(ToString::to_string, ExitStatus::to_string)
+    /// Completes when the command has exited, or has been refused. Cancel safe.
+    pub(super) async fn exited(&mut self) -> Ending {
+        loop {
+            tokio::select! {
+                biased;
+                reason = self.workers.members().site().refused() => return Ending::Refused(reason),
+                status = self.group.exited() => return Ending::Exited(status),
+                () = self.detection.get_mut() => {}
+            }
+        }
     }
 
-    /// Ends the processes gracefully. Returns their last output.
-    pub(super) async fn stop(self, occasion: Occasion) -> String {
+    /// Ends the processes gracefully.
+    pub(super) async fn stop(self, occasion: Occasion) -> Stopped {
         let is_settled = self.settle(occasion).await;
         self.finish(occasion, is_settled).await
     }
@@ -152,7 +177,7 @@ impl<'a> Instance<'a> {
         let control = self.control;
         self.workers.pause(true);
         control.restore_options();
-        let output = self.stop(Occasion::Discard).await;
+        let output = self.stop(Occasion::Discard).await.output;
         // It may have announced its own while it stopped.
         control.restore_options();
         output
@@ -170,7 +195,7 @@ impl<'a> Instance<'a> {
     }
 
     /// The rest of a stop, given the result of [`Instance::settle`].
-    pub(super) async fn finish(mut self, occasion: Occasion, is_settled: bool) -> String {
+    pub(super) async fn finish(mut self, occasion: Occasion, is_settled: bool) -> Stopped {
         let (workers, pid, grace) = (self.workers(), self.pid, self.node.settings().config.drain.grace);
         let links = workers.links();
         if !is_settled {
@@ -226,10 +251,18 @@ impl<'a> Instance<'a> {
         self.output.ended().await;
     }
 
-    /// Kills the processes that are left. Returns the last output.
-    pub(super) async fn kill(mut self) -> String {
+    /// Kills the processes that are left.
+    pub(super) async fn kill(mut self) -> Stopped {
         self.group.signal(Signal::KILL);
-        let _ = timeout(KILL_TIMEOUT, async { tokio::join!(self.group.exited(), self.output.ended()) }).await;
-        self.output.tail()
+        let ended = timeout(KILL_TIMEOUT, async { tokio::join!(self.group.exited(), self.output.ended()).0 }).await;
+        self.workers.members().site().clear_bindings();
+        Stopped { ending: Ending::Exited(ended.unwrap_or_else(|late| Err(late.into()))), output: self.output.tail() }
     }
+}
+
+/// What remains of an instance.
+pub(super) struct Stopped {
+    pub(super) ending: Ending,
+    /// Its last output.
+    pub(super) output: String,
 }

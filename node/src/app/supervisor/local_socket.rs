@@ -1,11 +1,12 @@
-//! The Unix socket on which `restart` and `reload` find this application, and pass it a directory or variables.
+//! The Unix socket on which commands find this application, and pass it a directory or variables.
 //!
 //! The supervisor sends a [`Description`] as a line of JSON. The command may then send an [`Update`] and close its side,
 //! and gets an [`UpdateReply`]. Its ticket applies the update in a request to the admin port.
 //!
-//! Invariant: only root and the node's own user can send an update. The admin port cannot distinguish local users.
+//! Invariant: only root and the node's own user get the key or can send an update. The admin port cannot distinguish
+//! local users.
 
-use std::{convert::Infallible, io, time::Duration};
+use std::{convert::Infallible, io, net::SocketAddr, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rustix::process::geteuid;
@@ -18,6 +19,7 @@ use tokio::{
 
 use super::environment::{Environment, admin_address};
 use crate::{
+    config::KeyRole,
     logging::log_limit::warn_limited,
     platform,
     state::{
@@ -35,7 +37,7 @@ pub(super) async fn serve(node: &NodeState, environment: &Environment) -> Infall
     let listener = match bind() {
         Ok(listener) => listener,
         Err(error) => {
-            tracing::warn!(%error, "cannot open a Unix socket, so a deploy needs --port and cannot use --update-env");
+            tracing::warn!(%error, "cannot open a Unix socket, so commands cannot find this application from its folder");
             return std::future::pending().await;
         }
     };
@@ -62,10 +64,9 @@ fn bind() -> anyhow::Result<UnixListener> {
 }
 
 async fn respond(node: &NodeState, environment: &Environment, mut stream: UnixStream) -> anyhow::Result<()> {
-    let settings = node.settings().clone();
-    let (port, admin) = (settings.config.server.listen.port(), admin_address(&settings.config));
-    send(&mut stream, &Description { port, admin, folders: environment.folders() }).await?;
-    if ![0, geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
+    let is_trusted = [0, geteuid().as_raw()].contains(&stream.peer_cred()?.uid());
+    send(&mut stream, &describe(node, environment, is_trusted)).await?;
+    if !is_trusted {
         return Ok(());
     }
     let mut bytes = Vec::new();
@@ -76,6 +77,19 @@ async fn respond(node: &NodeState, environment: &Environment, mut stream: UnixSt
         send(&mut stream, &reply).await?;
     }
     Ok(())
+}
+
+fn describe(node: &NodeState, environment: &Environment, is_trusted: bool) -> Description {
+    let config = &node.settings().config;
+    let own_ports: Vec<u16> = node.application.ports().addresses().iter().map(SocketAddr::port).collect();
+    let own = own_ports.first().copied().filter(|_| !config.has_public_client_port());
+    Description {
+        port: own.unwrap_or_else(|| config.server.listen.port()),
+        own_ports,
+        admin: admin_address(config),
+        key: config.held_key(KeyRole::Admin).filter(|_| is_trusted).map(str::to_owned),
+        folders: environment.folders(),
+    }
 }
 
 async fn send(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {

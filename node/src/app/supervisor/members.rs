@@ -6,13 +6,15 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::sync::watch;
 
-use super::{adoption::ServerOptions, claims::Claims};
+use super::{adoption::ServerOptions, claims::Claims, site::Site};
+use crate::state::application::sharing::AdapterUse;
 
 /// A worker with an open control connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub(super) pid: Option<u32>,
     pub(super) options: ServerOptions,
+    pub(super) adapter: Option<AdapterUse>,
     pub(super) is_plain: bool,
     /// Its reply to `settle`: whether it is ready for its signal.
     pub(super) settled: Option<bool>,
@@ -67,6 +69,7 @@ pub(super) struct Members {
     by_id: watch::Sender<BTreeMap<String, Member>>,
     requests: watch::Sender<Requests>,
     claims: Claims,
+    site: Site,
 }
 
 impl Members {
@@ -76,6 +79,10 @@ impl Members {
 
     pub(super) fn claims(&self) -> &Claims {
         &self.claims
+    }
+
+    pub(super) fn site(&self) -> &Site {
+        &self.site
     }
 
     pub(super) fn is_plain(&self) -> bool {

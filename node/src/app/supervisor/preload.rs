@@ -1,4 +1,5 @@
-//! Loads the Node.js package into the application through `NODE_OPTIONS`, and finds out why that has not worked.
+//! Loads the worker packages into the application through `NODE_OPTIONS` and `PYTHONPATH`, and finds out why that has
+//! not worked.
 
 use std::{
     env,
@@ -25,9 +26,7 @@ const REPLACED: &str =
 /// Adds the preload to the `existing` options of a command that runs in `directory`.
 pub(super) fn add(command: &mut Command, directory: &Path, existing: Option<OsString>) {
     let program = Path::new(command.as_std().get_program());
-    // macOS returns the symbolic link through which the program was started. Linux may name a file that was replaced.
-    let own = env::current_exe().unwrap_or_default();
-    if let Some(preload) = find_preload(directory, &own.canonicalize().unwrap_or(own)) {
+    if let Some(preload) = find_preload(directory, &own_program()) {
         command.env("NODE_OPTIONS", node_options(&preload, existing)).env(OWN_OPTIONS, node_options(&preload, None));
     } else if resolve(directory, ".pnp.cjs").is_some() {
         tracing::warn!(
@@ -39,6 +38,28 @@ pub(super) fn add(command: &mut Command, directory: &Path, existing: Option<OsSt
             "the package starling-worker is missing or too old: install it in the application, unless it is bundled"
         );
     }
+}
+
+/// Puts the Python package that was installed with this program before the `existing` path.
+pub(super) fn add_python(command: &mut Command, existing: Option<OsString>) {
+    let Some(folder) = installed(&own_program(), "python") else { return };
+    let mut path = folder.into_os_string();
+    // An empty entry would stand for the working directory.
+    if let Some(existing) = existing.filter(|existing| !existing.is_empty()) {
+        path.extend([":".into(), existing]);
+    }
+    command.env("PYTHONPATH", path);
+}
+
+fn own_program() -> PathBuf {
+    // macOS returns the symbolic link through which the program was started. Linux may name a file that was replaced.
+    let own = env::current_exe().unwrap_or_default();
+    own.canonicalize().unwrap_or(own)
+}
+
+/// A file or folder that was installed with `program`.
+fn installed(program: &Path, path: &str) -> Option<PathBuf> {
+    Some(program.parent()?.parent()?.join("lib/starling").join(path)).filter(|found| found.exists())
 }
 
 /// Returns `obstacle`, or its cause if a Node.js process has lost the preload.
@@ -69,7 +90,7 @@ fn find_preload(directory: &Path, program: &Path) -> Option<PathBuf> {
         if program.iter().any(|name| name == "node_modules") {
             return among_packages(program);
         }
-        Some(program.parent()?.parent()?.join("lib/starling").join(PRELOAD)).filter(|file| file.is_file())
+        installed(program, PRELOAD)
     })
 }
 

@@ -20,6 +20,7 @@ use super::{
     preload,
     returns::{Decisions, Returns},
     slot::{Change, STARTED_AFTER, Slot},
+    stock,
     stragglers::Stragglers,
     workers::{POLL_INTERVAL, Workers, until},
 };
@@ -132,6 +133,9 @@ impl<'s, 'a> Replacement<'s, 'a> {
     /// Starts the new process while the old one serves.
     pub(super) async fn reload(mut self) -> Result<(), Failure> {
         let Some(old) = self.slot.current() else { return self.restart(&Barrier::new(1)).await };
+        if let Some(reason) = old.workers().members().site().stock_because() {
+            return Err(Failure::new(stock::refusal("`starling reload`", &reason) + ". Use `starling restart`"));
+        }
         if self.stragglers.is_full() {
             return Err(Failure::new(
                 "the processes of earlier reloads are still starting; `starling restart` stops them",

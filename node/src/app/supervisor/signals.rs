@@ -1,15 +1,30 @@
-//! The signals that stop `starling run`. The node starts its shutdown at the first one, and the second one kills the
-//! application.
+//! The signals that the supervisor receives. The node starts its shutdown at the first SIGINT or SIGTERM, and the second
+//! one kills the application.
 
 use std::{
+    convert::Infallible,
     io,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
+use futures_util::future::select_all;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::group;
 use crate::runtime::{clock, echo::Echo};
+
+/// Passes on the signals with which operators make a server reload, reopen its logs or open its inspector.
+pub(super) async fn pass_on() -> io::Result<Infallible> {
+    let mut streams = Vec::new();
+    for number in [Signal::USR1, Signal::USR2] {
+        streams.push((number, signal(SignalKind::from_raw(number.as_raw()))?));
+    }
+    loop {
+        let next = streams.iter_mut().map(|(number, stream)| Box::pin(async { stream.recv().await.map(|()| *number) }));
+        select_all(next).await.0.into_iter().for_each(group::signal_commands);
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Signals {

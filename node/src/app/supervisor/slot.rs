@@ -4,16 +4,19 @@
 
 use std::{future::pending, time::Duration};
 
-use anyhow::bail;
+use anyhow::anyhow;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
+    adapter,
+    ending::{ApplicationExit, Ending},
     exclusive::Holdings,
     instance::{Instance, Launcher, Occasion},
-    preload,
+    ports, preload,
     vitals::{State, Troubles, Vitals},
     workers::POLL_INTERVAL,
 };
+use crate::api::workers::vetting::Vetting;
 
 /// A process that does not serve is examined this often. A reason is reported when it has been found twice in a row.
 const SLOW_START: Duration = Duration::from_secs(5);
@@ -40,20 +43,22 @@ pub(super) struct Slot<'a> {
     /// When a slow start is next examined or, without a process, when the next one starts.
     due: Instant,
     has_served: bool,
+    /// The port that the last process to serve has requested.
+    port: Option<u16>,
 }
 
 /// What happens to the process of a slot.
 pub(super) enum Change {
     StartDue,
     CheckDue,
-    Exited(String),
+    Exited(Ending),
 }
 
 impl<'a> Slot<'a> {
     pub(super) fn new(number: u16, launcher: &'a Launcher<'a>, troubles: &'a Troubles) -> Slot<'a> {
         let (due, findings) = (Instant::now(), Findings::default());
         let vitals = Vitals::new(State::New, due);
-        Slot { number, launcher, troubles, current: None, findings, vitals, due, has_served: false }
+        Slot { number, launcher, troubles, current: None, findings, vitals, due, has_served: false, port: None }
     }
 
     pub(super) fn launcher(&self) -> &'a Launcher<'a> {
@@ -71,7 +76,7 @@ impl<'a> Slot<'a> {
 
     /// Starts a process, which is not yet that of the slot.
     pub(super) fn start(&self) -> anyhow::Result<Instance<'a>> {
-        self.launcher.start(self.number)
+        self.launcher.start(self.number, self.port)
     }
 
     /// Makes `new` the process of the slot, and returns the previous one.
@@ -87,6 +92,14 @@ impl<'a> Slot<'a> {
             instance.stop(occasion).await;
         }
         self.due = Instant::now();
+    }
+
+    /// Stops the process for good. Fails if it exits with an error that the command passes on.
+    pub(super) async fn shut_down(self) -> anyhow::Result<()> {
+        let Some(instance) = self.current else { return Ok(()) };
+        let ending = instance.stop(Occasion::Shutdown).await.ending;
+        let code = ending.passed_code(&self.launcher.node().settings().config);
+        code.map_or(Ok(()), |code| Err(ApplicationExit::new(code, format!("the application ended ({ending})")).into()))
     }
 
     /// Cancel safe.
@@ -115,17 +128,26 @@ impl<'a> Slot<'a> {
                 Err(error) => return Err(error),
             },
             Change::CheckDue => self.check().await,
-            Change::Exited(status) => {
+            Change::Exited(ending) => {
                 let Some(instance) = self.current.take() else { return Ok(()) };
-                let output = instance.kill().await;
+                let output = instance.kill().await.output;
                 if !self.has_served {
-                    let hint = preload::hint_after_exit(&output, self.launcher.node().settings().config.server.listen);
-                    bail!("the application ended before it served ({status}){hint}");
+                    return Err(self.failed_start(ending, &output));
                 }
-                self.back_off(&status);
+                self.back_off(&ending.to_string());
             }
         }
         Ok(())
+    }
+
+    fn failed_start(&self, ending: Ending, output: &str) -> anyhow::Error {
+        if let Ending::Refused(reason) = ending {
+            return anyhow!(reason);
+        }
+        let config = &self.launcher.node().settings().config;
+        let hint = preload::hint_after_exit(output, config.server.listen);
+        let message = format!("the application ended before it served ({ending}){hint}");
+        ApplicationExit::new(ending.passed_code(config).unwrap_or(1), message).into()
     }
 
     fn set_current(&mut self, instance: Instance<'a>) -> Option<Instance<'a>> {
@@ -145,11 +167,14 @@ impl<'a> Slot<'a> {
             self.check_start().await;
         }
         let state = match workers {
-            Some(workers) if workers.is_hung() => State::Hung,
+            Some(workers) if workers.is_hung() && !workers.members().site().has_inspector() => State::Hung,
             Some(workers) if self.findings.serves && !workers.links().is_empty() => State::Serving,
-            Some(workers) if workers.serves_only_pages() => State::Serving,
+            Some(workers) if workers.serves_only_pages() || workers.is_stock() => State::Serving,
             Some(_) | None => State::Down,
         };
+        if state == State::Serving && node.application.note_served() {
+            Vetting(node).review();
+        }
         let now = Instant::now();
         self.vitals.observe(state, now);
         self.troubles.report(node, self.number, &self.vitals);
@@ -166,11 +191,16 @@ impl<'a> Slot<'a> {
     async fn check_start(&mut self) {
         let Some(instance) = &self.current else { return };
         let (pid, workers) = (instance.pid(), instance.workers());
+        if workers.is_stock() {
+            return;
+        }
         let Some(obstacle) = workers.obstacle().await else {
             (self.findings.serves, self.has_served) = (true, true);
-            let server = &self.launcher.node().settings().config.server;
-            let url = format!("http{}://{}", if server.tls.cert.is_some() { "s" } else { "" }, server.listen);
-            return tracing::info!(pid, %url, "the application serves");
+            let (node, site) = (self.launcher.node(), workers.members().site());
+            self.port = site.bindings().first().map(|binding| binding.address.port());
+            self.launcher.ports().close_unused().await;
+            adapter::compare_with_peers(node).await;
+            return tracing::info!(pid, url = %ports::urls(node, site), "the application serves");
         };
         if Instant::now() < self.due {
             return;

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - One crash with a quick restart is no trouble, because requests wait meanwhile.
-//! - Trouble fails readiness only if no other process serves, on any machine.
+//! - Trouble fails readiness only if no other process serves this node's visitors.
 
 use std::{
     collections::BTreeMap,
@@ -96,7 +96,8 @@ impl Troubles {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.remove(&slot);
         all.extend(vitals.trouble(Instant::now()).map(|why| (slot, why)));
-        let is_served = || node.workers.links().iter().any(|link| link.takes_clients() && !link.is_silent());
+        let is_served =
+            || node.workers.links().iter().any(|link| link.takes_clients() && !link.is_silent() && !link.is_foreign());
         node.health.set_application(all.values().next().map(|why| ApplicationTrouble { why, is_served: is_served() }));
     }
 }

@@ -59,6 +59,9 @@ impl<'a> Workers<'a> {
 
     /// What keeps a client from connecting to the instance.
     pub(super) async fn obstacle(&self) -> Option<String> {
+        if self.is_stock() {
+            return None;
+        }
         if self.members.all().is_empty() {
             let text = "it has no Socket.IO server that listens (it is still starting, or it is in Python or bundled and \
                         does not call the worker package)";
@@ -87,6 +90,10 @@ impl<'a> Workers<'a> {
         let address = link.http_address().filter(|_| self.node.settings().config.workers.serve_http)?;
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         (!matches!(connected, Ok(Ok(_)))).then(|| format!("nothing listens on {address}: use the port in PORT"))
+    }
+
+    pub(super) fn is_stock(&self) -> bool {
+        self.members.site().stock_because().is_some()
     }
 
     /// Whether the instance serves pages and has no Socket.IO server, as during an application's setup.

@@ -30,7 +30,10 @@ impl<'a> Cluster<'a> {
         match admin_client::get::<SlotsAnswer>(node, "/api/history/slots") {
             Ok(_) | Err(AdminError::Refused { status: 503, .. }) => {}
             Err(AdminError::Refused { status: 404, .. }) => {
-                anyhow::bail!("{} is no admin port, or runs an earlier version: upgrade all nodes first", node.admin)
+                anyhow::bail!(
+                    "{} is no admin port, or runs an earlier version: upgrade all nodes first",
+                    node.address()?
+                )
             }
             Err(error) => return Err(error.into()),
         }

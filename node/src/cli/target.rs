@@ -1,4 +1,4 @@
-//! Finds the application that a deploy is meant for, through the Unix sockets of this machine's supervisors.
+//! Finds the application that a command is meant for, through the Unix sockets of this machine's supervisors.
 //!
 //! Any user can open such a socket and name any folder. So the applications of the caller, of root and of the folder's
 //! owner come first, and another one gets a key or the environment only if its port was given.
@@ -34,11 +34,24 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A folder with one of these is a project of its own, and does not belong to an application above it.
 const PROJECT_FILES: [&str; 4] = ["package.json", "pyproject.toml", "requirements.txt", ".git"];
 
-/// A running `starling run`.
+/// A running supervisor.
 struct Application {
     description: Description,
     user: u32,
     stream: BufReader<UnixStream>,
+}
+
+/// An admin port, and the key that its supervisor has passed to this user.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) address: String,
+    pub(super) key: Option<String>,
+}
+
+impl std::fmt::Debug for Endpoint {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.address)
+    }
 }
 
 pub(super) struct Target {
@@ -47,6 +60,8 @@ pub(super) struct Target {
     application: Option<Application>,
     /// The link that leads to its new release.
     moved_link: Option<PathBuf>,
+    /// Whether the caller has named the application, or it is the only one in the caller's folder.
+    is_certain: bool,
     runtime: Runtime,
 }
 
@@ -60,15 +75,16 @@ impl Target {
         let is_named = admin.is_some() || port.is_some();
         ensure!(
             is_named || nearest.is_some() || !has_silent,
-            "a `starling run` of this machine does not respond, and may be that of this folder: use --port or --admin"
+            "a `starling start` or `run` of this machine does not respond, and may be that of this folder: use --port or --admin"
         );
         found.retain(|Application { description, .. }| match (&admin, port) {
             (Some(admin), _) => is_address_of(admin, description.admin),
-            (None, Some(port)) => description.port == port,
+            (None, Some(port)) => description.port == port || description.own_ports.contains(&port),
             (None, None) if nearest.is_some() => caller.distance(&description.folders) == nearest,
             (None, None) => description.admin == (Ipv4Addr::LOCALHOST, DEFAULT_ADMIN_PORT).into(),
         });
         prefer(&mut found, |it| caller.trusts(it.user));
+        let is_certain = is_named || (nearest.is_some() && found.len() == 1);
         prefer(&mut found, |it| !is_named && it.description.admin.port() == DEFAULT_ADMIN_PORT);
         if found.len() > 1 && admin.is_none() {
             let ports: Vec<String> = found.iter().map(|it| it.description.port.to_string()).collect();
@@ -86,11 +102,13 @@ impl Target {
             .as_ref()
             .filter(|_| nearest != Some(0))
             .and_then(|it| caller.moved_link(&it.description.folders));
-        Ok(Target { admin: admin.unwrap_or_else(|| format!("http://{address}")), application, moved_link, runtime })
+        let admin = admin.unwrap_or_else(|| format!("http://{address}"));
+        Ok(Target { admin, application, moved_link, is_certain, runtime })
     }
 
-    pub(super) fn admin(&self) -> &str {
-        &self.admin
+    pub(super) fn endpoint(&self) -> Endpoint {
+        let key = self.application.as_ref().and_then(|it| it.description.key.clone());
+        Endpoint { address: self.admin.clone(), key }
     }
 
     /// Sends the `variables`, and the caller's link if that leads to a new release. `None` if there is neither.
@@ -98,6 +116,10 @@ impl Target {
         self,
         variables: Option<Vec<(OsString, OsString)>>,
     ) -> anyhow::Result<Option<UpdateReply>> {
+        ensure!(
+            self.is_certain || variables.is_none(),
+            "--update-env found no single running application in this folder: select one with --port or --admin"
+        );
         let directory = self.moved_link;
         let what = match &directory {
             Some(link) => format!("following the link {}", link.display()),
@@ -105,7 +127,7 @@ impl Target {
             None => return Ok(None),
         };
         let Some(Application { user, mut stream, .. }) = self.application else {
-            bail!("{what} needs a `starling run` of 0.4.0 or later on this machine, and {} is none", self.admin);
+            bail!("{what} needs a supervisor of 0.4.0 or later on this machine, and {} is none", self.admin);
         };
         ensure!([0, user].contains(&geteuid().as_raw()), "{what} needs the application's user ({user}), or root");
         let sent = self.runtime.block_on(async {
@@ -166,8 +188,9 @@ impl Caller {
         let link = folders.followed.ancestors().find(|path| path.ends_with(CURRENT_LINK));
         let own = [Some(&*folders.followed), Some(&*folders.running), link.and_then(Path::parent)];
         for (distance, folder) in self.resolved.ancestors().enumerate() {
-            // A service without a directory of its own runs in the root.
-            if folder.parent().is_some() && own.iter().flatten().any(|path| leads_to(path, folder)) {
+            // A service without a directory of its own runs in the root, which is above every folder.
+            let counts = distance == 0 || folder.parent().is_some();
+            if counts && own.iter().flatten().any(|path| leads_to(path, folder)) {
                 return Some(distance);
             }
             if PROJECT_FILES.iter().any(|name| folder.join(name).exists()) {

@@ -1,0 +1,67 @@
+//! Checks what a process does with the application's adapter, and reports how its rooms are shared.
+
+use crate::{
+    api::workers::directory,
+    config::{AdapterMode, NodeConfig},
+    state::{NodeState, application::sharing::AdapterUse},
+};
+
+/// Fails with the next step if the process would lose or repeat events. `adapter` is what it has announced.
+pub(super) fn check(config: &NodeConfig, adapter: Option<&AdapterUse>) -> Result<(), String> {
+    if !config.keeps().adapter {
+        return Ok(());
+    }
+    let AdapterUse { mode, name } =
+        adapter.ok_or("the application's package starling-worker is too old for `starling start`: upgrade it")?;
+    if *mode != AdapterMode::Replace && name.is_some() && config.bridge.redis.url.is_some() {
+        let text = "the Redis bridge and the application's adapter would both deliver each event: remove \
+                    bridge.redis, or use --adapter replace";
+        return Err(text.to_owned());
+    }
+    if *mode == AdapterMode::Keep && !config.workers.history.is_empty() {
+        let text = "workers.history stores nothing while the application's adapter is kept: form a cluster, and then \
+                    use --adapter listen";
+        return Err(text.to_owned());
+    }
+    Ok(())
+}
+
+/// Records the mode for `starling status`, and logs it if it is new.
+pub(super) fn report(node: &NodeState, server: &str, adapter: &AdapterUse) {
+    if !node.application.sharing().set_adapter(adapter) {
+        return;
+    }
+    let has_several = node.settings().config.launch.as_ref().is_some_and(|launch| launch.processes > 1);
+    let scope = if node.mesh.is_some() { "with all instances of the cluster" } else { "within this instance only" };
+    let rooms = match (adapter.mode, &adapter.name) {
+        (AdapterMode::Keep, Some(name)) => format!("rooms are shared through the application's {name}"),
+        (AdapterMode::Keep, None) => "each process reaches only its own clients".to_owned(),
+        (AdapterMode::Listen, Some(name)) => {
+            format!("Starling shares rooms {scope}, and delivers what {name} receives")
+        }
+        (AdapterMode::Replace, Some(name)) => format!("Starling shares rooms {scope}, and ignores {name} and its jobs"),
+        (AdapterMode::Listen | AdapterMode::Replace, None) => format!("Starling shares rooms {scope}"),
+    };
+    tracing::info!("found {server}; {rooms} (adapter mode {})", adapter.mode.as_str());
+    match (adapter.mode, &adapter.name) {
+        (AdapterMode::Keep, _) => {}
+        (_, Some(name)) if node.mesh.is_none() => {
+            tracing::warn!(
+                "other instances on {name} miss this one's broadcasts: set STARLING_CLUSTER if there are any"
+            );
+        }
+        (_, None) if has_several || node.mesh.is_some() => tracing::info!(
+            "if each process emits what it receives from a message bus, clients get that twice: use --adapter keep"
+        ),
+        (AdapterMode::Listen | AdapterMode::Replace, _) => {}
+    }
+}
+
+/// Logs an error if the modes of the cluster's instances lose broadcasts.
+pub(super) async fn compare_with_peers(node: &NodeState) {
+    if node.settings().config.keeps().adapter
+        && let Some(problem) = directory::report(node).await.mixed_modes()
+    {
+        tracing::error!("{problem}");
+    }
+}

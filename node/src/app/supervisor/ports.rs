@@ -1,0 +1,84 @@
+//! Opens and closes the addresses that the application has requested.
+//!
+//! Invariant: an address closes only if no running instance has requested it.
+
+use std::{io, net::SocketAddr};
+
+use super::site::Site;
+use crate::{config::KeyRow, net::dual_stack::Binding, state::NodeState};
+
+/// The node's ports, and the addresses that the running instances have requested.
+pub(super) struct Ports<'a> {
+    node: &'a NodeState,
+    requested: Vec<Binding>,
+}
+
+impl<'a> Ports<'a> {
+    pub(super) fn new(node: &'a NodeState, requested: Vec<Binding>) -> Ports<'a> {
+        Ports { node, requested }
+    }
+
+    /// Listens at all `bindings` for the instance of `site`, or else at none of them.
+    pub(super) async fn listen(&self, site: &Site, bindings: &[Binding]) -> io::Result<()> {
+        let (own, client_port) = (self.node.application.ports(), self.node.settings().config.server.listen);
+        // An earlier version may have had the same port on other interfaces.
+        let is_in_the_way = |held: &Binding| {
+            !bindings.contains(held) && bindings.iter().any(|new| new.address.port() == held.address.port())
+        };
+        own.close(|held| is_in_the_way(held) && !self.is_requested(held)).await;
+        let mut further = bindings.iter().filter(|new| !overlap(new.address, client_port));
+        if let Err(error) = further.try_for_each(|binding| own.add(*binding)) {
+            own.close(|held| bindings.contains(held) && !self.is_requested(held)).await;
+            return Err(error);
+        }
+        bindings.iter().for_each(|binding| site.add_binding(*binding));
+        Ok(())
+    }
+
+    /// Closes the addresses of earlier versions.
+    pub(super) async fn close_unused(&self) {
+        if self.node.settings().config.keeps().ports {
+            self.node.application.ports().close(|held| !self.is_requested(held)).await;
+        }
+    }
+
+    fn is_requested(&self, binding: &Binding) -> bool {
+        self.requested.contains(binding)
+    }
+}
+
+/// Fails if the application's proxy may be sending visitors to an admin port without a key.
+pub(super) fn check_admin_port(node: &NodeState, requested: SocketAddr) -> Result<(), String> {
+    let config = &node.settings().config;
+    if !overlap(requested, config.server.admin_listen) {
+        return Ok(());
+    }
+    let is_new = node.application.note_wants_admin_port();
+    let text = format!(
+        "the application requests port {}, which is Starling's admin port: move that with STARLING_SERVER__ADMIN_LISTEN",
+        requested.port()
+    );
+    if !config.development && KeyRow::of(config).is_empty() && config.held_keys().is_empty() {
+        return Err(text);
+    }
+    if is_new {
+        tracing::warn!("{text}");
+    }
+    Ok(())
+}
+
+/// The addresses at which visitors reach the application, as URLs.
+pub(super) fn urls(node: &NodeState, site: &Site) -> String {
+    let config = &node.settings().config;
+    let client_port = config.has_public_client_port().then_some(config.server.listen);
+    let url = |address, is_main: bool| {
+        format!("http{}://{address}", if is_main && config.server.tls.cert.is_some() { "s" } else { "" })
+    };
+    let own = site.bindings().into_iter().map(|it| it.address).filter(|it| !overlap(*it, config.server.listen));
+    let own = own.map(|address| url(address, client_port.is_none()));
+    client_port.map(|address| url(address, true)).into_iter().chain(own).collect::<Vec<_>>().join(",")
+}
+
+fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+    a.port() == b.port() && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())
+}

@@ -1,0 +1,118 @@
+//! Where and how one instance serves, as its processes have reported it.
+//!
+//! A process sends one [`Request`] on a control connection of its own, and gets one line in reply.
+//!
+//! | Request | Reply |
+//! |---|---|
+//! | `listen` | `listening`, or `failed ERRNO TEXT` |
+//! | `stock` | `accepted`, or `refused TEXT` |
+//! | `inspector` | `accepted` |
+
+use std::{
+    future::pending,
+    net::{IpAddr, Ipv6Addr},
+    num::NonZeroU16,
+    sync::Arc,
+};
+
+use serde::Deserialize;
+use tokio::sync::watch;
+
+use crate::net::dual_stack::Binding;
+
+#[derive(Deserialize)]
+pub(super) struct Request {
+    pub(super) token: String,
+    #[serde(flatten)]
+    pub(super) action: Action,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Action {
+    /// The node should listen at these addresses in the application's place.
+    Listen(Vec<Address>),
+    /// The process cannot be a worker for this reason, and listens by itself.
+    Stock(String),
+    /// Whether the process has an open inspector.
+    Inspector(bool),
+}
+
+#[derive(Deserialize)]
+pub(super) struct Address {
+    host: Option<IpAddr>,
+    port: NonZeroU16,
+    #[serde(default)]
+    ipv6_only: bool,
+    #[serde(default)]
+    reuse_port: bool,
+}
+
+impl From<Address> for Binding {
+    fn from(Address { host, port, ipv6_only, reuse_port }: Address) -> Binding {
+        Binding { address: (host.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), port.get()).into(), ipv6_only, reuse_port }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Site(watch::Sender<State>);
+
+#[derive(Default)]
+struct State {
+    bindings: Vec<Binding>,
+    stock_because: Option<String>,
+    refusal: Option<String>,
+    inspector: Option<Arc<()>>,
+}
+
+impl Site {
+    /// The addresses that the node holds for this instance, oldest first.
+    pub(super) fn bindings(&self) -> Vec<Binding> {
+        self.0.borrow().bindings.clone()
+    }
+
+    pub(super) fn add_binding(&self, binding: Binding) {
+        if !self.bindings().contains(&binding) {
+            self.0.send_modify(|state| state.bindings.push(binding));
+        }
+    }
+
+    /// Why the instance serves as a stock server.
+    pub(super) fn stock_because(&self) -> Option<String> {
+        self.0.borrow().stock_because.clone()
+    }
+
+    pub(super) fn set_stock(&self, reason: Option<String>) {
+        self.0.send_modify(|state| state.stock_because = reason);
+    }
+
+    /// Forgets the addresses, because the instance listens there by itself.
+    pub(super) fn clear_bindings(&self) {
+        self.0.send_modify(|state| state.bindings.clear());
+    }
+
+    pub(super) fn set_inspector(&self, inspector: Option<Arc<()>>) {
+        self.0.send_modify(|state| state.inspector = inspector);
+    }
+
+    pub(super) fn has_inspector(&self) -> bool {
+        self.0.borrow().inspector.is_some()
+    }
+
+    /// Makes the instance end, as if it had exited. Returns the reply for its process.
+    pub(super) fn refuse(&self, reason: String) -> String {
+        let reply = format!("refused {reason}\n");
+        self.0.send_modify(|state| _ = state.refusal.get_or_insert(reason));
+        reply
+    }
+
+    /// Completes with the reason when the instance has been refused. Cancel safe.
+    pub(super) async fn refused(&self) -> String {
+        let mut changes = self.0.subscribe();
+        let reason = changes.wait_for(|it| it.refusal.is_some()).await.ok().and_then(|it| it.refusal.clone());
+        match reason {
+            Some(reason) => reason,
+            None => pending().await,
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! An application that cannot be a worker, and serves as it would without Starling.
+//!
+//! Invariant: it counts as serving only if the operator has requested nothing that needs a worker.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{exclusive::Holdings, group::Processes, members::Members, workers::Workers};
+use crate::{config::AdapterMode, state::NodeState};
+
+/// A process that reports nothing counts as a stock server when it has listened at so many checks in a row.
+const CHECKS: u8 = 4;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const UNKNOWN: &str = "it listens, but Starling has found no Socket.IO server in it (it may have none yet, be bundled, \
+                       use an unknown HTTP server, or lack the package starling-worker)";
+
+/// Records that an instance serves as a stock server. Fails with a message if it has to be a worker.
+pub(super) fn accept(node: &NodeState, members: &Members, reason: &str) -> Result<(), String> {
+    if let Some(feature) = feature_that_needs_a_worker(node) {
+        return Err(refusal(feature, reason));
+    }
+    if members.site().stock_because().as_deref() != Some(reason) {
+        tracing::warn!("the application serves as a stock server, because {reason}");
+    }
+    members.site().set_stock(Some(reason.to_owned()));
+    node.application.sharing().set_stock(reason);
+    Ok(())
+}
+
+pub(super) fn refusal(feature: &str, reason: &str) -> String {
+    format!("{feature} needs a worker, but the application can serve only as a stock server, because {reason}")
+}
+
+/// Notices an instance that listens without having reported anything. Completes when it is known how that serves.
+pub(super) async fn detect(node: &NodeState, processes: Processes, workers: Workers<'_>) {
+    let members = workers.members();
+    // While the node holds the port of an earlier process, this one cannot be serving its visitors.
+    let is_unknown = || {
+        members.all().is_empty()
+            && members.site().stock_because().is_none()
+            && members.site().bindings().is_empty()
+            && node.application.ports().addresses().is_empty()
+    };
+    let mut listened = 0;
+    while node.settings().config.keeps().code && is_unknown() {
+        if listened == CHECKS {
+            // The port may be one for metrics during a slow start, so the process is left running.
+            return accept(node, members, UNKNOWN).unwrap_or_else(|refusal| tracing::error!("{refusal}"));
+        }
+        sleep(CHECK_INTERVAL).await;
+        listened = if Holdings::of(processes, &workers).await.has_port() { listened + 1 } else { 0 };
+    }
+}
+
+fn feature_that_needs_a_worker(node: &NodeState) -> Option<&'static str> {
+    let config = &node.settings().config;
+    let launch = config.launch.as_ref()?;
+    let features = [
+        (launch.processes > 1, "--workers"),
+        (launch.recover, "--recover"),
+        (launch.resume, "--resume"),
+        (launch.adapter.is_some_and(|mode| mode != AdapterMode::Keep), "--adapter"),
+        (node.mesh.is_some(), "a cluster"),
+        (config.server.tls.cert.is_some(), "server.tls"),
+        (!config.workers.history.is_empty(), "workers.history"),
+    ];
+    features.into_iter().find_map(|(is_requested, feature)| is_requested.then_some(feature))
+}
