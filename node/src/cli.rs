@@ -14,6 +14,7 @@ pub(crate) mod archive;
 mod bootstrap;
 mod config;
 mod console;
+mod copy;
 mod dev;
 mod doctor;
 mod drain;
@@ -138,6 +139,12 @@ enum Command {
     /// Create and inspect client tokens.
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// Copy this program and its worker packages into a folder, for example in an init container.
+    Copy {
+        /// The folder that gets bin/starling and lib/starling.
+        #[arg(value_parser = directory())]
+        folder: PathBuf,
+    },
     /// Print a shell completion script.
     Completions {
         /// The shell to generate the script for.
@@ -367,6 +374,7 @@ pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Resul
         Command::Doctor(arguments) => doctor::run(&arguments, overrides),
         Command::History(command) => history::run(&command),
         Command::Token(command) => token::run(&command, overrides),
+        Command::Copy { folder } => copy::run(&folder).unwrap_or_else(|error| fail(format_args!("{error:#}"))),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "starling", &mut script);

@@ -1,5 +1,7 @@
 //! Key and certificate files: `key_file`, `certificate` and `tls_pair` read them, and `file_watch` detects changes.
+//! `bundle` finds the worker packages.
 
+pub(crate) mod bundle;
 pub(crate) mod certificate;
 pub(crate) mod durable;
 pub(crate) mod file_watch;

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { parseAllDocuments } from "yaml";
 import { shown } from "../support/page.mjs";
 import { Installation, liveNodes } from "./installation.mjs";
-import { CHART, Chart, DRAIN_WINDOW_S, image, newKey, writeFromGuide } from "./manifests.mjs";
+import { CHART, Chart, image, newKey, writeFromGuide } from "./manifests.mjs";
 import { Pods } from "./pods.mjs";
 import { TIMEOUT_MS, waitFor } from "./report.mjs";
 
@@ -57,7 +57,7 @@ export class Unedited extends Installation {
 
   /** @param {object} application The chart's values of that name. */
   #applyChart(application) {
-    const config = { drain: { window: `${DRAIN_WINDOW_S}s` }, store: { history: { size: 100_000, ttl: "12h" } } };
+    const config = { store: { history: { size: 100_000, ttl: "12h" } } };
     const values = { replicas: this.replicas, image: image(this, {}), minReadySeconds: 2, application, config };
     const files = [writeFromGuide("application.yaml", this.folder), join(this.folder, "values.json")];
     writeFileSync(files[1], JSON.stringify(values, null, 2));

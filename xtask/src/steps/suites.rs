@@ -17,6 +17,8 @@ pub(super) fn e2e_js(files: &Files) -> Result<Count> {
     files.may_need(install::balancers)?;
     files.may_need(install::redis)?;
     files.may_need(install::prometheus)?;
+    files.may_need(install::machines)?;
+    files.may_need(install::worker_js)?;
     browser(files)
 }
 

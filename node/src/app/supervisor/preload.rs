@@ -11,7 +11,7 @@ use std::{
 use tokio::process::Command;
 
 use super::{group::Processes, workers::Workers};
-use crate::platform;
+use crate::{files::bundle, platform};
 
 const PRELOAD: &str = "node_modules/starling-worker/dist/cjs/preload.js";
 /// The npm package with the `starling` command, which depends on the package with the preload.
@@ -59,7 +59,7 @@ fn own_program() -> PathBuf {
 
 /// A file or folder that was installed with `program`.
 fn installed(program: &Path, path: &str) -> Option<PathBuf> {
-    Some(program.parent()?.parent()?.join("lib/starling").join(path)).filter(|found| found.exists())
+    Some(bundle::find(program)?.join(path)).filter(|found| found.exists())
 }
 
 /// Returns `obstacle`, or its cause if a Node.js process has lost the preload.
