@@ -27,7 +27,7 @@ def _load_hooks():  # type: () -> None
         package, sys.path[:] = os.path.dirname(installed.origin), _other_folders()
     # The .pth file of an installed version has already run, and has found this folder's copy.
     sys.meta_path[:] = [finder for finder in sys.meta_path if not type(finder).__module__.startswith(_ALIAS)]
-    for name in [name for name in sys.modules if name.startswith(_ALIAS)]:
+    for name in [name for name in sys.modules if name.startswith((_ALIAS, "starling_worker."))]:
         del sys.modules[name]
     alias = sys.modules[_ALIAS] = type(sys)(_ALIAS)
     alias.__path__ = [os.path.join(package, "_http")]

@@ -25,6 +25,7 @@ _LAUNCH_HOOKS = {
     "flask_socketio": "libraries.patch_flask_socketio",
     "gevent.pywsgi": "wsgi.patch_gevent",
     "gunicorn.arbiter": "gunicorn.patch",
+    "socket": "probes.patch",
     "socketio": "libraries.patch_socketio",
     "tornado.httpserver": "loops.patch_tornado",
     "uvicorn": "loops.patch_uvicorn",
@@ -36,7 +37,8 @@ _Patches = dict[str, Callable[[Any], None]]
 
 def install() -> None:
     if ports.are_own():
-        _after_import(dict.fromkeys(_LAUNCH_HOOKS, _patch_for_launch))
+        holds_port = "STARLING_RUN_OWN_PORT" in os.environ or "STARLING_RUN_NODE_PORT" in os.environ
+        _after_import({name: _patch_for_launch for name in _LAUNCH_HOOKS if holds_port or name != "socket"})
     # The server of any other process than the supervisor's own child may be a private one.
     elif ports.can_move() and ports.OWNER not in os.environ and os.getpgid(os.getppid()) != os.getpgrp():
         _after_import({"gunicorn.config": _patch_gunicorn, "uvicorn.config": _patch_uvicorn})

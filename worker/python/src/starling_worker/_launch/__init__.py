@@ -7,6 +7,7 @@ parent imports `ssl`, which gevent must patch first, and python-socketio, which 
 import functools
 import sys
 from importlib import import_module
+from importlib.util import find_spec
 from types import ModuleType
 
 
@@ -18,3 +19,10 @@ def patch(module: ModuleType, hook: str) -> None:
         getattr(import_module(f"{__name__}.{file}"), function)(module)
     except AttributeError as error:
         print(f"Starling does not support this version of {module.__name__}: {error}", file=sys.stderr)
+
+
+def __getattr__(name: str) -> ModuleType:
+    """For a module that is not loaded yet, `from . import name` would otherwise import the parent too."""
+    if find_spec(f"{__name__}.{name}") is None:
+        raise AttributeError(name)
+    return import_module(f"{__name__}.{name}")

@@ -8,6 +8,7 @@ import contextlib
 import errno
 import os
 import socket
+import time
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
@@ -15,6 +16,7 @@ from . import control
 
 _PRIVATE_HOST = "127.0.0.1"
 _BACKLOG = 2048
+_POLL_SECONDS = 0.05
 
 
 class Address(NamedTuple):
@@ -38,7 +40,7 @@ class Address(NamedTuple):
             for info in socket.getaddrinfo(host or None, port, family, socket.SOCK_STREAM, 0, socket.AI_PASSIVE)
         }
         addresses = [cls(host, int(port), ":" in host, reuse_port) for host in found]
-        return [each for each in addresses if each._exists()] or addresses
+        return [each for each in addresses if each._replace(port=0).is_free()] or addresses
 
     def new_socket(self) -> socket.socket:
         family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
@@ -70,8 +72,8 @@ class Address(NamedTuple):
     def is_held_by_node(self) -> bool:
         return str(self.port) in map(os.environ.get, ("STARLING_RUN_OWN_PORT", "STARLING_RUN_NODE_PORT"))
 
-    def _exists(self) -> bool:
-        with contextlib.suppress(OSError), self._replace(port=0).bound_socket():
+    def is_free(self) -> bool:
+        with contextlib.suppress(OSError), self.bound_socket():
             return True
         return False
 
@@ -132,9 +134,16 @@ def is_private(listener: Any) -> bool:
 
 
 def is_private_port_taken() -> bool:
-    with contextlib.suppress(OSError), private_address().bound_socket():
-        return False
-    return True
+    return not private_address().is_free()
+
+
+def wait_for_release(addresses: Iterable[Address]) -> None:
+    """If another process of the command is the worker now, the node closes an earlier address once that one serves."""
+    deadline = time.monotonic() + control.REPLY_SECONDS
+    for address in addresses:
+        was_held = str(address.port) == os.environ.get("STARLING_RUN_OWN_PORT") and not address.reuse_port
+        while was_held and not address.is_free() and time.monotonic() < deadline:
+            time.sleep(_POLL_SECONDS)
 
 
 def give_to_node(addresses: Iterable[Address]) -> None:

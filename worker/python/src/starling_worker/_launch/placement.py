@@ -110,6 +110,7 @@ class Placement:
             target = self._inspect(front, addresses)
         except _ObstacleError as obstacle:
             self._become_stock(str(obstacle))
+            listeners.wait_for_release(addresses)
             return None
         if target is None and self._taken is None and any(address.is_held_by_node() for address in addresses):
             control.report_stock(self._stock_reason or "its HTTP server leads to no Socket.IO server")
@@ -138,6 +139,7 @@ class Placement:
         ports = [0 if self._taken else listeners.private_address().port] + [0] * len(reservations)
         if not all(map(Reservation.bind_private, reservations, ports)):
             self._become_stock("another of its processes already serves Socket.IO")
+            listeners.wait_for_release(addresses)
             return False
         listeners.give_to_node(addresses)
         self._taken = self._taken or _Taken(front, target, [])
