@@ -68,7 +68,8 @@ def settle(front: Front) -> bool:
         placement.leave(front, _obstacle(_worker.cfg) or GIVEN_SOCKET)
         return False
     # A worker of gevent has replaced the objects of the descriptors.
-    return placement.settle(front, [_reservations[each.fileno()]._replace(listener=each) for each in _worker.sockets])
+    own = [getattr(each, "sock", each) for each in _worker.sockets]
+    return placement.settle_in_child(front, [_reservations[each.fileno()]._replace(listener=each) for each in own])
 
 
 def _obstacle(config: Any) -> str | None:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
 
-from . import control, gunicorn
+from . import gunicorn
 from .listeners import Address, Reservation
 from .placement import GIVEN_SOCKET, TLS, UNIX, Front, placement
 from .wrapping import around, overridden
@@ -149,8 +149,7 @@ def _settle(front: Front, listener: Any) -> bool:
     if gunicorn.owns(listener):
         return gunicorn.settle(front)
     if address := getattr(getattr(front.server, "config", None), _RESERVED, None):
-        control.note_respawning_parent()
-        return placement.settle(front, [Reservation(listener, Address(*address))])
+        return placement.settle_in_child(front, [Reservation(listener, Address(*address))])
     placement.leave(front, GIVEN_SOCKET if isinstance(listener.getsockname(), tuple) else UNIX)
     return False
 

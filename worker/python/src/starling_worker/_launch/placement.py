@@ -74,6 +74,14 @@ class Placement:
             each.bind_requested()
         return False
 
+    def settle_in_child(self, front: Front, reservations: Sequence[Reservation]) -> bool:
+        """As `settle`, but an error also ends the parent process, whose `bind` would have failed."""
+        control.note_respawning_parent()
+        try:
+            return self.settle(front, reservations)
+        except OSError as error:
+            control.refuse(f"{front.name} cannot listen on port {reservations[0].address.port}: {error}")
+
     def wants(self, front: Front, addresses: list[Address]) -> bool:
         """Whether the node should get the addresses of a server that has already bound them."""
         return self._choose(front, addresses) is not None
