@@ -27,6 +27,7 @@ mod packing;
 mod raw_url;
 mod refusals;
 mod remote_addr;
+mod replies;
 mod reserve;
 mod site;
 pub(crate) mod tls;

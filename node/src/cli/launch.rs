@@ -47,6 +47,7 @@ impl LaunchArgs {
         let serve = ServeArgs { config, ..ServeArgs::default() };
         let mut sources = sources::gather(&serve);
         sources.flags.push(flag(name, "workers.enabled", "true"));
+        launch.defaults.push(flag(name, "server.upstream_pool", "false"));
         if serve.config.is_none() {
             launch.defaults.push(flag(name, "log.filter", QUIET_LOG));
             if !sources.environment.iter().any(|(name, value)| name == "STARLING_STORE__DIR" && !value.is_empty()) {

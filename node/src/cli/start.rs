@@ -31,6 +31,10 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
         flag(COMMAND, "server.listen", &client),
         flag(COMMAND, "server.admin_listen", &admin),
         flag(COMMAND, "drain.window", DRAIN_WINDOW),
+        // The application serves its own bundle, and its own parser applies its limits.
+        flag(COMMAND, "socketio.serve_client", "false"),
+        flag(COMMAND, "limits.header_bytes", "256KiB"),
+        flag(COMMAND, "limits.headers", "1000"),
     ]);
     // The remaining values depend on the configured ones.
     let configured = NodeConfig::load_for(Some(launch.clone()), &sources, overrides)?;

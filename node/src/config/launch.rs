@@ -7,7 +7,7 @@ use std::{ffi::OsString, fmt, net::IpAddr};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Flag, KeyRole, NodeConfig, Origin, Problem, Sources, defaults, key::Diagnostics, source};
+use super::{Flag, HttpOptions, KeyRole, NodeConfig, Origin, Problem, Sources, defaults, key::Diagnostics, source};
 use crate::net::address;
 
 /// The application that a node supervises.
@@ -31,6 +31,8 @@ pub(crate) struct Launch {
     pub(crate) adopted: Vec<Flag>,
     /// The application keeps its polling clients from upgrading, for which the node has no key.
     pub(crate) refuses_upgrades: bool,
+    /// These apply only with `Keeps::options`.
+    pub(crate) http_options: HttpOptions,
 }
 
 /// What stays as it is without Starling. `start` keeps all of it, and `run` none.
@@ -106,6 +108,10 @@ impl NodeConfig {
     /// What the node leaves as the application has it. That is nothing if it supervises none.
     pub(crate) fn keeps(&self) -> Keeps {
         self.launch.as_ref().map(|launch| launch.keeps).unwrap_or_default()
+    }
+
+    pub(crate) fn http_options(&self) -> HttpOptions {
+        self.launch.as_ref().map(|launch| launch.http_options).unwrap_or_default()
     }
 
     pub(crate) fn held_keys(&self) -> &[HeldKey] {

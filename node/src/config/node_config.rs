@@ -29,6 +29,8 @@ pub struct NodeConfig {
     pub(crate) upstream: Option<Url>,
     /// How long a request waits for the application.
     pub(crate) upstream_wait: Duration,
+    /// Whether clients share connections to the application.
+    pub(crate) upstream_pool: bool,
     /// Further certificates of the client port.
     pub(crate) certificates: Vec<TlsFiles>,
     /// The certificate of the admin port.
@@ -81,6 +83,7 @@ impl NodeConfig {
             base,
             upstream: None,
             upstream_wait: Duration::from_secs(15),
+            upstream_pool: true,
             certificates: Vec::new(),
             admin_tls: TlsFiles::default(),
             admin_url: None,

@@ -31,7 +31,7 @@ use super::{
     connection::{Site, serve},
     own_port::OwnListener,
     refusals::note_limit,
-    remote_addr::RemoteAddr,
+    remote_addr::{Ends, RemoteAddr},
     reserve::{Reserve, Verdict},
     tls::Tls,
     upstream::{Upstream, suit_pages},
@@ -218,14 +218,22 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
     if acceptor.tls().is_none() {
         return shard.spawn(async move {
             let waited = wait_for_request(&at, &tcp).await;
-            Box::pin(serve(at, acceptor.site(), tcp, RemoteAddr { address, secure: false }, waited)).await;
+            let ends = Ends::of(&tcp, acceptor.is_own, &at.context().settings().config);
+            Box::pin(serve(at, acceptor.site(), tcp, RemoteAddr { address, secure: false, ends }, waited)).await;
             drop(permit);
         });
     }
     shard.spawn(async move {
         let Some(tls) = acceptor.tls() else { return };
         if let Some(stream) = tls_handshake(&at, &acceptor, tls, tcp, address).await {
-            serve(at.clone(), acceptor.site(), stream, RemoteAddr { address, secure: true }, Duration::ZERO).await;
+            serve(
+                at.clone(),
+                acceptor.site(),
+                stream,
+                RemoteAddr { address, secure: true, ends: None },
+                Duration::ZERO,
+            )
+            .await;
         }
         drop(permit);
     });

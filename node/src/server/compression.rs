@@ -13,7 +13,7 @@ use flate2::Crc;
 use http::{HeaderMap, HeaderValue, Response, header};
 use tokio::task::yield_now;
 
-use super::{assets::accepts_gzip, transport::Body};
+use super::{assets::accepts_gzip, replies, transport::Body};
 use crate::shard::{
     Shard,
     transport::{deflate::Window, poll_reply::PollReply},
@@ -114,19 +114,29 @@ fn split_unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
 /// The size from which the response to a polling request is compressed, or `None` if it must not be.
 pub(super) fn gzip_threshold(shard: &Shard, request: &HeaderMap) -> Option<usize> {
     let settings = shard.context().settings();
-    let settings = &settings.config.compression;
-    (settings.enabled && accepts_gzip(request)).then(|| settings.threshold.bytes())
+    let config = &settings.config;
+    let configured = config.compression.threshold.bytes();
+    let threshold = if config.keeps().options && !config.is_set_by_operator("compression.enabled") {
+        let adopted = config.http_options().compress_polls_from?;
+        if config.is_set_by_operator("compression.threshold") { configured } else { adopted }
+    } else {
+        config.compression.enabled.then_some(configured)?
+    };
+    accepts_gzip(request).then_some(threshold)
 }
 
 /// Converts a polling reply to a response, which is compressed if its body has at least `threshold` bytes.
 pub(super) async fn into_response(shard: &Rc<Shard>, reply: PollReply, threshold: Option<usize>) -> Response<Body> {
     let is_large = threshold.is_some_and(|threshold| reply.body().len() >= threshold);
     let compressed = if is_large { gzip(shard, reply.body()).await } else { None };
-    let mut response = reply.into_response();
+    let settings = shard.context().settings();
+    let mut response = replies::into_response(&settings.config, reply);
     if let Some(compressed) = compressed {
         *response.body_mut() = compressed.into();
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        if !settings.config.keeps().options {
+            response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        }
     }
     response
 }

@@ -1,12 +1,21 @@
 //! Serves HTTP/1.1 on one connection of the client port, and passes each request to the node or to the upstream.
 
-use std::{cell::Cell, pin::pin, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, OnceCell},
+    future::pending,
+    pin::pin,
+    rc::Rc,
+    time::Duration,
+};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Either;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::sleep,
+};
 
 use super::{
     assets::Assets,
@@ -18,8 +27,9 @@ use super::{
     remote_addr::{ClientInfo, RemoteAddr},
     site,
     transport::Body,
-    upstream::{Tunnel, Upstream, header_timeout},
+    upstream::{Connections, Forwarded, IdleLimits, Tunnel, Upstream},
     websocket::has_item,
+    worker_handshake::Outcome,
 };
 use crate::{
     metrics::RejectReason,
@@ -40,6 +50,15 @@ pub(super) struct Site<'a> {
     pub(super) upstream: Option<&'a Upstream>,
 }
 
+/// The state of one client's connection.
+struct Visit {
+    remote: RemoteAddr,
+    /// Set at its first page.
+    connections: OnceCell<Connections>,
+    /// Set if the upstream accepts a request as a WebSocket.
+    tunnel: Cell<Option<Tunnel>>,
+}
+
 /// Serves the requests of one connection. `waited` is the part of the header timeout that has already elapsed.
 pub(super) async fn serve(
     shard: Rc<Shard>,
@@ -50,20 +69,16 @@ pub(super) async fn serve(
 ) {
     let settings = shard.context().settings().clone();
     let limits = &settings.config.limits;
-    // hyper's header timeout also covers the idle time between requests. A trusted proxy gets `keep_alive` instead, so
-    // that the proxy, not this node, closes an idle connection.
-    let is_proxy = settings.config.is_proxy(remote.address);
-    let direct = site.upstream.map_or(limits.header_timeout, |_| header_timeout(&settings.config));
-    let idle_timeout = if is_proxy { limits.keep_alive } else { direct }.saturating_sub(waited);
-    let keep_alive = &HeaderValue::try_from(format!("timeout={}", idle_timeout.as_secs())).ok();
-    let (served, tunnel) = (Cell::new(false), &Cell::new(None));
+    let idle = IdleLimits::of(&settings.config, remote.address, site.upstream.is_some(), waited);
+    let keep_alive = &HeaderValue::try_from(format!("timeout={}", idle.stated.as_secs())).ok();
+    let (served, visit) = (Cell::new(false), &Visit { remote, connections: OnceCell::new(), tunnel: Cell::new(None) });
     let service = service_fn(|request: Request<Incoming>| {
         served.set(true);
         let shard = shard.clone();
         async move {
             let is_last = asks_to_close(request.headers());
             let mut response =
-                handle_request(&shard, site, remote, request, tunnel).await.ok_or("the application has stopped")?;
+                handle_request(&shard, site, visit, request).await.ok_or("the application has closed it")?;
             // Close the connection during shutdown, so that the client's next request can reach another node.
             let stays_open = !is_last && !asks_to_close(response.headers()) && shard.context().shutdown.is_accepting();
             announce_reuse(&mut response, keep_alive.as_ref().filter(|_| stays_open));
@@ -72,14 +87,24 @@ pub(super) async fn serve(
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(idle_timeout)
+        .header_read_timeout(idle.later)
+        .preserve_header_case(remote.ends.is_some())
         .max_headers(limits.headers)
         .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
+    let stays_silent = async {
+        sleep(idle.first).await;
+        if served.get() {
+            pending::<()>().await;
+        }
+    };
     let result = {
         let mut connection = pin!(http.serve_connection(TokioIo::new(Escaping::new(stream)), service).with_upgrades());
         tokio::select! {
             biased;
             result = &mut connection => result,
+            () = stays_silent, if idle.first < idle.later => {
+                return refusals::note_limit(shard.context(), remote.address, RejectReason::Headers);
+            }
             () = shard.context().shutdown.port_closed().cancelled(), if settings.config.launch.is_some() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
@@ -94,25 +119,22 @@ pub(super) async fn serve(
         tracing::debug!(%error, "a client's HTTP connection ended");
     }
     // The tunnel runs in this task, which holds the permit of the client's address.
-    if let Some(tunnel) = tunnel.take() {
+    if let Some(tunnel) = visit.tunnel.take() {
         Box::pin(tunnel.run()).await;
     }
 }
 
-/// Handles one request. Sets `tunnel` if the upstream accepts it as a WebSocket.
-///
-/// `None` closes the connection without a response, as the stopping application of `starling run` would have done.
+/// Handles one request. `None` closes the connection without a response, as the application has done or would have done.
 async fn handle_request(
     shard: &Rc<Shard>,
     site: Site<'_>,
-    remote: RemoteAddr,
+    visit: &Visit,
     mut request: Request<Incoming>,
-    tunnel: &Cell<Option<Tunnel>>,
 ) -> Option<Response<Either<Body, Stream>>> {
     if let Err(message) = http_syntax::check(&request) {
         return Some(malformed(shard, message).map(Either::Left));
     }
-    let context = shard.context();
+    let (context, remote) = (shard.context(), visit.remote);
     let settings = context.settings().clone();
     let origin = request.headers().get(header::ORIGIN).cloned();
     let own = |mut response: Response<Body>| {
@@ -122,21 +144,31 @@ async fn handle_request(
     if let Some(response) = site::respond(context, site.assets, &request) {
         return own(response);
     }
-    if let Some(delegation) = Delegation::of(context, &request, site.upstream.is_some()) {
+    let delegation = Delegation::of(context, &request, site.upstream.is_some());
+    if let Some(delegation) = delegation {
         match engine_io::handle(shard, site.grants, remote, delegation, request).await {
+            Ok(response) if matches!(response.extensions().get(), Some(Outcome::Closed)) => return None,
             Ok(response) => return Some(response.map(Either::Left)),
             Err(page) => request = *page,
         }
     }
     let trusted = &settings.config.server.trusted_proxies;
-    let stray = Stray::of(&request, || ClientInfo::of(remote, request.headers(), trusted).address);
+    let stray = Stray::of(&request, || ClientInfo::of(remote, request.headers(), trusted).address)
+        .filter(|_| delegation.is_none_or(|delegation| delegation.other_path));
     let forwarded = match site.upstream {
-        Some(upstream) => Box::pin(upstream.forward(context, remote, request)).await,
+        Some(upstream) => {
+            let connections = visit.connections.get_or_init(|| upstream.connections(&settings.config, remote));
+            Box::pin(upstream.forward(context, remote, connections, request)).await
+        }
         None => Err((StatusCode::NOT_FOUND, "nothing is served at this path\n")),
     };
     let response = match forwarded {
-        Ok((response, upgraded)) => {
-            tunnel.set(upgraded);
+        Ok(Forwarded::Closed) => {
+            context.reloads.note_failed_request();
+            return None;
+        }
+        Ok(Forwarded::Response(response, upgraded)) => {
+            visit.tunnel.set(upgraded);
             response.map(Either::Right)
         }
         Err((StatusCode::BAD_GATEWAY, _)) if settings.config.launch.is_some() && !context.shutdown.is_accepting() => {

@@ -15,6 +15,8 @@ pub(super) struct Delegation {
     pub(super) cors: bool,
     /// This handshake is outside `socketio.path`. It is a page unless it reaches the worker's Socket.IO server.
     pub(super) other_path: bool,
+    /// This handshake is a page if its transport is not enabled, so that the application refuses it.
+    pub(super) transport: bool,
 }
 
 impl Delegation {
@@ -41,7 +43,11 @@ impl Delegation {
         match query.session() {
             _ if has_only_pages(node) => None,
             Some(sid) if is_outside && !is_own(sid) => None,
-            session => Some(Delegation { cors, other_path: is_outside && session.is_none() }),
+            Some(_) => Some(Delegation { cors, ..Delegation::default() }),
+            None => {
+                let transport = config.keeps().options && !config.is_set_by_operator("socketio.transports");
+                Some(Delegation { cors, other_path: is_outside, transport })
+            }
         }
     }
 

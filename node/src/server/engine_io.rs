@@ -30,6 +30,7 @@ use super::{
     home::{self, SessionLocation},
     malformed, plain, refusals,
     remote_addr::{ClientInfo, RemoteAddr},
+    replies,
     transport::Body,
     websocket::{self, Invalid, is_upgrade},
     worker_handshake::{self, Outcome},
@@ -52,7 +53,7 @@ const RETRY_ELSEWHERE: &str = "1";
 /// Returns the response with its CORS headers.
 ///
 /// # Errors
-/// The unchanged request, if it has turned out to be for another server of the application.
+/// The unchanged request, if it has turned out to be for another server of the application, or for that to refuse.
 pub(super) async fn handle(
     shard: &Rc<Shard>,
     grants: &Grants,
@@ -104,19 +105,16 @@ pub(super) async fn handle(
                         refusals::check_cors(shard.context(), &client, &request, &response);
                         return Ok(response);
                     }
-                    (Some(Outcome::Decided) | None, _) => response,
+                    (Some(Outcome::Decided | Outcome::Closed) | None, _) => response,
                 }
             }
             Err(_) if delegation.other_path => return Err(Box::new(request)),
-            Err(refusal) => {
+            Err(refusal @ Refusal::TRANSPORT_UNKNOWN) if delegation.transport => {
                 count_handshake_error(shard, refusal.code);
-                refusals::note_invalid(shard.context(), &client, &mut request, refusal);
-                if is_upgrade(request.headers()) {
-                    text_refusal(refusal)
-                } else {
-                    PollReply::from(refusal).into_response()
-                }
+                refusals::trace_invalid(shard.context(), &client, &request, refusal);
+                return Err(Box::new(request));
             }
+            Err(refusal) => refuse(shard, &client, &mut request, refusal),
         };
     };
     if delegation.cors {
@@ -127,8 +125,13 @@ pub(super) async fn handle(
     Ok(response)
 }
 
-/// Builds a refusal for a WebSocket client, which expects the message as plain text instead of JSON.
-fn text_refusal(refusal: Refusal) -> Response<Body> {
+/// Reports a refusal and builds its response. A WebSocket client expects the message as plain text instead of JSON.
+fn refuse(shard: &Rc<Shard>, client: &ClientInfo, request: &mut Request<Incoming>, refusal: Refusal) -> Response<Body> {
+    refusals::note_invalid(shard.context(), client, request, refusal);
+    if !is_upgrade(request.headers()) {
+        return finish(shard, refusal.into());
+    }
+    count_handshake_error(shard, refusal.code);
     let status = StatusCode::from_u16(refusal.status).unwrap_or(StatusCode::BAD_REQUEST);
     let mut response = plain(status, refusal.message);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html"));
@@ -331,7 +334,7 @@ enum UpgradeTarget {
 
 fn finish(shard: &Rc<Shard>, reply: PollReply) -> Response<Body> {
     count_handshake_error(shard, reply.code);
-    reply.into_response()
+    replies::into_response(&shard.context().settings().config, reply)
 }
 
 fn count_handshake_error(shard: &Rc<Shard>, code: Option<u8>) {

@@ -1,7 +1,9 @@
 //! The forwarding headers that an application receives: in a request for the upstream, and in a handshake that goes to
 //! a worker, a hook or a handler.
 //!
-//! Invariants:
+//! A request on a connection with `Ends` keeps its headers, because the application knows its real caller.
+//!
+//! Invariants for any other:
 //! - `X-Forwarded-For`, `-Proto` and `-Host` each have one value, which the node has determined. The application
 //!   therefore trusts exactly one proxy, however many there are.
 //! - Other `X-Forwarded-*` headers, `Forwarded` and `X-Real-IP` pass only from a trusted proxy.
@@ -9,7 +11,7 @@
 //! - As an exception, the forwarding headers of a presumed proxy pass unchanged, and the application decides about them.
 //! - A header that a server trusts because the node calls from loopback passes only from a proxy on loopback.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Once};
 
 use http::{HeaderMap, HeaderName, HeaderValue, header::FORWARDED};
 
@@ -24,16 +26,21 @@ const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 /// States a page request's peer and scheme to a worker.
 pub(super) const PEER: HeaderName = HeaderName::from_static("starling-peer");
 
-/// Replaces the forwarding headers of a request with those that describe `client`.
+/// Prepares the headers for an application that is given the request's peer.
 pub(super) fn rewrite(headers: &mut HeaderMap, client: &ClientInfo, config: &NodeConfig) {
+    headers.remove(PEER);
+    headers.remove("starling_peer");
+    if client.ends().is_none() {
+        replace(headers, client, config);
+    }
+}
+
+/// Replaces the forwarding headers of a request with those that describe `client`.
+pub(super) fn replace(headers: &mut HeaderMap, client: &ClientInfo, config: &NodeConfig) {
     let is_presumed = config.is_presumed_proxy(client.address);
-    let proxy = (is_presumed || client.is_proxied()).then(|| client.peer());
-    // Such a peer is most likely the operator's own proxy. On a public address it may be any client's.
-    if proxy.is_none() && !is_public(client.address) && headers.contains_key(FORWARDED_FOR) {
-        warn_limited!(
-            peer = %client.address,
-            "ignoring X-Forwarded-For; if this peer is your proxy, add it to server.trusted_proxies"
-        );
+    let proxy = (is_presumed || client.is_proxied()).then(|| client.peer().to_canonical());
+    if proxy.is_none() {
+        warn_if_proxy(headers, client.address, config);
     }
     let forged: Vec<_> = headers.keys().filter(|name| is_forged(name.as_str(), proxy)).cloned().collect();
     for name in forged {
@@ -57,6 +64,24 @@ pub(super) fn rewrite(headers: &mut HeaderMap, client: &ClientInfo, config: &Nod
     set(headers, FORWARDED_HOST, client.host());
 }
 
+/// A peer with a private address is most likely the operator's own proxy. One with a public address may be any client's.
+fn warn_if_proxy(headers: &HeaderMap, peer: IpAddr, config: &NodeConfig) {
+    static PUBLIC: Once = Once::new();
+    if !is_public(peer) {
+        if headers.contains_key(FORWARDED_FOR) {
+            warn_limited!(%peer, "ignoring X-Forwarded-For; if this peer is your proxy, add it to server.trusted_proxies");
+        }
+    } else if config.launch.is_some() && headers.keys().any(|name| is_forwarding(name.as_str())) {
+        PUBLIC.call_once(|| {
+            tracing::warn!(
+                %peer,
+                "replacing the forwarding headers of a public address, such as X-Forwarded-For and X-Forwarded-Proto; \
+                 if this peer is your proxy or CDN, add it to server.trusted_proxies"
+            );
+        });
+    }
+}
+
 fn set(headers: &mut HeaderMap, name: HeaderName, value: Option<&str>) {
     match value.and_then(|value| HeaderValue::from_str(value).ok()) {
         Some(value) => headers.insert(name, value),
@@ -75,7 +100,6 @@ fn names_another(line: &HeaderValue, client: IpAddr) -> bool {
 /// Whether a client has sent a header that only a proxy may set. WSGI does not distinguish `_` from `-`.
 fn is_forged(name: &str, proxy: Option<IpAddr>) -> bool {
     match name {
-        "starling-peer" | "starling_peer" => true,
         // Gunicorn copies these into the WSGI environment.
         "script_name" | "path_info" | "remote_user" => !proxy.is_some_and(is_localhost),
         _ if name.contains('_') => is_forwarding(&name.replace('_', "-")),

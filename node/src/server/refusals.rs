@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use http::{Request, Response, StatusCode, header};
 use protocol::{engine::session::Refusal, sid::Sid};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     delegation::Delegation, forwarding_headers, remote_addr::ClientInfo, websocket::is_upgrade, worker_handshake,
@@ -28,8 +28,8 @@ pub(super) fn note_limit(node: &NodeState, address: IpAddr, reason: RejectReason
     node.trace.add_refusal(address, &reason.into());
 }
 
-/// Reports a request that breaks a rule of Engine.IO.
-pub(super) fn note_invalid<B>(node: &NodeState, client: &ClientInfo, request: &mut Request<B>, refusal: Refusal) {
+/// Records a request that breaks a rule of Engine.IO. Returns the context for its `connection_error`.
+pub(super) fn trace_invalid<B>(node: &NodeState, client: &ClientInfo, request: &Request<B>, refusal: Refusal) -> Value {
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let sid = query.session().and_then(|sid| node.sid_keys.find(|key| Sid::parse(sid, key).ok()));
     let (transport, origin) = (query.transport.as_deref(), origin_of(request).unwrap_or_default());
@@ -59,7 +59,12 @@ pub(super) fn note_invalid<B>(node: &NodeState, client: &ClientInfo, request: &m
     let (connection, address) = (sid.as_ref().map(ConnectionId::of), Some(client.address));
     let cause = Cause::new(Actor::Node, code, format!("{}: {text}", refusal.message));
     node.trace.add(Note::caused(Kind::Refuse, Subject { connection, address, ..Subject::default() }, &cause));
+    context
+}
 
+/// Records such a request, and reports it to a worker.
+pub(super) fn note_invalid<B>(node: &NodeState, client: &ClientInfo, request: &mut Request<B>, refusal: Refusal) {
+    let context = trace_invalid(node, client, request, refusal);
     let mut links = node.workers.links().into_iter();
     let Some(link) = links.find(|link| {
         link.takes_clients()
@@ -74,7 +79,8 @@ pub(super) fn note_invalid<B>(node: &NodeState, client: &ClientInfo, request: &m
     let pairs: Vec<&str> = request.uri().query().unwrap_or_default().split('&').filter(has_no_sid).collect();
     let url = format!("{}?{}", request.uri().path(), pairs.join("&"));
     forwarding_headers::rewrite(request.headers_mut(), client, &node.settings().config);
-    let mut handshake = worker_handshake::describe(client, Delegation::default(), request, false);
+    let mut handshake =
+        worker_handshake::describe(&node.settings().config, client, Delegation::default(), request, false);
     handshake["url"] = url.into();
     let error = json!({"code": refusal.code, "message": refusal.message, "context": context, "handshake": handshake});
     link.send(Event::ConnectionError(&error));

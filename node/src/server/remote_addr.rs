@@ -8,8 +8,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderName, header};
+use tokio::net::TcpStream;
 
-use crate::config::Networks;
+use crate::config::{Networks, NodeConfig};
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -21,6 +22,27 @@ pub(super) struct RemoteAddr {
     pub(super) address: IpAddr,
     /// Whether the connection uses TLS.
     pub(super) secure: bool,
+    /// Present if the application gets the requests of this connection unchanged.
+    pub(super) ends: Option<Ends>,
+}
+
+/// Both addresses of a caller's connection, as the application's own listener would report them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Ends {
+    pub(super) remote: SocketAddr,
+    pub(super) local: SocketAddr,
+}
+
+impl Ends {
+    /// `None` if the node acts as a proxy, which sets forwarding headers. `is_own` is set for a listener that the
+    /// application has requested: only there does an IPv4 address keep the prefix `::ffff:`.
+    pub(super) fn of(tcp: &TcpStream, is_own: bool, config: &NodeConfig) -> Option<Ends> {
+        if !config.keeps().headers || config.upstream.is_some() || config.is_set_by_operator("server.trusted_proxies") {
+            return None;
+        }
+        let spelt = |end: SocketAddr| if is_own { end } else { SocketAddr::new(end.ip().to_canonical(), end.port()) };
+        Some(Ends { remote: spelt(tcp.peer_addr().ok()?), local: spelt(tcp.local_addr().ok()?) })
+    }
 }
 
 /// The client address, scheme and host of one request.
@@ -34,6 +56,7 @@ pub(super) struct ClientInfo {
     is_proxied: bool,
     /// The other end of the connection.
     caller: IpAddr,
+    ends: Option<Ends>,
 }
 
 impl ClientInfo {
@@ -48,6 +71,7 @@ impl ClientInfo {
                 host: host.map(str::to_owned),
                 is_proxied: false,
                 caller: remote.address,
+                ends: remote.ends,
             };
         }
         let scheme = match last(headers, &FORWARDED_PROTO) {
@@ -62,13 +86,23 @@ impl ClientInfo {
             host,
             is_proxied: true,
             caller: remote.address,
+            ends: None,
         }
     }
 
     /// The address that the application gets as the request's peer. A proxy on loopback stays the peer, because an
     /// application may trust forwarding headers only from there.
     pub(super) fn peer(&self) -> IpAddr {
-        if self.caller.is_loopback() { self.caller } else { self.address }
+        match self.ends {
+            Some(ends) => ends.remote.ip(),
+            None if self.caller.is_loopback() => self.caller,
+            None => self.address,
+        }
+    }
+
+    /// Present if the application gets the request unchanged.
+    pub(super) fn ends(&self) -> Option<Ends> {
+        self.ends
     }
 
     /// Whether the request came from a trusted proxy.
@@ -147,7 +181,7 @@ mod tests {
             headers.append(*name, value.parse().unwrap());
         }
         let trusted = Networks(vec!["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()]);
-        ClientInfo::of(RemoteAddr { address: from.parse().unwrap(), secure }, &headers, &trusted)
+        ClientInfo::of(RemoteAddr { address: from.parse().unwrap(), secure, ends: None }, &headers, &trusted)
     }
 
     fn address_of(from: &str, forwarded: &[&str]) -> String {

@@ -7,6 +7,7 @@
 //! Invariants:
 //! - Bodies are streamed with backpressure. One that breaks off never looks complete to its receiver.
 //! - A connection becomes a tunnel only if the client has requested a WebSocket and the application has accepted it.
+//! - Without `server.upstream_pool`, a connection to the application serves only one client's connection.
 //! - A response has no time limit, because it may be a long poll or an event stream. It ends when its client leaves.
 
 mod download;
@@ -26,9 +27,10 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prometheus_client::metrics::gauge::Gauge;
 
-use self::target::Target;
+use self::target::{Target, Undelivered};
 pub(super) use self::{
-    timeouts::{header_timeout, suit_pages},
+    target::Connections,
+    timeouts::{IdleLimits, suit_pages},
     tunnel::Tunnel,
 };
 use super::{
@@ -40,7 +42,10 @@ use crate::{
     config::NodeConfig,
     logging::log_limit::warn_limited,
     metrics::UpstreamResult,
-    net::http_client::streaming::{Origin, Stream},
+    net::http_client::{
+        HttpError,
+        streaming::{Origin, Stream},
+    },
     runtime::pressure::Level,
     state::{NodeState, admission::AdmissionError},
 };
@@ -48,7 +53,15 @@ use crate::{
 /// The status and the text for a client that gets no response from the application.
 type Failure = (StatusCode, &'static str);
 
-/// One shard's connections to the application.
+/// The result of a request that the application has received.
+pub(super) enum Forwarded {
+    /// After a 101, the caller must run the tunnel.
+    Response(Response<Stream>, Option<Tunnel>),
+    /// The application has closed its connection without a response, and the caller must do the same.
+    Closed,
+}
+
+/// One shard's access to the application.
 pub(super) struct Upstream {
     target: Target,
     reserve: Reserve,
@@ -67,13 +80,23 @@ impl Upstream {
         Some(Upstream { target, reserve })
     }
 
-    /// Returns the application's response. After a 101, the caller must run the tunnel.
+    /// The connections for the requests of one client's connection. An unchanged request states when its connection
+    /// closes, so it never uses the pool.
+    pub(super) fn connections(&self, config: &NodeConfig, remote: RemoteAddr) -> Connections {
+        if config.upstream_pool && remote.ends.is_none() {
+            self.target.shared_connections()
+        } else {
+            self.target.own_connections(remote.ends.is_some())
+        }
+    }
+
     pub(super) async fn forward(
         &self,
         node: &NodeState,
         remote: RemoteAddr,
+        connections: &Connections,
         mut request: Request<Incoming>,
-    ) -> Result<(Response<Stream>, Option<Tunnel>), Failure> {
+    ) -> Result<Forwarded, Failure> {
         let (settings, metrics) = (node.settings().clone(), &node.metrics);
         let refused = |failure: Failure| {
             metrics.upstream_requests.of(UpstreamResult::Refused).inc();
@@ -85,20 +108,31 @@ impl Upstream {
             warn_limited!(%error, "a forwarded request failed; is the application running?");
             (StatusCode::BAD_GATEWAY, "the application did not respond\n")
         };
-        self.admit(node, &request).map_err(refused)?;
+        self.admit(node, remote, connections, &request).map_err(refused)?;
         let open = Open::count(&metrics.upstream_open_requests);
         let is_websocket =
             request.method() == Method::GET && request.version() == Version::HTTP_11 && is_upgrade(request.headers());
         let upgrade = is_websocket.then(|| hyper::upgrade::on(&mut request));
         let (mut head, body) = request.into_parts();
         let visitor = ClientInfo::of(remote, &head.headers, &settings.config.server.trusted_proxies);
-        headers::rewrite_request(&mut head.headers, &visitor, &settings.config, is_websocket);
-        head.version = Version::HTTP_11;
+        let is_last = !is_websocket && headers::is_last(head.version, &head.headers);
+        headers::rewrite_request(&mut head, &visitor, &settings.config, is_websocket);
+        if is_last && !connections.is_shared() && visitor.ends().is_none() {
+            // The application then closes first, so that TIME_WAIT does not use up the node's ports.
+            headers::set_last(&mut head.headers);
+        }
         let (body, upload_failure) = upload::watch(body, timeouts::upload_pause(&settings.config));
-        let sent = self.target.deliver(node, &visitor, Request::from_parts(head, body)).await;
-        let (mut response, mut at_worker) = sent.map_err(|error| {
-            upload_failure.and_then(|mut reason| reason.try_recv().ok()).map_or_else(|| failed(&error), refused)
-        })?;
+        let sent = self.target.deliver(node, &visitor, connections, Request::from_parts(head, body)).await;
+        let (mut response, mut at_worker) = match sent {
+            Ok(delivered) => delivered,
+            Err(error) => {
+                if let Some(failure) = upload_failure.and_then(|mut reason| reason.try_recv().ok()) {
+                    return Err(refused(failure));
+                }
+                let (failure, is_closed) = (failed(&error), matches!(error, Undelivered::Http(HttpError::Broken(_))));
+                return if is_closed && settings.config.keeps().options { Ok(Forwarded::Closed) } else { Err(failure) };
+            }
+        };
         // A stopping worker waits for its responses, but an event stream never ends, and its client reconnects.
         let kind = response.headers().get(header::CONTENT_TYPE);
         at_worker.take_if(|_| kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream")));
@@ -109,7 +143,12 @@ impl Upstream {
             None
         };
         metrics.upstream_requests.of(UpstreamResult::Answered).inc();
+        let closes =
+            tunnel.is_none() && remote.ends.is_some() && headers::is_last(response.version(), response.headers());
         headers::replace_hop_by_hop(response.headers_mut(), tunnel.is_some());
+        if closes {
+            headers::set_last(response.headers_mut());
+        }
         *response.version_mut() = Version::HTTP_11;
         let broken = move |error: io::Error| {
             // The body owns the guards, so the request counts as open until its end.
@@ -117,14 +156,20 @@ impl Upstream {
             warn_limited!(%error, "a response of the application broke off");
             error
         };
-        Ok((response.map(|body| body.map_err(broken).boxed_unsync()), tunnel))
+        Ok(Forwarded::Response(response.map(|body| body.map_err(broken).boxed_unsync()), tunnel))
     }
 
-    fn admit(&self, node: &NodeState, request: &Request<Incoming>) -> Result<(), Failure> {
+    fn admit(
+        &self,
+        node: &NodeState,
+        remote: RemoteAddr,
+        connections: &Connections,
+        request: &Request<Incoming>,
+    ) -> Result<(), Failure> {
         if request.method() == Method::CONNECT || !request.uri().path().starts_with('/') {
             return Err((StatusCode::BAD_REQUEST, "only requests for a path are forwarded\n"));
         }
-        if headers::is_looping(request.headers()) {
+        if remote.ends.is_none() && headers::is_looping(request.headers()) {
             return Err((StatusCode::LOOP_DETECTED, "server.upstream leads back to a node\n"));
         }
         let open = node.metrics.upstream_open_requests.get() + node.metrics.upstream_websockets.get();
@@ -132,7 +177,7 @@ impl Upstream {
             AdmissionError::Full
         } else if node.pressure.level() >= Level::Newcomers {
             AdmissionError::Memory
-        } else if !self.target.has_idle_connection() && !self.has_free_descriptor() {
+        } else if !connections.has_idle() && !self.has_free_descriptor() {
             AdmissionError::Descriptors
         } else {
             return Ok(());

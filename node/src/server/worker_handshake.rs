@@ -15,8 +15,15 @@ use tokio::{
     time::{Instant, sleep_until, timeout, timeout_at},
 };
 
-use super::{delegation::Delegation, plain, remote_addr::ClientInfo, transport::Body, websocket::is_upgrade};
+use super::{
+    delegation::Delegation,
+    plain,
+    remote_addr::{ClientInfo, Ends},
+    transport::Body,
+    websocket::is_upgrade,
+};
 use crate::{
+    config::NodeConfig,
     logging::log_limit::warn_limited,
     metrics::{Label as _, WorkerHandshake},
     runtime::clock,
@@ -38,6 +45,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A handshake that has outlived this many workers may be what ends them.
 const OFFERS_MAX: usize = 5;
 
+/// As in nginx, this status stands for a connection that is closed without a response.
+const NO_RESPONSE: u16 = 444;
+
 /// The headers that frame a response or a WebSocket handshake. A worker cannot set them.
 const RESERVED_HEADERS: [header::HeaderName; 6] = [
     header::CONNECTION,
@@ -55,6 +65,8 @@ pub(super) enum Outcome {
     Decided,
     /// The worker has not made the decisions that were left to it, and the response must not be sent.
     Undecided,
+    /// The application has closed the connection without a response, and the node must do the same.
+    Closed,
 }
 
 /// A handshake that was offered to a worker. It must be kept until the session has been opened: dropping it earlier
@@ -100,7 +112,8 @@ pub(super) async fn offer<B>(
     let is_old = new_session.legacy_query.is_some();
     let deadline = Instant::now() + settings.config.socketio.connect_timeout;
     for _ in 0..OFFERS_MAX {
-        let begun = begin(shard, || describe(client, delegation, request, is_old), route, deadline).await;
+        let begun =
+            begin(shard, || describe(&settings.config, client, delegation, request, is_old), route, deadline).await;
         let (offer, verdict) = begun.inspect_err(|_| give_up(WorkerHandshake::NoWorker))?;
         match timeout_at(deadline, verdict).await {
             Ok(Ok(_)) if !delegation.still_holds(shard.context()) => return Err(undecided()),
@@ -119,10 +132,7 @@ pub(super) async fn offer<B>(
                     Actor::Application,
                     format!("it responded to the handshake with {status}"),
                 );
-                let mut response = Response::new(Full::new(Bytes::from(body)));
-                *response.status_mut() = status;
-                add_headers(&mut response, headers);
-                return Err(Box::new(response));
+                return Err(refusal(&settings.config, status, headers, body));
             }
             // The worker stops, is gone, or is no longer the one for this client.
             Ok(Err(_)) => {}
@@ -197,7 +207,13 @@ pub(super) fn add_headers(response: &mut Response<Body>, mut headers: HeaderMap)
 }
 
 /// The JSON of an `OPEN` frame.
-pub(super) fn describe<B>(client: &ClientInfo, delegation: Delegation, request: &Request<B>, is_old: bool) -> Value {
+pub(super) fn describe<B>(
+    config: &NodeConfig,
+    client: &ClientInfo,
+    delegation: Delegation,
+    request: &Request<B>,
+    is_old: bool,
+) -> Value {
     // Node.js and WSGI both read the bytes of a header as Latin-1.
     let text = |value: &HeaderValue| value.as_bytes().iter().copied().map(char::from).collect::<String>();
     let headers: Vec<Value> =
@@ -214,6 +230,12 @@ pub(super) fn describe<B>(client: &ClientInfo, delegation: Delegation, request: 
     if client.peer() != client.address {
         handshake["peer"] = json!(client.peer());
     }
+    if let Some(Ends { remote, local }) = client.ends() {
+        handshake["ends"] = json!({"port": remote.port(), "local_address": local.ip(), "local_port": local.port()});
+    }
+    if config.keeps().options {
+        handshake["own_options"] = true.into();
+    }
     if delegation.cors {
         handshake["cors"] = true.into();
     }
@@ -221,6 +243,17 @@ pub(super) fn describe<B>(client: &ClientInfo, delegation: Delegation, request: 
         handshake["other_path"] = true.into();
     }
     handshake
+}
+
+fn refusal(config: &NodeConfig, status: StatusCode, headers: HeaderMap, body: String) -> Box<Response<Body>> {
+    let closes = config.keeps().options && status == NO_RESPONSE && headers.is_empty() && body.is_empty();
+    let mut response = Response::new(Full::new(Bytes::from(body)));
+    *response.status_mut() = status;
+    add_headers(&mut response, headers);
+    if closes {
+        response.extensions_mut().insert(Outcome::Closed);
+    }
+    Box::new(response)
 }
 
 fn undecided() -> Box<Response<Body>> {

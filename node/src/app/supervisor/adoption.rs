@@ -1,5 +1,7 @@
 //! Applies the application's Socket.IO options to the node, except for the keys that the operator has set.
 
+mod http;
+
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
@@ -16,7 +18,7 @@ use crate::{
 const SOURCE: &str = "the application";
 /// The bounds of the node's keys. A value beyond one means "no limit", or "as short as possible".
 const PAYLOAD_BYTES: (f64, f64) = (1024.0, 134_217_728.0);
-const PING_MS: (f64, f64) = (50.0, 3_600_000.0);
+const DURATION_MS: (f64, f64) = (50.0, 3_600_000.0);
 
 /// The options that a worker announces. One that is absent leaves the node's default.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -33,6 +35,8 @@ pub(super) struct ServerOptions {
     transports: Option<Vec<String>>,
     allow_upgrades: Option<bool>,
     own: Option<Requested>,
+    #[serde(flatten)]
+    http: http::Announced,
 }
 
 /// The address at which the application has requested to listen. Port 0 stands for none.
@@ -75,9 +79,7 @@ impl ServerOptions {
         self.own.as_ref().map_or(Ok(()), |own| own.adopt(node))
     }
 
-    fn flags(&self) -> Vec<Flag> {
-        let amount =
-            |value: Option<f64>, (min, max), unit| Some(Raw::Word(format!("{:.0}{unit}", value?.clamp(min, max))));
+    fn flags(&self, config: &NodeConfig) -> Vec<Flag> {
         // An entry that is no origin matches no browser on a stock server either.
         let is_origin = |origin: &&String| *origin == "*" || canonical_origin(origin).is_some();
         let origins = self.origins.as_ref().map(|all| Raw::List(all.iter().filter(is_origin).cloned().collect()));
@@ -86,13 +88,18 @@ impl ServerOptions {
             ("socketio.path", path),
             ("server.allowed_origins", origins),
             ("socketio.max_payload", amount(self.max_payload, PAYLOAD_BYTES, "B")),
-            ("socketio.ping_interval", amount(self.ping_interval_ms, PING_MS, "ms")),
-            ("socketio.ping_timeout", amount(self.ping_timeout_ms, PING_MS, "ms")),
+            ("socketio.ping_interval", amount(self.ping_interval_ms, DURATION_MS, "ms")),
+            ("socketio.ping_timeout", amount(self.ping_timeout_ms, DURATION_MS, "ms")),
             ("socketio.transports", self.transports.clone().map(Raw::List)),
             ("socketio.allow_eio3", self.allow_eio3.map(Raw::Bool)),
         ];
-        values.into_iter().filter_map(|(path, raw)| Some(Flag { name: SOURCE, path, raw: raw? })).collect()
+        let kept = self.http.values().into_iter().filter(|_| config.keeps().options);
+        values.into_iter().chain(kept).filter_map(|(path, raw)| Some(Flag { name: SOURCE, path, raw: raw? })).collect()
     }
+}
+
+fn amount(value: Option<f64>, (min, max): (f64, f64), unit: &str) -> Option<Raw> {
+    Some(Raw::Word(format!("{:.0}{unit}", value?.clamp(min, max))))
 }
 
 /// Replaces the options that the node has adopted before. One that the node cannot use is logged and left out.
@@ -102,7 +109,7 @@ pub(super) fn adopt(node: &NodeState, options: &ServerOptions) {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
         tracing::warn!(problems = problems.join("; "), "the node cannot use an option of the application");
     };
-    let mut flags = options.flags();
+    let mut flags = options.flags(&before.config);
     let loaded = with_adopted(&before.config, flags.clone()).or_else(|_| {
         flags.retain(|flag| with_adopted(&before.config, vec![flag.clone()]).map_err(warn).is_ok());
         with_adopted(&before.config, flags.clone())
@@ -110,7 +117,9 @@ pub(super) fn adopt(node: &NodeState, options: &ServerOptions) {
     let Ok(mut config) = loaded.map_err(warn) else { return };
     if let Some(launch) = &mut config.launch {
         launch.refuses_upgrades = options.allow_upgrades == Some(false);
+        launch.http_options = options.http.options();
     }
+    options.http.warn_if_ignored(&config);
     let overruled =
         flags.iter().map(|flag| flag.path).filter(|path| config.origins.get(*path) != Some(&Origin::Flag(SOURCE)));
     for key in overruled {
@@ -146,7 +155,7 @@ mod tests {
         let launch = Launch::default();
         let running =
             NodeConfig::load_for(Some(launch), &Sources::of_text(Some(file)), "workers.enabled = true").unwrap();
-        let flags = serde_json::from_value::<ServerOptions>(options).unwrap().flags();
+        let flags = serde_json::from_value::<ServerOptions>(options).unwrap().flags(&running);
         changes(&running, &with_adopted(&running, flags).unwrap())
     }
 

@@ -1,5 +1,5 @@
-//! The connections to an application that one thread may reuse. Unlike hyper-util's pool, this needs no lock and no task
-//! for each request.
+//! The connections to an application that one visitor, or one thread, may reuse. Unlike hyper-util's pool, this needs no
+//! lock and no task for each request.
 //!
 //! Invariants:
 //! - A connection enters with the head of its response, and is taken only after the body. Dropping it here closes it
@@ -10,7 +10,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
-    rc::Rc,
+    rc::{Rc, Weak},
     time::{Duration, Instant},
 };
 
@@ -59,6 +59,10 @@ impl<K: PartialEq + 'static, B: 'static> Pool<K, B> {
         self.entries.borrow().iter().rev().any(|entry| entry.is_idle(now))
     }
 
+    pub(super) fn has_idle_to(&self, server: &K, now: Instant) -> bool {
+        self.entries.borrow().iter().any(|entry| entry.server == *server && entry.is_idle(now))
+    }
+
     pub(super) fn take(&self, server: &K, now: Instant) -> Option<Connection<B>> {
         let mut entries = self.entries.borrow_mut();
         let index = entries.iter().rposition(|entry| entry.server == *server && entry.is_idle(now))?;
@@ -73,17 +77,20 @@ impl<K: PartialEq + 'static, B: 'static> Pool<K, B> {
         entries.extend((now < expires).then_some(Entry { server, connection, expires }));
         if !self.is_swept.replace(true) {
             #[expect(clippy::disallowed_methods, reason = "a stop need not wait for idle connections")]
-            spawn_local(self.clone().sweep());
+            spawn_local(Self::sweep(Rc::downgrade(self)));
         }
     }
 
-    /// Drops the connections as they expire, until none is left.
-    async fn sweep(self: Rc<Self>) {
-        while self.is_swept.get() {
+    /// Drops the connections as they expire, until none is left or the pool is dropped.
+    async fn sweep(pool: Weak<Self>) {
+        loop {
             sleep(SWEEP_INTERVAL).await;
-            let (mut entries, now) = (self.entries.borrow_mut(), clock::now());
+            let Some(pool) = pool.upgrade() else { return };
+            let (mut entries, now) = (pool.entries.borrow_mut(), clock::now());
             entries.retain(|entry| now < entry.expires);
-            self.is_swept.set(!entries.is_empty());
+            if entries.is_empty() {
+                return pool.is_swept.set(false);
+            }
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::{io, net::SocketAddr, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response, Uri, header};
+use http::{HeaderValue, Request, Response, Uri, Version, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::{
     body::{Body, Incoming},
@@ -78,10 +78,13 @@ impl Destination {
 /// Why a request has no response, with the request if it may be sent again.
 pub(crate) type Unanswered = (HttpError, Option<Box<Request<Stream>>>);
 
-/// The connections of one thread, which must have a `LocalSet`.
+/// A client and its connections. Its thread must have a `LocalSet`. A clone shares the connections.
+#[derive(Clone)]
 pub(crate) struct StreamingClient {
-    connector: Connector,
+    connector: Rc<Connector>,
     pool: Rc<Pool<Destination, Stream>>,
+    /// Whether a response keeps the spelling of its headers' names.
+    keeps_case: bool,
 }
 
 impl StreamingClient {
@@ -98,7 +101,16 @@ impl StreamingClient {
     }
 
     fn over(connector: Connector) -> StreamingClient {
-        StreamingClient { connector, pool: Pool::new() }
+        StreamingClient { connector: Rc::new(connector), pool: Pool::new(), keeps_case: false }
+    }
+
+    /// A client that shares no connection with this one. Dropping it closes its idle connections.
+    pub(crate) fn separate(&self, keeps_case: bool) -> StreamingClient {
+        StreamingClient { connector: self.connector.clone(), pool: Pool::new(), keeps_case }
+    }
+
+    pub(crate) fn has_idle_connection_to(&self, to: &Destination) -> bool {
+        self.pool.has_idle_to(to, clock::now())
     }
 
     pub(crate) fn has_idle_connection(&self) -> bool {
@@ -117,7 +129,7 @@ impl StreamingClient {
         if request.uri().authority().is_some() {
             *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
         }
-        if !request.headers().contains_key(header::HOST) {
+        if request.version() == Version::HTTP_11 && !request.headers().contains_key(header::HOST) {
             request.headers_mut().extend(to.host().map(|host| (header::HOST, host)));
         }
         if let Some(mut connection) = self.pool.take(&to, clock::now()) {
@@ -144,11 +156,12 @@ impl StreamingClient {
         to: Destination,
         request: Request<Stream>,
     ) -> Result<Response<Incoming>, Unanswered> {
-        let stream = match self.connector.clone().call(to.uri()).await {
+        let stream = match Connector::clone(&self.connector).call(to.uri()).await {
             Ok(stream) => stream,
             Err(error) => return Err((HttpError::Unreachable(Cause::of(&*error)), Some(Box::new(request)))),
         };
         let (mut http, opened) = (http1::Builder::new(), clock::now());
+        http.preserve_header_case(self.keeps_case);
         let handshake = http.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX).handshake(stream);
         let (mut sender, driver) = handshake.await.map_err(|error| broken(&error))?;
         // Its errors also reach the request or the body that they concern.

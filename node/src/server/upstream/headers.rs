@@ -1,13 +1,17 @@
 //! The headers that change between a client and the upstream (RFC 9110, 7.6).
 
-use std::io::Write;
+use std::{io::Write, mem};
 
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request};
 use smallvec::SmallVec;
 
 use crate::{
     config::NodeConfig,
-    server::{forwarding_headers, remote_addr::ClientInfo, websocket::items},
+    server::{
+        forwarding_headers,
+        remote_addr::ClientInfo,
+        websocket::{has_item, items},
+    },
     worker::profile::PeerToken,
 };
 
@@ -19,16 +23,28 @@ const LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 const OWN_NAME: &str = "starling";
 /// An application may itself pass a request on to another cluster, so one earlier node does not prove a loop.
 const HOPS_MAX: usize = 4;
-/// The size of a token, an IPv6 address and a scheme.
-const PEER_BYTES_MAX: usize = 80;
+/// The size of a token, a scheme, and two IPv6 addresses with their ports.
+const PEER_BYTES_MAX: usize = 130;
 
 /// Whether the request has passed so many nodes that it must be circling.
 pub(super) fn is_looping(headers: &HeaderMap) -> bool {
     items(headers, LOOP).filter(|name| *name == OWN_NAME).count() >= HOPS_MAX
 }
 
-/// Turns a client's headers into those for the application. `Host` stays.
-pub(super) fn rewrite_request(headers: &mut HeaderMap, client: &ClientInfo, config: &NodeConfig, is_websocket: bool) {
+/// Turns the head of a client's request into that for the application. `Host` stays.
+pub(super) fn rewrite_request(head: &mut request::Parts, client: &ClientInfo, config: &NodeConfig, is_websocket: bool) {
+    let headers = &mut head.headers;
+    if client.ends().is_some() {
+        if !is_websocket {
+            // The node relays no other protocol.
+            headers.remove(header::UPGRADE);
+        }
+        if headers.contains_key(header::TRANSFER_ENCODING) {
+            headers.remove(header::CONTENT_LENGTH);
+        }
+        return forwarding_headers::rewrite(headers, client, config);
+    }
+    head.version = Version::HTTP_11;
     let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
     replace_hop_by_hop(headers, is_websocket);
     if is_chunked {
@@ -41,18 +57,38 @@ pub(super) fn rewrite_request(headers: &mut HeaderMap, client: &ClientInfo, conf
     headers.append(LOOP, HeaderValue::from_static(OWN_NAME));
 }
 
+/// Whether the connection ends with this request or response.
+pub(super) fn is_last(version: Version, headers: &HeaderMap) -> bool {
+    let has = |item| has_item(headers, header::CONNECTION, item);
+    has("close") || (version == Version::HTTP_10 && !has("keep-alive"))
+}
+
+pub(super) fn set_last(headers: &mut HeaderMap) {
+    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+}
+
 /// States the request's peer and scheme to the worker that has this token, and to no other.
-pub(super) fn set_peer(headers: &mut HeaderMap, client: &ClientInfo, token: Option<PeerToken>) {
-    let value = token.and_then(|token| {
-        let mut text = Vec::with_capacity(PEER_BYTES_MAX);
-        text.extend(token.as_bytes());
-        write!(text, " {} {}", client.peer(), if client.is_secure() { "https" } else { "http" }).ok()?;
-        HeaderValue::from_bytes(&text).ok()
-    });
-    match value {
-        Some(value) => headers.insert(forwarding_headers::PEER, value),
-        None => headers.remove(forwarding_headers::PEER),
-    };
+pub(super) fn set_peer(headers: &mut HeaderMap, client: &ClientInfo, token: Option<PeerToken>, config: &NodeConfig) {
+    headers.remove(forwarding_headers::PEER);
+    if let Some(value) = token.and_then(|token| peer_value(client, token)) {
+        // It comes first, because a server may ignore the headers beyond some number.
+        let others = mem::replace(headers, HeaderMap::with_capacity(headers.keys_len() + 1));
+        headers.insert(forwarding_headers::PEER, value);
+        headers.extend(others);
+    } else if client.ends().is_some() {
+        // This server sees the node as the caller, and may trust its headers.
+        forwarding_headers::replace(headers, client, config);
+    }
+}
+
+fn peer_value(client: &ClientInfo, token: PeerToken) -> Option<HeaderValue> {
+    let mut text = Vec::with_capacity(PEER_BYTES_MAX);
+    text.extend(token.as_bytes());
+    write!(text, " {} {}", client.peer(), if client.is_secure() { "https" } else { "http" }).ok()?;
+    if let Some(ends) = client.ends() {
+        write!(text, " {} {} {}", ends.remote.port(), ends.local.ip(), ends.local.port()).ok()?;
+    }
+    HeaderValue::from_bytes(&text).ok()
 }
 
 /// Removes the headers of the previous connection, and adds those that a WebSocket handshake needs on the next.

@@ -4,6 +4,7 @@
 //! - A request is offered again only after a failed connect, so none that may have had an effect is repeated.
 //! - Requests wait only during the first `server.upstream_wait` of an outage, or for as long as `starling restart` runs.
 //!   Later ones fail at once.
+//! - A visitor that has its own connection to a worker stays with that worker, for as long as that one is ready.
 //! - A worker is reached only at the address from which it has linked, and never at one of this node's own ports.
 
 use std::{
@@ -24,7 +25,10 @@ use super::{
 use crate::{
     config::Server,
     logging::log_limit::warn_limited,
-    net::http_client::streaming::{Destination, Origin, Stream, StreamingClient},
+    net::http_client::{
+        HttpError,
+        streaming::{Destination, Origin, Stream, StreamingClient},
+    },
     runtime::clock,
     server::remote_addr::ClientInfo,
     state::NodeState,
@@ -40,7 +44,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Failures that lie further apart belong to different outages.
 const OUTAGE_GAP: Duration = Duration::from_secs(6);
 
-/// One shard's connections to the application.
+/// Where one shard sends requests.
 pub(super) struct Target {
     client: StreamingClient,
     /// `None` if the workers serve HTTP.
@@ -48,6 +52,37 @@ pub(super) struct Target {
     /// The first and the last failed attempt since the last response.
     outage: Cell<Option<(Instant, Instant)>>,
     rotation: Cell<usize>,
+}
+
+/// The connections to the application that one visitor's connection uses.
+pub(in crate::server) struct Connections {
+    client: StreamingClient,
+    is_shared: bool,
+}
+
+impl Connections {
+    pub(super) fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    pub(super) fn has_idle(&self) -> bool {
+        self.client.has_idle_connection()
+    }
+
+    fn has_own_to(&self, address: SocketAddr) -> bool {
+        !self.is_shared && self.client.has_idle_connection_to(&Destination::Address(address))
+    }
+}
+
+/// Why a request has no response.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Undelivered {
+    #[error(transparent)]
+    Http(HttpError),
+    #[error("{CUT}")]
+    Cut,
+    #[error("no worker serves HTTP (workers.serve_http)")]
+    NoWorker,
 }
 
 /// A response, and its unit of the worker's open requests.
@@ -73,27 +108,33 @@ impl Target {
         Target { client, fixed, outage: Cell::new(None), rotation: Cell::new(0) }
     }
 
-    pub(super) fn has_idle_connection(&self) -> bool {
-        self.client.has_idle_connection()
+    pub(super) fn shared_connections(&self) -> Connections {
+        Connections { client: self.client.clone(), is_shared: true }
     }
 
-    /// Sends a request, and waits while the application is unreachable. Fails with a reason for the log.
+    /// None is opened before the first request, because an idle one can occupy a thread of the application.
+    pub(super) fn own_connections(&self, keeps_case: bool) -> Connections {
+        Connections { client: self.client.separate(keeps_case), is_shared: false }
+    }
+
+    /// Sends a request, and waits while the application is unreachable.
     pub(super) async fn deliver(
         &self,
         node: &NodeState,
         visitor: &ClientInfo,
+        connections: &Connections,
         mut request: Request<Stream>,
-    ) -> Result<Delivered, String> {
+    ) -> Result<Delivered, Undelivered> {
         let (wait, mut pause) = (node.settings().config.upstream_wait, PAUSE_MIN);
         let deadline = clock::now() + wait;
         loop {
             let (mut unreachable, mut reason) = (Vec::new(), None);
-            while let Some(Choice { to, link, token }) = self.choose(node, &unreachable) {
-                set_peer(request.headers_mut(), visitor, token);
+            while let Some(Choice { to, link, token }) = self.choose(node, connections, &unreachable) {
+                set_peer(request.headers_mut(), visitor, token, &node.settings().config);
                 let open = link.as_ref().map(|link| Open::count(link.page_requests()));
-                let (sending, cut) = (self.client.send(to, request), link.as_deref().map(Link::pages_cut));
+                let (sending, cut) = (connections.client.send(to, request), link.as_deref().map(Link::pages_cut));
                 let sent = match cut {
-                    Some(cut) => cut.run_until_cancelled(sending).await.ok_or(CUT)?,
+                    Some(cut) => cut.run_until_cancelled(sending).await.ok_or(Undelivered::Cut)?,
                     None => sending.await,
                 };
                 match sent {
@@ -101,8 +142,8 @@ impl Target {
                         self.outage.set(None);
                         return Ok((response.map(|body| Download::new(body, cut)), open));
                     }
-                    Err((error, Some(unsent))) => (reason, request) = (Some(error.to_string()), *unsent),
-                    Err((error, None)) => return Err(error.to_string()),
+                    Err((error, Some(unsent))) => (reason, request) = (Some(error), *unsent),
+                    Err((error, None)) => return Err(Undelivered::Http(error)),
                 }
                 let Some(link) = link.filter(|_| clock::now() < deadline || wait.is_zero()) else { break };
                 unreachable.push(link.id());
@@ -110,7 +151,7 @@ impl Target {
             let now = clock::now();
             let is_late = now >= deadline.min(self.note_failure(now) + wait) && !node.reloads.is_restarting();
             if is_late || node.shutdown.last_call().is_cancelled() {
-                return Err(reason.unwrap_or_else(|| "no worker serves HTTP (workers.serve_http)".to_owned()));
+                return Err(reason.map_or(Undelivered::NoWorker, Undelivered::Http));
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -125,27 +166,34 @@ impl Target {
     }
 
     /// The fixed origin, or else a worker, or else a process that has no worker yet.
-    fn choose(&self, node: &NodeState, unreachable: &[LinkId]) -> Option<Choice> {
+    fn choose(&self, node: &NodeState, connections: &Connections, unreachable: &[LinkId]) -> Option<Choice> {
         if let Some(origin) = &self.fixed {
             return Some(Choice { to: origin.clone(), link: None, token: None });
         }
-        let (address, token, link) = match self.choose_worker(node, unreachable) {
+        let (address, token, link) = match self.choose_worker(node, connections, unreachable) {
             Some((address, link)) => (address, link.read_profile(Profile::peer_token).flatten(), Some(link)),
             None => node.application.early_pages().map(|pages| (pages.address, Some(pages.token), None))?,
         };
         Some(Choice { to: Destination::Address(address), link, token })
     }
 
-    /// The ready worker with the fewest open requests. Equal workers are taken in turn.
-    fn choose_worker(&self, node: &NodeState, unreachable: &[LinkId]) -> Option<(SocketAddr, Arc<Link>)> {
+    /// The visitor's worker, or else the ready one with the fewest open requests. Equal workers are taken in turn.
+    fn choose_worker(
+        &self,
+        node: &NodeState,
+        connections: &Connections,
+        unreachable: &[LinkId],
+    ) -> Option<(SocketAddr, Arc<Link>)> {
         let (settings, mut links) = (node.settings(), node.workers.links());
         links.retain(|link| link.is_open() && link.is_serving() && !link.is_starting());
         let first = self.rotation.replace(self.rotation.get().wrapping_add(1)).checked_rem(links.len())?;
         links.rotate_left(first);
         let untried = links.into_iter().filter(|link| !unreachable.contains(&link.id()));
-        untried
-            .filter_map(|link| Some((address_of(&link, &settings.config.server)?, link)))
-            .min_by_key(|(_, link)| (link.hello().standby, link.is_silent(), link.page_requests().get()))
+        untried.filter_map(|link| Some((address_of(&link, &settings.config.server)?, link))).min_by_key(
+            |(address, link)| {
+                (link.hello().standby, link.is_silent(), !connections.has_own_to(*address), link.page_requests().get())
+            },
+        )
     }
 }
 

@@ -1,7 +1,7 @@
 //! The time limits for the application's pages. Those for Socket.IO's small messages are too short for a paused
 //! download or for an upload over a mobile network.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
@@ -10,15 +10,45 @@ use crate::{config::NodeConfig, net::http_client::streaming::KEEP_ALIVE, platfor
 
 /// The defaults of nginx's `client_header_timeout`, `client_body_timeout` and `send_timeout`.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
+/// As in Node.js, a connection stays open a little longer than stated, for a request that is on its way.
+const KEEP_ALIVE_MARGIN: Duration = Duration::from_secs(1);
 
 /// How long an upload may pause.
 pub(super) fn upload_pause(config: &NodeConfig) -> Duration {
     raised(config, "limits.body_timeout", config.limits.body_timeout)
 }
 
-/// How long a client may take to send the headers of its next request.
-pub(in crate::server) fn header_timeout(config: &NodeConfig) -> Duration {
-    raised(config, "limits.header_timeout", config.limits.header_timeout)
+/// How long a client's connection may be without a request.
+pub(in crate::server) struct IdleLimits {
+    /// Until the headers of the first request are complete.
+    pub(in crate::server) first: Duration,
+    /// From a response until the headers of the next request are complete.
+    pub(in crate::server) later: Duration,
+    /// What the header `Keep-Alive` states.
+    pub(in crate::server) stated: Duration,
+}
+
+impl IdleLimits {
+    /// `waited` is the time that has already elapsed.
+    pub(in crate::server) fn of(config: &NodeConfig, caller: IpAddr, has_pages: bool, waited: Duration) -> IdleLimits {
+        let limits = &config.limits;
+        let own = if config.is_proxy(caller) {
+            // The proxy, not this node, should close an idle connection.
+            limits.keep_alive
+        } else if has_pages {
+            raised(config, "limits.header_timeout", limits.header_timeout)
+        } else {
+            limits.header_timeout
+        };
+        let first = own.saturating_sub(waited);
+        if !config.keeps().options {
+            return IdleLimits { first, later: first, stated: first };
+        }
+        let adopted = config.http_options().keep_alive.filter(|_| !config.is_set_by_operator("limits.keep_alive"));
+        let stated = adopted.unwrap_or(limits.keep_alive);
+        // hyper has one timer for the idle time and the headers, so a short keep-alive would cut off slow clients.
+        IdleLimits { first, later: first.max(stated + KEEP_ALIVE_MARGIN), stated }
+    }
 }
 
 /// A limit that the operator has set applies as it is.
