@@ -2,6 +2,7 @@
 
 import type { ServerOptions } from "socket.io";
 import type { NodeSettings } from "./wire/inbound.js";
+import { hasHeader } from "./wire/packet.js";
 
 const STOCK = { pingInterval: 25_000, pingTimeout: 20_000, maxHttpBufferSize: 1e6 };
 
@@ -26,9 +27,11 @@ export function differences(path: string, options: Partial<ServerOptions>, node:
     compare("maxDisconnectionDuration (workers.recovery_window)", duration, node.recovery_window_ms);
   }
   const { perMessageDeflate, allowUpgrades, transports = ["websocket"] } = options;
+  const first: unknown = options.initialPacket;
+  const isPacket = typeof first === "string" && hasHeader(first);
   const unsupported: [unknown, string, string][] = [
     [perMessageDeflate, "perMessageDeflate", "use the node's [compression]"],
-    [options.initialPacket, "initialPacket", "emit in the connection handler"],
+    [first, isPacket ? "initialPacket" : "initialPacket with raw data", "emit in the connection handler"],
     [transports.includes("webtransport"), "webtransport", "clients use WebSocket"],
     [allowUpgrades === false, "allowUpgrades: false", "set upgrade in the client"],
     [!transports.includes("websocket"), "transports", "set the node's socketio.transports"],

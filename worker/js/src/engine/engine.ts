@@ -9,6 +9,7 @@ import type { Scopes } from "../scopes.js";
 import { soon } from "../timers.js";
 import type { ConnectionError, Handshake } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
+import { hasHeader } from "../wire/packet.js";
 import { Connection } from "./connection.js";
 import { acceptsUnseen, decide, forNode, type Middleware, type Verdict } from "./handshake.js";
 import { RequestHead } from "./request.js";
@@ -196,6 +197,10 @@ export class Engine extends EventEmitter {
     if (connection.isTrial) return this.#events.trial(connection);
     this.clients[connection.id] = connection;
     this.clientsCount++;
+    const first: unknown = this.opts.initialPacket;
+    if (handshake.own_options && !handshake.resumed && typeof first === "string" && hasHeader(first)) {
+      connection.write(first);
+    }
     this.emit("connection", connection);
   }
 }

@@ -31,7 +31,7 @@ interface HttpSettings {
 
 const ADOPTED_NAMES = [
   "path|cors\\.origin|maxHttpBufferSize|pingInterval|pingTimeout|allowEIO3|transports|allowUpgrades: false",
-  ...(hasSetting("own_options") ? ["perMessageDeflate"] : []),
+  ...(hasSetting("own_options") ? ["perMessageDeflate|initialPacket"] : []),
 ];
 /** The start of the warning about each of these options. The node reports those that it does not adopt. */
 export const ADOPTED = new RegExp(`^(${ADOPTED_NAMES.join("|")}) is `);

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from contextvars import copy_context
 from typing import Any
 
-from ._environ import TICKET
+from ._environ import TICKET, opens_websocket
 from ._launch.placement import UNKNOWN_SERVER, placement
 from ._replay import ORIGIN_CHECKED, Headers, Replay
 
@@ -73,6 +73,8 @@ class Arrivals:
         """Replaces `eio._cors_headers`, which precedes each response. After an upgrade, Tornado drops a refusal."""
         if replay := self._expected.get(environ.get(TICKET, "")):
             replay.is_decided = True
+            if replay.arrival and replay.request.get("own_options") and opens_websocket(replay.request):
+                return []
         return self._stock_headers(environ)
 
     def origins(self, environ: dict[str, Any], node_has_checked: bool) -> Any:

@@ -135,6 +135,9 @@ class Guards:
     def _accept(self, connection: Connection, replay: Replay, response: Response, to: Found | int) -> Accepted:
         request = replay.request
         headers = _without(response.headers, _TRANSPORT_HEADERS + (() if request.get("cors") else _CORS_HEADERS))
+        if request.get("own_options") and opens_websocket(request) and not self._server.is_asyncio_based():
+            # A WSGI server's reply to an upgrade does not pass through `start_response`.
+            headers = []
         if replay.arrival is None:
             self._notices.once(
                 "Another process on the same port has checked a handshake, so what middleware adds to the request is "
