@@ -19,7 +19,7 @@ use clap::Subcommand;
 pub(crate) enum Trial {
     /// Reload a chat twenty times under 1,000 clients, in Chromium and behind Caddy; checks that nothing is lost.
     Reloads(reloads::Options),
-    /// Run the same applications on a stock server and under `starling run`; fails on an undocumented difference.
+    /// Run the same applications on a stock server, under `start` and under `run`; fails on an undocumented difference.
     Stock(stock::Options),
     /// Deploy, kill and restart real applications behind a node; none may be worse off than on a stock server.
     #[command(disable_help_flag = true)]

@@ -8,16 +8,16 @@ import { PROXY } from "./visits.mjs";
  * @property {string} name The row's subject.
  * @property {string} shownBy A scenario that fails if the difference does not occur.
  * @property {RegExp} path
- * @property {(stock: any, run: any) => boolean} holds
+ * @property {(stock: any, ours: any) => boolean} holds
  */
 
 const added = (stock) => stock === undefined;
-const missing = (_, run) => run === undefined;
+const missing = (_, ours) => ours === undefined;
 /** @param {unknown[]} values */
-const becomes = (...values) => (_, run) => values.includes(run);
+const becomes = (...values) => (_, ours) => values.includes(ours);
 
 /** @type {Allowed[]} */
-export const ALLOWED = [
+const RUN = [
   { name: "Forwarding headers", shownBy: "default options", path: /(body|request)\.headers\.(x-forwarded-(for|proto|host)|cdn-loop)$/, holds: added },
   {
     name: "A remote proxy that is not trusted",
@@ -31,16 +31,16 @@ export const ALLOWED = [
     path: /trusted_proxies\.(local|remote) proxy\..*\.(peer|address|encrypted|secure|protocol)$/,
     holds: becomes("203.0.113.5", true, "https"),
   },
-  { name: "IPv4 addresses", shownBy: "a port for listen", path: /\.address$/, holds: (stock, run) => stock === `::ffff:${run}` },
+  { name: "IPv4 addresses", shownBy: "a port for listen", path: /\.address$/, holds: (stock, ours) => stock === `::ffff:${ours}` },
   { name: "Later requests of a session", shownBy: "sessions and header events", path: /\.(post|poll)\.headers\.(x-.*|set-cookie|server)$/, holds: missing },
-  { name: "A destroyed connection", shownBy: "a connection listener", path: /\.status$/, holds: (stock, run) => stock === "closed" && run >= 400 },
+  { name: "A destroyed connection", shownBy: "a connection listener", path: /\.status$/, holds: (stock, ours) => stock === "closed" && ours >= 400 },
   {
     name: "The client bundle",
     shownBy: "default options",
     path: /\.bundles\.\w+\./,
-    holds: (stock, run) => typeof stock !== "number" || (stock >= 400 && run >= 400),
+    holds: (stock, ours) => typeof stock !== "number" || (stock >= 400 && ours >= 400),
   },
-  { name: "Caching", shownBy: "Python: Uvicorn", path: /(?<!page)\.headers\.cache-control$/, holds: (stock, run) => added(stock) && run === "no-store" },
+  { name: "Caching", shownBy: "Python: Uvicorn", path: /(?<!page)\.headers\.cache-control$/, holds: (stock, ours) => added(stock) && ours === "no-store" },
   {
     name: "A refused transport",
     shownBy: "only polling",
@@ -55,14 +55,36 @@ export const ALLOWED = [
     name: "`cookie`",
     shownBy: "cookie and compression",
     path: /\.headers\.set-cookie$/,
-    holds: (stock, run) => String(stock) === String(run).replace(/^route=[\w-]+/, "route=SID"),
+    holds: (stock, ours) => String(stock) === String(ours).replace(/^route=[\w-]+/, "route=SID"),
   },
-  { name: "`initialPacket`", shownBy: "initial packet", path: /^initial packet\.events$/, holds: (_, run) => run.length === 0 },
+  { name: "`initialPacket`", shownBy: "initial packet", path: /^initial packet\.events$/, holds: (_, ours) => ours.length === 0 },
   { name: "Limits of a transport", shownBy: "timeouts", path: /^timeouts\.(upgradeTimeout|httpRequestBodyTimeout|maxBufferedChunks)$/, holds: becomes(false) },
-  { name: "Exit status", shownBy: "SIGTERM with no handler", path: /\.exit$/, holds: (stock, run) => /^SIG(TERM|INT)$/.test(stock) && run === 0 },
+  { name: "Exit status", shownBy: "SIGTERM with no handler", path: /\.exit$/, holds: (stock, ours) => /^SIG(TERM|INT)$/.test(stock) && ours === 0 },
   { name: "`reload` without a signal handler", shownBy: "reload with no handler", path: /^reload with no handler\.journal\.disconnect of/, holds: added },
-  { name: "`reload` and saved state", shownBy: "reload with a goodbye", path: /^reload with .*\.journal\.loaded$/, holds: (_, run) => String(run) === "false,false" },
+  { name: "`reload` and saved state", shownBy: "reload with a goodbye", path: /^reload with .*\.journal\.loaded$/, holds: (_, ours) => String(ours) === "false,false" },
 ];
 
+const ALSO_UNDER_START = ["Later requests of a session", "`cookie`", "Exit status", "`reload` without a signal handler", "`reload` and saved state"];
+
+/** @type {Allowed[]} */
+const START = [
+  ...RUN.filter(({ name }) => ALSO_UNDER_START.includes(name)),
+  {
+    name: "Context of WebSocket compression",
+    shownBy: "cookie and compression",
+    path: /\.upgrade\.headers\.sec-websocket-extensions$/,
+    holds: (stock, ours) => /^permessage-deflate/.test(stock) && /^permessage-deflate.*no_context_takeover/.test(ours),
+  },
+  { name: "Limits of a POST", shownBy: "timeouts", path: /^timeouts\.(httpRequestBodyTimeout|maxBufferedChunks)$/, holds: becomes(false) },
+  {
+    name: "`server.trusted_proxies`",
+    shownBy: "trust proxy with trusted_proxies",
+    path: /^trust proxy with trusted_proxies\..*\.(x-forwarded-(for|proto|host)|cdn-loop|peer|address|encrypted|secure|protocol)$/,
+    holds: (stock, ours) => added(stock) || ["203.0.113.5", true, "https"].includes(ours),
+  },
+];
+
+export const ALLOWED = { start: START, run: RUN };
+
 /** @param {Allowed} entry @param {import("./compare.mjs").Difference} difference */
-export const allows = (entry, { path, stock, run }) => entry.path.test(path) && entry.holds(stock, run);
+export const allows = (entry, { path, stock, ours }) => entry.path.test(path) && entry.holds(stock, ours);

@@ -1,37 +1,74 @@
-// Runs a scenario on both sites, and finds where the results differ.
+// Runs scenarios on a stock server and under Starling's commands, and fails where the results differ in a way that is not allowed.
+// Only the scenarios marked `short` run, unless SCENARIOS is set to a pattern for their names. COMMANDS can select `start` or `run`.
 
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
-import { RunSite, StockSite } from "./sites.mjs";
+import { ALLOWED, allows } from "./allowed.mjs";
 import { TIMED_OUT } from "./visitors.mjs";
 
-/** @typedef {{path: string, stock: any, run: any}} Difference `path` is the scenario's name and the keys to the value, joined by dots. */
+/**
+ * @typedef {import("./sites.mjs").Scenario} Scenario
+ * @typedef {import("./sites.mjs").Site | import("./deployment.mjs").Deployment} Subject
+ * @typedef {{path: string, stock: any, ours: any}} Difference `path` is the scenario's name and the keys to the value, joined by dots.
+ */
 
+const { SCENARIOS, COMMANDS = "start,run" } = process.env;
 /** Headers that describe one hop's framing, or that change with every request. */
 const UNCOMPARED = /^(date|connection|keep-alive|content-length|transfer-encoding|sec-websocket-(key|accept))$/;
 
-/** @param {import("./sites.mjs").Site} site @param {import("./sites.mjs").Scenario} scenario */
+/** @param {Subject} site @param {Scenario} scenario */
 async function observe(site, scenario) {
   try {
     await site.open(scenario);
     const seen = JSON.stringify(await scenario.visit(site), (key, value) => (UNCOMPARED.test(key) ? undefined : value));
-    if (site instanceof StockSite && seen.includes(TIMED_OUT)) throw new Error(`there is nothing to compare: ${seen}`);
-    return JSON.parse(seen.replaceAll(`127.0.0.1:${site.port}`, "SITE"));
+    await site.confirm();
+    return JSON.parse(seen.replaceAll(new URL(site.url).host, "SITE"));
   } catch (cause) {
-    throw new Error(`${site.constructor.name}: ${cause.message}\n${site.output.slice(-3000)}`, { cause });
+    throw new Error(`${cause.message}\n${site.output.slice(-3000)}`, { cause });
   } finally {
-    site.close();
+    await site.close();
   }
 }
 
 /** Two responses with different statuses are one difference. @param {string} path @returns {Difference[]} */
-function differences(path, stock, run) {
-  if (isDeepStrictEqual(stock, run)) return [];
-  if (stock?.constructor !== Object || run?.constructor !== Object) return [{ path, stock, run }];
-  const keys = stock.status === run.status ? Object.keys({ ...stock, ...run }) : ["status"];
-  return keys.flatMap((key) => differences(`${path}.${key}`, stock[key], run[key]));
+function differences(path, stock, ours) {
+  if (isDeepStrictEqual(stock, ours)) return [];
+  if (stock?.constructor !== Object || ours?.constructor !== Object) return [{ path, stock, ours }];
+  const keys = stock.status === ours.status ? Object.keys({ ...stock, ...ours }) : ["status"];
+  return keys.flatMap((key) => differences(`${path}.${key}`, stock[key], ours[key]));
 }
 
-/** @param {import("./sites.mjs").Scenario} scenario @returns {Promise<Difference[]>} */
-export async function compare(scenario) {
-  return differences(scenario.name, await observe(new StockSite(), scenario), await observe(new RunSite(), scenario));
+/** @param {string} scenario @param {"start" | "run"} command @param {Difference[]} found */
+function assertAllowed(scenario, command, found) {
+  const unlisted = found.filter((difference) => !ALLOWED[command].some((entry) => allows(entry, difference)));
+  const gone = ALLOWED[command].filter((entry) => entry.shownBy === scenario && !found.some((difference) => allows(entry, difference)));
+  const faults = [
+    ...unlisted.map(({ path, stock, ours }) => `${path}: ${JSON.stringify(stock)} on a stock server, ${JSON.stringify(ours)} under ${command}`),
+    ...gone.map(({ name }) => `the allowed difference "${name}" no longer occurs`),
+  ];
+  assert.ok(faults.length === 0, faults.join("\n"));
+}
+
+/**
+ * Declares a test for each selected scenario and command.
+ * @param {Scenario[]} scenarios @param {(way: "stock" | "start" | "run") => Subject} create @param {import("node:test").TestOptions} [options]
+ */
+export function compareAll(scenarios, create, options = {}) {
+  // The sites have process groups of their own, which only an orderly exit ends.
+  for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => process.exit(1));
+  describe("Starling differs from a stock server only as allowed", options, () => {
+    for (const scenario of scenarios) {
+      const { name, short, startOnly } = scenario;
+      const commands = COMMANDS.split(",").filter((command) => command === "start" || !startOnly);
+      if (commands.length === 0 || !(SCENARIOS ? new RegExp(SCENARIOS).test(name) : short)) continue;
+      test(name, { concurrency: 1 }, async (t) => {
+        const stock = await observe(create("stock"), scenario);
+        assert.ok(!JSON.stringify(stock).includes(TIMED_OUT), `there is nothing to compare: ${JSON.stringify(stock)}`);
+        for (const command of commands) {
+          await t.test(`under starling ${command}`, async () => assertAllowed(name, command, differences(name, stock, await observe(create(command), scenario))));
+        }
+      });
+    }
+  });
 }

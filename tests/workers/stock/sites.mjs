@@ -1,11 +1,10 @@
-// One scenario's application, on a stock server or under `starling run`. Both get the same files, command and variables.
+// One scenario's application, on a stock server, under `starling run` or under `starling start`. All get the same files, command and variables.
 
-import { execFile, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { delimiter, dirname, join } from "node:path";
-import { promisify } from "node:util";
 import { starling } from "../../support/cluster.mjs";
 import { reserveBlock } from "../../support/ports.mjs";
 import { freshFolder } from "../../support/scratch.mjs";
@@ -22,11 +21,15 @@ import { inPackage } from "../run/harness.mjs";
  * @property {Record<string, string>} [env]
  * @property {number} [processes] How many processes have a Socket.IO server.
  * @property {boolean} [redis] Whether it needs a Redis server at `REDIS_URL`.
- * @property {boolean} [pagesOnly] Whether `starling run` finds no Socket.IO server in it, and forwards its clients like pages.
+ * @property {boolean} [pagesOnly] Whether it cannot be a worker, so that its own engine serves its clients.
+ * @property {string[]} [job] A command that sends to the room in its last argument.
+ * @property {boolean} [startOnly] Whether it covers what only `starling start` keeps.
  * @property {boolean} [short] Whether `cargo xtask test` runs it.
  */
 
-const START_MS = 90_000;
+/** @typedef {{command(words: string[]): string[], listens(port: number): Promise<boolean>, port(): number | Promise<number>}} Host Where a site runs. */
+
+export const START_MS = 90_000;
 const unused = [];
 
 /** The first of three consecutive ports. */
@@ -36,22 +39,33 @@ async function threePorts() {
 }
 
 /** @param {number} port */
-function listens(port) {
-  const socket = connect(port, "127.0.0.1");
+export function listens(port, address = "127.0.0.1") {
+  const socket = connect(port, address);
   return once(socket, "connect").then(() => true, () => false).finally(() => socket.destroy());
 }
 
+/** @type {Host} */
+const THIS_MACHINE = { command: (words) => words, listens, port: threePorts };
+
 export class Site {
   output = "";
+  /** A visitor's address by default. Neither a node nor Uvicorn nor Gunicorn treats it as the local machine's. */
+  remote = "127.0.0.9";
   #folder = freshFolder();
   #cleanUps = [];
   #child;
   #starts = 0;
+  #host;
+
+  /** @param {Host} [host] */
+  constructor(host = THIS_MACHINE) {
+    this.#host = host;
+  }
 
   /** @param {Scenario} scenario */
   async open(scenario) {
     this.scenario = scenario;
-    this.port = await threePorts();
+    this.port = await this.#host.port();
     this.url = `http://127.0.0.1:${this.port}`;
     const packages = join(this.#folder, "node_modules");
     mkdirSync(packages);
@@ -85,6 +99,23 @@ export class Site {
     await until(isReady, START_MS, () => "the application's start");
   }
 
+  serves() {
+    return this.#host.listens(this.port);
+  }
+
+  replaced() {
+    return this.started();
+  }
+
+  /** Throws if the application has not run in the way that is compared. */
+  confirm() {}
+
+  /** Runs another command in the application's folder, which must succeed. @param {(string | number)[]} command */
+  async run(command) {
+    const [code, signal] = await once(this.#spawn(command), "close");
+    if (code !== 0) throw new Error(`${command.join(" ")} has ended with ${code ?? signal}`);
+  }
+
   /** Signals the command, or its process group as a terminal does. @param {NodeJS.Signals} signal */
   signal(signal, { group = false } = {}) {
     process.kill(group ? -this.#child.pid : this.#child.pid, signal);
@@ -109,7 +140,8 @@ export class Site {
     for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
   }
 
-  #spawn([program, ...words]) {
+  #spawn(command) {
+    const [program, ...words] = this.#host.command(command);
     const env = {
       ...process.env,
       PATH: [dirname(process.env.WORKER_PYTHON), process.env.PATH].join(delimiter),
@@ -138,11 +170,7 @@ export class Site {
 }
 
 /** The application alone, under a process manager that stops it with SIGTERM and starts it again when it has ended. */
-export class StockSite extends Site {
-  serves() {
-    return listens(this.port);
-  }
-
+class StockSite extends Site {
   async deploy() {
     this.signal("SIGTERM");
     await this.replaced();
@@ -154,7 +182,7 @@ export class StockSite extends Site {
   }
 }
 
-export class RunSite extends Site {
+class RunSite extends Site {
   start() {
     return super.start([starling(), "run", "--port", this.port, "--"]);
   }
@@ -165,11 +193,29 @@ export class RunSite extends Site {
 
   /** @param {string[]} words A deploy command. */
   async deploy(...words) {
-    await promisify(execFile)(starling(), [...words, "--admin", `127.0.0.1:${this.port + 1}`, "--timeout", START_MS / 1000]);
+    await this.run([starling(), ...words, "--admin", `127.0.0.1:${this.port + 1}`, "--timeout", START_MS / 1000]);
+    await this.started();
+  }
+}
+
+/** As on a stock server, visitors come as soon as the port is open. */
+class StartSite extends Site {
+  start() {
+    return super.start([starling(), "start", "--"]);
+  }
+
+  /** @param {string[]} words A deploy command. */
+  async deploy(...words) {
+    await this.run([starling(), ...words, "--timeout", START_MS / 1000]);
     await this.started();
   }
 
-  replaced() {
-    return this.started();
+  /** An application that falls back to its own engine would pass every comparison. */
+  async confirm() {
+    if (this.scenario.pagesOnly) return;
+    await until(() => /adapter mode|serves as a stock server/.test(this.output), START_MS, () => "the report of what was found");
+    if (this.output.includes("serves as a stock server")) throw new Error("the application is not a worker");
   }
 }
+
+export const SITES = { stock: StockSite, run: RunSite, start: StartSite };

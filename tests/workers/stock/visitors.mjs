@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { once } from "node:events";
 import http from "node:http";
+import { connect } from "node:net";
 import { buffer } from "node:stream/consumers";
 import { gunzipSync } from "node:zlib";
 import { io } from "socket.io-client";
@@ -23,8 +24,6 @@ import { until } from "../../support/wait.mjs";
 const WAIT_MS = 30_000;
 /** The result of a wait that has ended without one. On a stock server it is a fault of the scenario. */
 export const TIMED_OUT = "(timed out)";
-/** Neither a node nor Uvicorn nor Gunicorn treats this address as the local machine's. */
-export const REMOTE = "127.0.0.9";
 
 /** @template T @param {Promise<T>} promise @returns {Promise<T | string>} */
 export function limited(promise) {
@@ -62,11 +61,19 @@ async function read(response) {
 }
 
 /** @param {Site} site @param {string} target @param {Visitor & {method?: string, send?: (request: http.ClientRequest) => unknown}} [visitor] */
-export function request(site, target, { from = REMOTE, headers, method, send = (sent) => sent.end() } = {}) {
+export function request(site, target, { from = site.remote, headers, method, send = (sent) => sent.end() } = {}) {
   const sent = http.request(site.url + target, { localAddress: from, headers, method, agent: false }).on("error", () => {});
   site.defer(() => sent.destroy());
   send(sent);
   return limited(once(sent, "response").then(([response]) => read(response)).catch(() => ({ status: "closed" })));
+}
+
+/** The status of the response to a head that Node's client would not send. @param {Site} site @param {string[]} lines */
+export function rawStatus(site, lines) {
+  const socket = connect({ host: "127.0.0.1", port: site.port, localAddress: site.remote }).on("error", () => {});
+  socket.write(`${lines.join("\r\n")}\r\n\r\n`, "latin1");
+  const status = new Promise((done) => socket.once("data", (head) => done(Number(String(head).split(" ")[1]))).once("close", () => done("closed")));
+  return limited(status).finally(() => socket.destroy());
 }
 
 /** @param {string} transport @param {Visitor} [visitor] */
@@ -87,7 +94,7 @@ export async function polling(site, visitor = {}) {
 }
 
 /** @param {Site} site @param {string} target @param {Visitor} [visitor] */
-export function openWebSocket(site, target, { from = REMOTE, headers } = {}) {
+export function openWebSocket(site, target, { from = site.remote, headers } = {}) {
   const socket = new WebSocket(site.url + target, { localAddress: from, headers }).on("error", () => {});
   site.defer(() => socket.terminate());
   return socket;
@@ -106,7 +113,7 @@ export async function websocket(site, visitor = {}, target = endpoint("websocket
 }
 
 /** An official client, once it is connected or has its `refusal`. It collects its `events`. @param {Site} site @param {Visitor} [visitor] */
-export async function client(site, { from = REMOTE, headers, path, namespace = "/", client: options } = {}) {
+export async function client(site, { from = site.remote, headers, path, namespace = "/", client: options } = {}) {
   const agent = new http.Agent({ localAddress: from });
   const socket = io(site.url + namespace, { forceNew: true, reconnection: false, timeout: false, agent, path, extraHeaders: { ...headers }, ...options });
   site.defer(() => socket.disconnect() && agent.destroy());

@@ -36,6 +36,7 @@ pub(super) fn client(files: &Files) -> Result<Count> {
 
 pub(super) fn worker_js(files: &Files) -> Result<Count> {
     files.may_need(install::agents)?;
+    files.may_need(install::machines)?;
     files.may_need(install::openssl)?;
     files.may_need(install::balancers)?;
     files.may_need(install::redis)?;

@@ -1,10 +1,9 @@
-//! `cargo xtask trial stock`: runs every scenario of `tests/workers/stock/stock.test.mjs`, of which `cargo xtask test`
-//! runs a few.
+//! `cargo xtask trial stock`: runs every scenario of `tests/workers/stock`, of which `cargo xtask test` runs a few.
 //!
 //! Invariant: a binary that `STARLING_BIN` names is used as it is, and none is built.
 
 use crate::{binaries, install, run};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 
 /// Options of `cargo xtask trial stock`.
@@ -13,18 +12,27 @@ pub(crate) struct Options {
     /// Only the scenarios whose name matches this regular expression.
     #[arg(long, default_value = ".")]
     only: String,
+    /// The commands to compare with a stock server.
+    #[arg(long, value_delimiter = ',', value_parser = ["start", "run"], default_value = "start,run")]
+    commands: Vec<String>,
 }
 
-/// Returns whether `starling run` differed from a stock server in exactly the documented ways.
-pub(crate) fn command(Options { only }: &Options) -> Result<bool> {
+/// Returns whether the commands differed from a stock server in exactly the documented ways.
+pub(crate) fn command(Options { only, commands }: &Options) -> Result<bool> {
     install::npm()?;
     install::worker_js()?;
+    install::agents()?;
     install::redis()?;
+    install::balancers()?;
+    install::machines()?;
     let mut node = run::command("node");
-    node.arg("--test-reporter=spec").arg(install::tests().join("workers/stock/stock.test.mjs"));
-    node.env("SCENARIOS", only).env("WORKER_PYTHON", install::worker_python()?);
+    node.args(["--test", "--test-concurrency=1", "--test-reporter=spec"]);
+    node.args(["stock.test.mjs", "deployments.test.mjs"].map(|file| install::tests().join("workers/stock").join(file)));
+    node.env("SCENARIOS", only).env("COMMANDS", commands.join(",")).env("WORKER_PYTHON", install::worker_python()?);
     if std::env::var_os("STARLING_BIN").is_none() {
         binaries::with_binaries(&mut node)?;
     }
-    Ok(run::tee(&mut node)?.success)
+    let outcome = run::tee(&mut node)?;
+    ensure!(!outcome.success || outcome.output.contains("under starling"), "no scenario matches `{only}`");
+    Ok(outcome.success)
 }

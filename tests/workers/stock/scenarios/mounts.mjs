@@ -4,7 +4,7 @@ import { request } from "../visitors.mjs";
 import { chat, described, ordinary, TRANSPORTS } from "../visits.mjs";
 import { program, server } from "./node.mjs";
 
-const REDIS = `const publisher = await require("redis").createClient({ url: process.env.REDIS_URL }).connect();
+export const REDIS = `const publisher = await require("redis").createClient({ url: process.env.REDIS_URL }).connect();
   const subscriber = await publisher.duplicate().connect();
   io.adapter(require("@socket.io/redis-adapter").createAdapter(publisher, subscriber));
   await subscriber.ping();`;

@@ -15,11 +15,11 @@ function program(name, source, parts) {
   return { name: `Python: ${name}`, command: "python app.py", visit: ordinary, ...parts, options: { ...parts.options, ...parts.mount }, files };
 }
 
-const UVICORN = "python -m uvicorn --port OWN_PORT app:app";
-const GUNICORN = "python -m gunicorn -b 127.0.0.1:OWN_PORT --threads 50 app:app";
+export const UVICORN = "python -m uvicorn --port OWN_PORT app:app";
+export const GUNICORN = "python -m gunicorn -b 127.0.0.1:OWN_PORT --threads 50 app:app";
 
 /** @param {string} name @param {Parts} parts */
-function asgi(name, parts) {
+export function asgi(name, parts) {
   const options = { async_mode: '"asgi"', ...parts.options };
   const mount = { socketio_server: "sio", other_asgi_app: "asgi_pages", on_startup: "start", on_shutdown: 'lambda: record("shutdown", list(sio.manager.rooms))', ...parts.mount };
   return program(name, `sio = socketio.AsyncServer(${keywords(options)})
@@ -30,7 +30,7 @@ ${parts.setUp ?? ""}`, { command: UVICORN, ...parts, options, mount });
 }
 
 /** @param {string} name @param {Parts} parts */
-function wsgi(name, parts) {
+export function wsgi(name, parts) {
   const options = { async_mode: '"threading"', ...parts.options };
   const mount = { socketio_app: "sio", wsgi_app: "wsgi_pages", ...parts.mount };
   return program(name, `sio = socketio.Server(${keywords(options)})
