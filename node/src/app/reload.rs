@@ -49,7 +49,8 @@ struct Reloaded {
     needs_restart: Vec<String>,
 }
 
-/// SIGHUP, which stops a node that has no file to read again or has lost its terminal.
+/// SIGHUP, which stops a node that has no file to read again or has lost its terminal. In the first case,
+/// `starling start` passes it on to the application instead.
 pub(crate) struct Hangup {
     signal: Signal,
     /// False under `nohup`.
@@ -92,8 +93,11 @@ impl ConfigReloader {
                     "another ConfigMap"
                 }
             };
-            let Some(sources) = self.sources.as_ref().filter(|_| !in_terminal || stderr().is_terminal()) else {
-                if hangup.may_stop {
+            let lost_terminal = in_terminal && !stderr().is_terminal();
+            let Some(sources) = self.sources.as_ref().filter(|_| !lost_terminal) else {
+                if hangup.may_stop && !lost_terminal && context.settings().config.keeps().signals {
+                    super::supervisor::pass_on_hangup();
+                } else if hangup.may_stop {
                     context.shutdown.escalate(why);
                 }
                 continue;

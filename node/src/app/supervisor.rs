@@ -57,11 +57,11 @@ use futures_util::future::join_all;
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::ending::ApplicationExit;
 use self::{
     control::Control, environment::Environment, instance::Launcher, signals::Signals, slot::Slot,
     stragglers::Stragglers, vitals::Troubles,
 };
+pub(crate) use self::{ending::ApplicationExit, signals::pass_on_hangup};
 use crate::{
     config::{Launch, NodeConfig, StoreKind},
     files::git_ignore,

@@ -87,6 +87,7 @@ pub(super) fn variables(
     [
         ("STARLING_RUN_DEVELOPMENT", node.settings().config.development.then(|| "1".to_owned())),
         ("STARLING_RUN_NODE_URL", url),
+        ("STARLING_RUN_NODE_HOST", Some(server.listen.ip().to_string())),
         ("STARLING_RUN_OWN_PORT", own.map(|port| port.to_string())),
         ("STARLING_RUN_CLUSTER", node.mesh.as_ref().map(|_| "1".to_owned())),
     ]

@@ -172,16 +172,28 @@ impl Control {
     }
 
     /// Performs a request about an instance's site. Returns the reply, or the reason for refusing the instance.
-    async fn perform(&self, members: &Arc<Members>, action: Action) -> Result<String, String> {
+    async fn perform(&self, members: &Members, action: Action, replace: bool) -> Result<String, String> {
         let (node, site) = (&self.context, members.site());
         match action {
             Action::Listen(addresses) => {
                 let bindings: Vec<Binding> = addresses.into_iter().map(Binding::from).collect();
                 bindings.iter().try_for_each(|binding| ports::check_admin_port(node, binding.address))?;
-                return Ok(match self.ports().listen(site, &bindings).await {
-                    Ok(()) => "listening\n".to_owned(),
-                    Err(error) => format!("failed {} {error}\n", error.raw_os_error().unwrap_or_default()),
-                });
+                if replace {
+                    site.clear_bindings();
+                }
+                if let Err(error) = self.ports().listen(site, &bindings).await {
+                    return Ok(format!("failed {} {error}\n", error.raw_os_error().unwrap_or_default()));
+                }
+                if replace {
+                    self.ports().close_unused().await;
+                }
+                return Ok("listening\n".to_owned());
+            }
+            Action::Holds(port) => return Ok(format!("{}\n", self.ports().describe(site, port))),
+            Action::Release(port) => {
+                site.remove_port(port);
+                self.ports().release(port).await;
+                return Ok(format!("{}\n", self.ports().describe(site, port)));
             }
             // Another process of the command is the application.
             Action::Stock(_) if !members.all().is_empty() => {}
@@ -226,9 +238,10 @@ impl Control {
         if let Ok(request) = serde_json::from_slice(&first) {
             return self.serve_claims(request, lines, writer).await;
         }
-        if let Ok(site::Request { token, action }) = serde_json::from_slice(&first) {
+        if let Ok(site::Request { token, action, replace }) = serde_json::from_slice(&first) {
             let members = self.instance(&token)?;
-            let reply = self.perform(&members, action).await.unwrap_or_else(|reason| members.site().refuse(reason));
+            let reply =
+                self.perform(&members, action, replace).await.unwrap_or_else(|reason| members.site().refuse(reason));
             // A write fails only if the process has ended.
             let _ = writer.write_all(reply.as_bytes()).await;
             return Ok(());

@@ -42,6 +42,23 @@ impl<'a> Ports<'a> {
         }
     }
 
+    /// Closes a port, unless a running instance has requested it.
+    pub(super) async fn release(&self, port: u16) {
+        self.node.application.ports().close(|held| held.address.port() == port && !self.is_requested(held)).await;
+    }
+
+    /// The reply to `holds` for the instance of `site`.
+    pub(super) fn describe(&self, site: &Site, port: u16) -> &'static str {
+        let client_port = self.node.settings().config.server.listen;
+        if site.bindings().iter().any(|binding| binding.address.port() == port) {
+            "requested"
+        } else if self.node.application.ports().addresses().iter().chain([&client_port]).any(|it| it.port() == port) {
+            "held"
+        } else {
+            "free"
+        }
+    }
+
     fn is_requested(&self, binding: &Binding) -> bool {
         self.requested.contains(binding)
     }

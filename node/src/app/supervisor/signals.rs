@@ -26,6 +26,11 @@ pub(super) async fn pass_on() -> io::Result<Infallible> {
     }
 }
 
+/// The node decides about SIGHUP, because it also reloads the configuration.
+pub(crate) fn pass_on_hangup() {
+    group::signal_commands(Signal::HUP);
+}
+
 #[derive(Default)]
 pub(super) struct Signals {
     interrupted: AtomicBool,

@@ -5,6 +5,7 @@
 //! | Request | Reply |
 //! |---|---|
 //! | `listen` | `listening`, or `failed ERRNO TEXT` |
+//! | `holds`, `release` | `requested` by this instance, otherwise `held` by the node, or `free` |
 //! | `stock` | `accepted`, or `refused TEXT` |
 //! | `inspector` | `accepted` |
 
@@ -23,6 +24,9 @@ use crate::net::dual_stack::Binding;
 #[derive(Deserialize)]
 pub(super) struct Request {
     pub(super) token: String,
+    /// With `listen`: the instance's earlier requests are those of a process that has ended.
+    #[serde(default)]
+    pub(super) replace: bool,
     #[serde(flatten)]
     pub(super) action: Action,
 }
@@ -32,6 +36,10 @@ pub(super) struct Request {
 pub(super) enum Action {
     /// The node should listen at these addresses in the application's place.
     Listen(Vec<Address>),
+    /// Whether the node listens on this port.
+    Holds(u16),
+    /// The instance no longer needs the node to listen on this port.
+    Release(u16),
     /// The process cannot be a worker for this reason, and listens by itself.
     Stock(String),
     /// Whether the process has an open inspector.
@@ -77,6 +85,10 @@ impl Site {
         }
     }
 
+    pub(super) fn remove_port(&self, port: u16) {
+        self.0.send_modify(|state| state.bindings.retain(|binding| binding.address.port() != port));
+    }
+
     /// Why the instance serves as a stock server.
     pub(super) fn stock_because(&self) -> Option<String> {
         self.0.borrow().stock_because.clone()
@@ -86,7 +98,7 @@ impl Site {
         self.0.send_modify(|state| state.stock_because = reason);
     }
 
-    /// Forgets the addresses, because the instance listens there by itself.
+    /// Forgets the addresses of an instance that has ended, or that listens there by itself.
     pub(super) fn clear_bindings(&self) {
         self.0.send_modify(|state| state.bindings.clear());
     }
