@@ -128,5 +128,14 @@ document.addEventListener("keydown", (event) => {
 });
 for (const id of ["period", "event-total", "kind"]) byId(id).addEventListener("change", refresh);
 document.addEventListener("visibilitychange", () => document.hidden || isPaused || refresh());
-addEventListener("hashchange", navigate);
-void navigate();
+/** `starling console` prints a link with the key, which must not stay in the address bar. */
+function open() {
+  const key = route().get("key");
+  if (key) {
+    setKey(key);
+    history.replaceState(null, "", location.pathname);
+  }
+  return navigate();
+}
+addEventListener("hashchange", open);
+void open();
