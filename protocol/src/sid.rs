@@ -110,6 +110,10 @@ impl Sid {
         self.0[5] & !V3_FLAG
     }
 
+    pub(crate) fn random(&self) -> &[u8] {
+        &self.0[6..SIGNED]
+    }
+
     /// The session's Engine.IO revision. It is in the id so that any node that receives a request can decode it.
     pub fn revision(&self) -> Revision {
         if self.0[5] & V3_FLAG == 0 { Revision::V4 } else { Revision::V3 }

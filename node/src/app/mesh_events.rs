@@ -40,7 +40,7 @@ use crate::{
         context::Context,
         counters::note_dropped,
         message::{
-            HandlerMessage, Message, PeerMessage,
+            AdminMessage, HandlerMessage, Message, PeerMessage,
             broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
         },
         room_users,
@@ -166,7 +166,10 @@ impl Peers {
                     usage::KIND => usage::reply(&self.context, update),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
-                    crate::state::old_peers::KIND => Some(Vec::new()),
+                    crate::state::old_peers::KIND => {
+                        let notify = || self.to_all_shards(|| Message::Admin(AdminMessage::OldPeer));
+                        Some(self.context.old_peers.reply(from, update, notify))
+                    }
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),

@@ -1,8 +1,11 @@
-//! Finds the peers of release 0.2.0 and earlier, which look for a session's record under its private id.
+//! Finds the peers of earlier releases, for whose sake new sessions and socket ids get an older form.
 //!
-//! While such a peer runs, new sessions are stored that way, so that their clients can recover them there.
+//! | Release | Reply to the request | What it needs |
+//! |---|---|---|
+//! | Up to 0.2.0 | A refusal | A session's record under its private id, and plain socket ids |
+//! | Up to 0.4.0 | An empty body | Plain socket ids |
 //!
-//! Invariant: a peer counts as old only after it has refused the request. One that is unreachable changes nothing.
+//! Invariant: a peer counts as old only by what it has sent. One that is unreachable changes nothing.
 
 use std::{
     collections::BTreeMap,
@@ -18,23 +21,50 @@ use mesh::{NodeId, RequestError, wire::request::Request};
 
 use super::{Mesh, view::running_peers};
 
-/// The kind of the mesh request. It has no body, and a node that knows it replies without one.
+/// The kind of the mesh request.
 pub(crate) const KIND: &str = "hashed-session-ids";
+/// The body of the request and of its reply.
+const KNOWS_MASKED_IDS: &[u8] = &[1];
 const INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Age {
+    Current,
+    PlainSocketIds,
+    UnhashedSessions,
+}
 
 /// What the peers have replied.
 #[derive(Default)]
 pub(crate) struct OldPeers {
-    /// For each peer, the generation that replied last, and whether it is old.
-    replies: Mutex<BTreeMap<NodeId, (u64, bool)>>,
+    /// For each peer, the generation that replied last, and its age.
+    replies: Mutex<BTreeMap<NodeId, (u64, Age)>>,
     any: AtomicBool,
+    need_plain_ids: AtomicBool,
 }
 
 impl OldPeers {
-    /// Whether a running peer is old.
+    /// Whether a running peer is of 0.2.0 or earlier.
     pub(crate) fn any(&self) -> bool {
         self.any.load(Relaxed)
+    }
+
+    /// Whether a running peer would take a masked socket id for the name of an ordinary room.
+    pub(crate) fn need_plain_ids(&self) -> bool {
+        self.need_plain_ids.load(Relaxed)
+    }
+
+    /// Replies to a peer's request, and calls `on_old` if that needs plain ids. A peer sends it before it serves.
+    pub(crate) fn reply(&self, from: NodeId, body: &[u8], on_old: impl FnOnce()) -> Vec<u8> {
+        if body.is_empty() {
+            // No process has generation 0, so the peer is still queried.
+            let mut replies = self.replies();
+            replies.insert(from, (0, Age::PlainSocketIds));
+            self.need_plain_ids.store(true, Relaxed);
+            on_old();
+        }
+        KNOWS_MASKED_IDS.to_vec()
     }
 
     /// Queries the running peers that have not replied since they started.
@@ -44,14 +74,20 @@ impl OldPeers {
         let running = running_peers(&view, own);
         let unknown = running.clone().filter(|it| self.replies().get(&it.node).is_none_or(|at| at.0 != it.generation));
         join_all(unknown.map(|peer| async move {
-            let reply = mesh.request(peer.node, Request::Facts { kind: KIND, said: &[] }.encode(), TIMEOUT).await;
-            if let Ok(_) | Err(RequestError::Refused) = reply {
-                self.replies().insert(peer.node, (peer.generation, reply.is_err()));
-            }
+            let request = Request::Facts { kind: KIND, said: KNOWS_MASKED_IDS }.encode();
+            let age = match mesh.request(peer.node, request, TIMEOUT).await {
+                Ok(body) if body.is_empty() => Age::PlainSocketIds,
+                Ok(_) => Age::Current,
+                Err(RequestError::Refused) => Age::UnhashedSessions,
+                Err(_) => return,
+            };
+            self.replies().insert(peer.node, (peer.generation, age));
         }))
         .await;
         let replies = self.replies();
-        self.any.store(running.filter_map(|peer| replies.get(&peer.node)).any(|(_, is_old)| *is_old), Relaxed);
+        let oldest = running.filter_map(|peer| Some(replies.get(&peer.node)?.1)).max().unwrap_or(Age::Current);
+        self.any.store(oldest == Age::UnhashedSessions, Relaxed);
+        self.need_plain_ids.store(oldest > Age::Current, Relaxed);
     }
 
     /// Keeps the result current. Never returns.
@@ -63,7 +99,7 @@ impl OldPeers {
         std::future::pending::<()>().await;
     }
 
-    fn replies(&self) -> MutexGuard<'_, BTreeMap<NodeId, (u64, bool)>> {
+    fn replies(&self) -> MutexGuard<'_, BTreeMap<NodeId, (u64, Age)>> {
         self.replies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

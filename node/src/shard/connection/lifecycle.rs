@@ -9,6 +9,7 @@ use protocol::{
         session::{CloseReason, Session, Transport},
     },
     sid::Sid,
+    socket_id,
     socketio::{Decoder, Packet},
 };
 use smallvec::SmallVec;
@@ -35,8 +36,9 @@ pub(crate) fn open(
     let Env { context, settings, .. } = env;
     let generation = low_generation(context.generation);
     let revision = if new_session.legacy_query.is_some() { Revision::V3 } else { Revision::V4 };
-    let sid =
-        Sid::mint(context.node.0, generation, env.shard, revision, new_session.random, &context.sid_keys.signing());
+    let is_marked = revision == Revision::V3 && !context.old_peers.need_plain_ids();
+    let random = if is_marked { socket_id::mark_for_masking(new_session.random) } else { new_session.random };
+    let sid = Sid::mint(context.node.0, generation, env.shard, revision, random, &context.sid_keys.signing());
     let (decoder, implied) = match (context.layer, new_session.legacy_query) {
         (Layer::SocketIo, Some(query)) => {
             let (decoder, connect) = Decoder::for_old(&query, settings.client_decoder());

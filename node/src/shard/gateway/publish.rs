@@ -23,7 +23,7 @@ use mesh::{
         message::{FLAG_VOLATILE, Refusal},
     },
 };
-use protocol::socket_id::Place;
+use protocol::socket_id::{self, Place};
 
 use super::{
     Gateway,
@@ -121,10 +121,15 @@ impl Gateway {
 
     /// Delivers a message to a socket whose id this shard issued.
     pub(super) fn deliver_direct(&mut self, direct: &Direct) {
-        let Some(socket_ref) = self.clients.find_socket(direct.room.room()) else {
+        // An older node derives the plain form of a legacy client's id.
+        let by_other_form = || {
+            let socket = self.clients.find_socket(&socket_id::other_form(direct.room.room())?)?;
+            Some(socket).filter(|_| self.env.context.old_peers.need_plain_ids())
+        };
+        let Some(socket_ref) = self.clients.find_socket(direct.room.room()).or_else(by_other_form) else {
             return self.publish_to_moved_socket(direct.clone());
         };
-        if has_stored_copy(direct) && self.members().is_in(&socket_ref, &socket_ref.socket) {
+        if has_stored_copy(direct) && self.members().is_in(&socket_ref, direct.room.room()) {
             return;
         }
         if !self.members().is_excluded(&socket_ref, &direct.except) && socket_ref.namespace == direct.room.namespace() {

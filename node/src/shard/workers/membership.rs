@@ -67,7 +67,7 @@ impl<'a, G: Host> Membership<'a, G> {
         for name in change.rooms() {
             if *name == socket.socket {
                 self.mark_own_room(socket, joins);
-                if !self.has_session(socket) {
+                if joins && !self.has_session(socket) && !self.gateway.env().is_room_to_old_peers(name) {
                     continue;
                 }
             }
@@ -88,6 +88,8 @@ impl<'a, G: Host> Membership<'a, G> {
             let room = RoomKey::new(&socket.namespace, &socket.socket);
             self.add_member(socket, &room, false);
             self.subscribe(room, ALL_RETAINED, Purpose::OwnRoom(socket.clone()));
+        } else if self.gateway.env().is_room_to_old_peers(&socket.socket) {
+            self.join_own_room(socket);
         }
     }
 
@@ -102,6 +104,11 @@ impl<'a, G: Host> Membership<'a, G> {
             tracker.note_join(socket, id);
             tracker.note_history(socket, id, 0, encoding.positions);
         }
+        self.join_own_room(socket);
+    }
+
+    /// Subscribes to the room of a socket's id, unless the socket has left that.
+    pub(crate) fn join_own_room(&mut self, socket: &SocketRef) {
         let owned = self.gateway.workers().connections.get(socket.key);
         if owned.is_some_and(|owned| !owned.outside_own_room.contains(&socket.namespace)) {
             self.join(socket, &RoomKey::new(&socket.namespace, &socket.socket));
