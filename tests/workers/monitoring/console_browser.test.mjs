@@ -91,6 +91,12 @@ describe("on a cluster with keys", () => {
   });
   const nodes = sharedNodes(2, tables.join(""), keys.read);
 
+  test("a link with a key opens it, and the key leaves the address bar", async (context) => {
+    const { page } = await open(context, `${nodes[0].admin}/#key=${keys.read}`);
+    await page.waitForSelector("text=Activity");
+    assert.equal(page.url(), `${nodes[0].admin}/`);
+  });
+
   test("it requires a key, shows another node's clients as text, and names a missing node", async (context) => {
     const { io, starling } = await startWorker(nodes, undefined, { key: keys.worker, name: MARKUP });
     io.on("connection", (socket) => starling.identify(socket.on(MARKUP, () => {}), MARKUP));
