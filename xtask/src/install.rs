@@ -44,6 +44,7 @@ pub(crate) fn everything() -> Result<()> {
         balancers(),
         machines(),
         redis(),
+        postgres(),
         prometheus().map(drop),
         languages(),
         python().map(drop),
@@ -205,6 +206,11 @@ pub(crate) fn wrk() -> Result<()> {
 /// Installs `redis-server`, which the Redis bridge suite starts.
 pub(crate) fn redis() -> Result<()> {
     programs(&[("redis-server", "redis-server")])
+}
+
+/// Installs PostgreSQL, which the tests of its Socket.IO adapter start.
+pub(crate) fn postgres() -> Result<()> {
+    library("postgresql")
 }
 
 /// Installs `nats-server`, which the benchmarks compare with Starling, and returns its path.

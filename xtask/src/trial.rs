@@ -4,6 +4,7 @@ mod autobahn;
 mod backend;
 mod idle;
 mod instances;
+mod leave_redis;
 mod load;
 mod reloads;
 mod scripts;
@@ -26,6 +27,8 @@ pub(crate) enum Trial {
     Apps(apps::Options),
     /// Scale and replace the instances of `starling start`, and rotate their secret; checks that nothing is lost.
     Instances(instances::Options),
+    /// Take three stock instances and a job from Redis to a cluster by rolling deploys; checks that nothing is lost.
+    LeaveRedis(leave_redis::Options),
     /// Run five nodes and three workers for an hour of random operations; checks that nothing is lost or grows.
     Soak(soak::Options),
     /// Connect 45,000 clients in small rooms to three nodes and kill one; checks that all recover and nothing is lost.
@@ -76,6 +79,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Stock(options) => stock::command(options),
         Trial::Apps(options) => apps::command(options),
         Trial::Instances(options) => instances::command(options),
+        Trial::LeaveRedis(options) => leave_redis::command(options),
         Trial::Soak(options) => soak::command(options),
         Trial::Crowd(options) => bench::crowd::command(options),
         Trial::Joins(options) => load::command("joins", &load::JOINS, options),

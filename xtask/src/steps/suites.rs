@@ -40,6 +40,7 @@ pub(super) fn worker_js(files: &Files) -> Result<Count> {
     files.may_need(install::openssl)?;
     files.may_need(install::balancers)?;
     files.may_need(install::redis)?;
+    files.may_need(install::postgres)?;
     let mut node = node(files, &[TWO_FILES, "--test-timeout=300000"])?;
     node.current_dir(install::worker_js()?).env("WORKER_PYTHON", install::worker_python()?);
     run_node(with_browser(&mut node, files)?)

@@ -1,0 +1,39 @@
+//! `cargo xtask trial leave-redis`: runs `tests/instances/leave_redis/trial.mjs`, which takes stock instances through
+//! the steps of `docs/how-to/move-from-redis.md` under load.
+//!
+//! Invariant: a binary that `STARLING_BIN` names is used as it is, and none is built.
+
+use crate::{binaries, install, run};
+use anyhow::Result;
+use clap::Args;
+
+/// Options of `cargo xtask trial leave-redis`.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// A route through stock, start, cluster, listen, moved-jobs and no-adapter [default: all, each with a rollback].
+    #[arg(value_name = "STAGE")]
+    stages: Vec<String>,
+    /// The language of the application and its job [default: both].
+    #[arg(long, value_parser = ["node", "python"])]
+    language: Option<String>,
+    /// Socket.IO clients, of all transports.
+    #[arg(long, default_value_t = 30)]
+    clients: u32,
+}
+
+/// Returns whether no connected client missed or repeated an event, no page failed and each step ended healthy.
+pub(crate) fn command(Options { stages, language, clients }: &Options) -> Result<bool> {
+    install::npm()?;
+    install::worker_js()?;
+    install::machines()?;
+    install::balancers()?;
+    install::redis()?;
+    let mut node = run::command("node");
+    node.arg(install::tests().join("instances/leave_redis/trial.mjs")).env("WORKER_PYTHON", install::worker_python()?);
+    node.arg(format!("--clients={clients}"));
+    node.args(language.iter().map(|language| format!("--language={language}"))).args(stages);
+    if std::env::var_os("STARLING_BIN").is_none() {
+        binaries::with_binaries(&mut node)?;
+    }
+    Ok(run::tee(&mut node)?.success)
+}
