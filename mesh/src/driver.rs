@@ -82,6 +82,7 @@ pub fn bind_in_zone(config: Config, zone: &str) -> Result<Driver, BindError> {
         buffers: (bound.receive_buffer, bound.send_buffer),
         seeds: None.into(),
         seeking: false.into(),
+        forgets: false.into(),
         counters: Arc::default(),
         reception: bound.reception.clone(),
     };

@@ -14,6 +14,7 @@
 //! possibly late. Equal seeds and inputs give equal outputs.
 
 pub(crate) mod codec;
+mod forgetting;
 mod roster;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,7 @@ use std::{
 use bytes::Bytes;
 use foca::{Foca, Member, NoCustomBroadcast, Notification, PeriodicParams, State, Timer};
 
-use self::{codec::PacketCodec, roster::Roster, timers::Timers, zones::KnownZones};
+use self::{codec::PacketCodec, forgetting::Forgetting, roster::Roster, timers::Timers, zones::KnownZones};
 use crate::{
     NodeId, Timings, View,
     identity::Identity,
@@ -95,6 +96,8 @@ pub(crate) struct Membership {
     next_reconcile: Instant,
     probes_failed: u64,
     left: bool,
+    /// `None` until the first call of [`Membership::forget`].
+    forgetting: Option<Forgetting>,
 }
 
 impl Membership {
@@ -115,6 +118,7 @@ impl Membership {
             next_reconcile: now + RECONCILE,
             probes_failed: 0,
             left: false,
+            forgetting: None,
         };
         membership.outputs.push_back(Output::View(membership.roster.view()));
         membership
@@ -164,7 +168,7 @@ impl Membership {
 
     /// Handles a peer's roster, received as a request or as a reply.
     pub(crate) fn handle_roster(&mut self, mut body: Bytes, now: Instant) -> Result<(), CodecError> {
-        let members = decode_roster(&mut body)?;
+        let mut members = decode_roster(&mut body)?;
         if let Some(sender) = members.first() {
             self.roster.add_zones(KnownZones::decode(sender.id(), &body)?, now);
         }
@@ -172,6 +176,7 @@ impl Membership {
         for member in members.iter().filter(|member| member.id().node == me) {
             self.handle_own_entry(member);
         }
+        members.retain(|member| !self.is_forgotten(member));
         self.apply(members, now);
         Ok(())
     }

@@ -82,6 +82,11 @@ impl Peers {
         (peer.generation, peer.addr, peer.alive) = (generation, addr, alive);
     }
 
+    /// Drops a peer that is no member any more.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.peers.remove(&node);
+    }
+
     /// Schedules a retry after a failed dial.
     pub(crate) fn handle_dial_failed(&mut self, node: NodeId, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };

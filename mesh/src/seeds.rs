@@ -9,7 +9,7 @@
 mod status;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::ErrorKind,
     net::SocketAddr,
     time::{Duration, Instant},
@@ -23,6 +23,8 @@ use crate::{Timings, dns, rng::SplitMix};
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 /// The maximum number of addresses used per seed name and IP version.
 const MAX_ADDRESSES: usize = 256;
+/// A rejection counts until this many dials have failed for other reasons, because one may merely have been slow.
+const REJECTION_DIALS: u8 = 3;
 
 /// The schedule for resolving and dialling seeds. It performs no I/O.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub(crate) struct Seeds {
     own_addresses: BTreeSet<SocketAddr>,
     /// Addresses at which a peer was linked, for as long as the seeds list them.
     reached: BTreeSet<SocketAddr>,
+    /// Addresses at which the TLS handshake has failed, each with the remainder of [`REJECTION_DIALS`].
+    rejecting: BTreeMap<SocketAddr, u8>,
     /// The result of the last resolution; `None` before the first.
     resolved: Option<Vec<Resolution>>,
 }
@@ -63,6 +67,7 @@ impl Seeds {
             dialling: BTreeSet::new(),
             own_addresses: own_addresses.into(),
             reached: BTreeSet::new(),
+            rejecting: BTreeMap::new(),
             resolved: None,
         }
     }
@@ -94,21 +99,41 @@ impl Seeds {
         let found: BTreeSet<_> = resolutions.iter().flat_map(|(_, result)| result.iter().flatten()).copied().collect();
         self.reached = found.iter().copied().filter(|addr| self.reached.contains(addr) || linked(*addr)).collect();
         self.resolved = Some(resolutions);
+        self.rejecting = std::mem::take(&mut self.rejecting).into_iter().filter(|it| self.may_list(it.0)).collect();
         let fresh =
             |addr: &SocketAddr| !self.own_addresses.contains(addr) && !self.dialling.contains(addr) && !linked(*addr);
-        let dial: Vec<_> = found.into_iter().filter(fresh).collect();
+        // A failed lookup must neither end a rejection nor make it permanent.
+        let candidates: BTreeSet<_> = found.iter().chain(self.rejecting.keys()).copied().collect();
+        let dial: Vec<_> = candidates.into_iter().filter(fresh).collect();
         self.dialling.extend(&dial);
         dial
     }
 
     /// The result of the last resolution, if there was one.
     pub(crate) fn status(&self) -> Option<SeedStatus> {
-        Some(SeedStatus::new(self.resolved.as_ref()?, &self.own_addresses, &self.reached))
+        let status = SeedStatus::new(self.resolved.as_ref()?, &self.own_addresses, &self.reached);
+        Some(SeedStatus { rejecting: self.rejecting.keys().copied().collect(), ..status })
+    }
+
+    /// Whether the seeds list `addr`, or might do so because none of them resolves.
+    pub(crate) fn may_list(&self, addr: SocketAddr) -> bool {
+        let mut listed = self.resolved.iter().flatten().flat_map(|(_, result)| result.iter().flatten()).peekable();
+        listed.peek().is_none() || listed.any(|listed| *listed == addr)
+    }
+
+    /// Records a failed dial, and whether the node at `addr` has rejected the cluster key.
+    pub(crate) fn handle_failed(&mut self, addr: SocketAddr, is_rejected: bool) {
+        let left = self.rejecting.remove(&addr).unwrap_or(0).saturating_sub(1);
+        let left = if is_rejected { REJECTION_DIALS } else { left };
+        if left > 0 && !self.names.is_empty() && self.may_list(addr) {
+            self.rejecting.insert(addr, left);
+        }
     }
 
     /// Records that a node of this cluster has replied at `addr`.
     pub(crate) fn handle_reached(&mut self, addr: SocketAddr) {
         self.reached.insert(addr);
+        self.rejecting.remove(&addr);
     }
 
     /// Records that a dial of `addr` has ended, whether or not it is a seed.

@@ -25,6 +25,8 @@ pub(crate) struct Shared {
     pub(crate) seeds: ArcSwapOption<SeedStatus>,
     /// Whether the application misses peers, so that the seeds are retried quickly.
     pub(crate) seeking: AtomicBool,
+    /// Whether dead members are removed once the seeds no longer list them.
+    pub(crate) forgets: AtomicBool,
     pub(crate) counters: Arc<Counters>,
     pub(crate) reception: Arc<Reception>,
 }

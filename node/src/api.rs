@@ -40,6 +40,7 @@ mod tap;
 pub(crate) mod trace;
 pub(crate) mod usage;
 mod users;
+mod worker_port;
 pub(crate) mod workers;
 pub(crate) mod zones;
 
@@ -83,6 +84,7 @@ use routes::CALLS;
 pub(crate) use serve::serve_with_tls;
 pub use serve::{Balancers, serve};
 pub use tap::TAPS_MAX;
+pub(crate) use worker_port::WorkerPort;
 
 /// The state shared by the handlers of the admin port.
 #[derive(Clone)]
@@ -163,7 +165,10 @@ async fn live(Extract(state): Extract<Shared>) -> Response {
 async fn ready(Extract(state): Extract<Shared>) -> Response {
     let mut report = state.health.ready();
     // Missing nodes are reported but do not affect `ok`, so that a partition cannot take every node out of service.
-    if let Some(why) = Census::of(state.node.context()).shortfall().filter(|_| state.health.is(Condition::Joined)) {
+    let problems = Census::of(state.node.context()).shortfall().into_iter().chain(state.health.unlinked_workers());
+    if let Some(why) =
+        problems.reduce(|all, next| format!("{all}; {next}")).filter(|_| state.health.is(Condition::Joined))
+    {
         report.checks.push(Check { name: "peers".to_owned(), ok: false, why: Some(why) });
     }
     probe(report)

@@ -31,16 +31,18 @@ use std::{
 };
 
 use anyhow::Context as _;
+use futures_util::future::OptionFuture;
 use mesh::RunError;
 use persistence::AppendError;
 use tokio::{
+    net::TcpListener,
     signal::unix::{Signal, SignalKind, signal},
     sync::Semaphore,
     time::{Instant, sleep},
 };
 
 use crate::{
-    api::{self, DrainReport, DrainState},
+    api::{self, DrainReport, DrainState, WorkerPort},
     app::{
         reload::{ConfigReloader, Hangup, SetFilter},
         shard_thread::SavedSlots,
@@ -90,7 +92,7 @@ pub fn serve(config: impl Into<NodeConfig>) -> anyhow::Result<()> {
 /// # Errors
 /// As for [`serve`].
 pub fn serve_with(config: impl Into<NodeConfig>, handler: impl Handler) -> anyhow::Result<()> {
-    let config: NodeConfig = config.into();
+    let mut config: NodeConfig = config.into();
     let (set_filter, _flush) = start::log(&config.log)?;
     preflight::descriptors(&config, &config.origins)?;
     let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
@@ -98,6 +100,11 @@ pub fn serve_with(config: impl Into<NodeConfig>, handler: impl Handler) -> anyho
         // Each start attempt has its own runtime, so that a failed attempt leaves no connections open.
         let runtime = runtime::single_threaded()?;
         let result = runtime.block_on(run(config.clone(), handler.clone(), set_filter.clone(), earlier));
+        if result.as_ref().is_err_and(anyhow::Error::is::<NumberTaken>) && config.redraw() {
+            tracing::warn!(now = config.cluster.ordinal, "another node has this node's number; drew another");
+            preflight::claim_volume(&config);
+            continue;
+        }
         match result.as_ref().err().and_then(anyhow::Error::downcast_ref) {
             Some(behind @ GenerationBehind(later)) if *later > earlier => {
                 tracing::warn!("{behind}; starting again with a higher generation");
@@ -115,6 +122,11 @@ pub fn serve_with(config: impl Into<NodeConfig>, handler: impl Handler) -> anyho
 #[error("the cluster remembers a later generation of this node: {0}")]
 struct GenerationBehind(u64);
 
+/// Another process has the number of this instance, which has not served yet.
+#[derive(Debug, thiserror::Error)]
+#[error("another node has this node's number")]
+struct NumberTaken;
+
 /// Runs the node until it has shut down. Its generation (process run number) is chosen to be above `earlier`.
 async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilter, earlier: u64) -> anyhow::Result<()> {
     // Handle SIGXFSZ, so that exceeding the file size limit gives the store an error instead of killing the process.
@@ -123,7 +135,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     let interrupt = signal(SignalKind::interrupt())?;
     let previous = saved_journal::LastRun::of(&config.store.dir);
     let hangup = Hangup::listen(&config)?;
-    let Started { node, admin, keys } = start::begin(config, handler, earlier)?;
+    let Started { node, admin, worker_port, keys } = start::begin(config, handler, earlier)?;
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
     saved_journal::load(&context, &previous);
@@ -137,7 +149,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     // observed.
     tokio::select! {
         result = serve_until_shutdown(node) => result,
-        () = serve_admin(&context, &services, admin) => Ok(()),
+        () = serve_admin(&context, &services, admin, worker_port) => Ok(()),
         () = heartbeat(&context) => Ok(()),
         () = repair::run(&context) => Ok(()),
         () = join::watch(&context) => Ok(()),
@@ -151,6 +163,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = api::workers::readiness::watch(&context) => Ok(()),
+        () = api::workers::reach::watch(&context) => Ok(()),
         () = api::workers::absence::watch(&context) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &presence_use) => Ok(()),
@@ -208,7 +221,9 @@ async fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
     let closed = saved.and(context.store.close().context("the store was not closed cleanly"));
     let ended = node.mesh.map_or(Ok(()), join_mesh);
     let later = ended.as_ref().err().and_then(|error| error.downcast_ref::<RunError>()?.later_generation());
-    later.map_or(ended, |later| Err(GenerationBehind(later).into())).and(closed)
+    let is_taken = context.settings().config.is_instance() && ended.as_ref().is_err_and(anyhow::Error::is::<RunError>);
+    let ended = later.map_or(ended, |later| Err(GenerationBehind(later).into()));
+    if is_taken { ended.context(NumberTaken) } else { ended.and(closed) }
 }
 
 /// Starts a graceful shutdown at the first signal and speeds it up at each further signal. Never returns.
@@ -258,7 +273,7 @@ impl api::Stop for Stop {
     }
 }
 
-async fn serve_admin(context: &Arc<Context>, services: &Services, listener: tokio::net::TcpListener) {
+async fn serve_admin(context: &Arc<Context>, services: &Services, listener: TcpListener, workers: Option<WorkerPort>) {
     let state = api::State {
         health: context.health.clone(),
         metrics: context.metrics.clone(),
@@ -277,7 +292,8 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: toki
         let context = context.clone();
         Arc::new(move |address| context.settings().config.server.trusted_proxies.contains(address)) as api::Balancers
     });
-    api::serve_with_tls(listener, state, balancers, services.admin_tls.clone()).await;
+    let workers = OptionFuture::from(workers.map(|port| port.serve(state.clone())));
+    tokio::join!(api::serve_with_tls(listener, state, balancers, services.admin_tls.clone()), workers);
 }
 
 /// Shuts the node down, in the reverse order of startup.

@@ -15,9 +15,11 @@ use tokio_util::task::TaskTracker;
 use super::{context::Context, links::Links};
 use crate::{
     Config, Handler, NodeId, clock,
+    close::FailureKind,
     endpoint::Transport,
     handshake::{self, Direction, Target},
     input::Input,
+    membership::Membership,
     peers::Peers,
     rng::SplitMix,
     seeds::{self, Resolution, Seeds},
@@ -90,6 +92,23 @@ impl Dialler {
         for addr in self.seeds.handle_resolved(found, linked) {
             self.dial(None, addr);
         }
+        self.publish_seeds();
+    }
+
+    /// Removes the dead members that the seeds no longer list, if the application has requested that.
+    pub(super) fn forget_unlisted(&mut self, membership: &mut Membership, links: &Links<impl Handler>, now: Instant) {
+        if self.shared.forgets.load(Relaxed) {
+            let forgotten = membership.forget(|addr| self.seeds.may_list(addr), |node| links.get(node).is_some(), now);
+            forgotten.into_iter().for_each(|node| self.peers.forget(node));
+        }
+    }
+
+    /// Records why a dial of `addr` has given no link.
+    pub(super) fn handle_unlinked(&mut self, addr: SocketAddr, kind: FailureKind) {
+        if kind == FailureKind::Ourselves {
+            self.seeds.handle_own_address(addr);
+        }
+        self.seeds.handle_failed(addr, kind == FailureKind::Handshake);
         self.publish_seeds();
     }
 

@@ -4,6 +4,7 @@
 //! [`WARNING_INTERVAL`], so they cannot flood the log.
 
 use std::{
+    collections::BTreeMap,
     net::SocketAddr,
     time::{Duration, Instant},
 };
@@ -21,6 +22,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct FailureLog {
     last: Option<Instant>,
     suppressed: u64,
+    /// The dialled addresses that were logged within the interval.
+    dialled: BTreeMap<SocketAddr, Instant>,
 }
 
 impl FailureLog {
@@ -29,7 +32,10 @@ impl FailureLog {
         let reason = &failure.reason;
         match (failure.kind, direction) {
             (FailureKind::Handshake, Direction::Dialled(Target { addr, .. })) => {
-                tracing::warn!(%addr, reason, "the dialled address does not share our cluster key or protocol");
+                self.dialled.retain(|_, logged| now < *logged + WARNING_INTERVAL);
+                if *self.dialled.entry(addr).or_insert(now) == now {
+                    tracing::warn!(%addr, reason, "the dialled address does not share our cluster key or protocol");
+                }
             }
             (FailureKind::Handshake, Direction::Accepted(addr)) => self.log_unauthenticated(addr, reason, now),
             (FailureKind::Refused, _) => {

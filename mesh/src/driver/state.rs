@@ -112,7 +112,10 @@ impl<H: Handler> State<H> {
                 }
             }
             Input::Roster { body, reply } => self.handle_roster(body, reply, now),
-            Input::Seeds(found) => self.dialler.handle_seeds(found, &self.links),
+            Input::Seeds(found) => {
+                self.dialler.handle_seeds(found, &self.links);
+                self.dialler.forget_unlisted(&mut self.membership, &self.links, now);
+            }
             Input::Drain => self.membership.handle_drain(now),
             Input::Leave(done) => self.handle_leave(done, now),
             Input::Rotate { keys, done } => self.handle_rotate(&keys, done, now),
@@ -296,10 +299,8 @@ impl<H: Handler> State<H> {
         count(if direction.target().is_some() { &counters.dials_failed } else { &counters.accepts_failed });
         self.failures.log(&failure, direction, now);
         self.dialler.handle_dialled(direction);
-        if failure.kind == FailureKind::Ourselves
-            && let Some(target) = direction.target()
-        {
-            self.dialler.handle_own_address(target.addr);
+        if let Some(target) = direction.target() {
+            self.dialler.handle_unlinked(target.addr, failure.kind);
         }
         self.dialler.handle_failed(direction, now);
         self.check_failure(failure)

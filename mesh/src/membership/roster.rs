@@ -53,6 +53,11 @@ impl Roster {
         }
     }
 
+    /// Drops the zones of all other nodes.
+    pub(super) fn retain_zones(&mut self, nodes: &[NodeId]) {
+        self.zones.retain(nodes);
+    }
+
     /// Records a membership change at `now`.
     pub(super) fn touch(&mut self, now: Instant) {
         let (first, _) = self.unsettled.unwrap_or((now, now));

@@ -78,6 +78,10 @@ impl KnownZones {
         members.filter_map(|member| Some((member.node, self.0.get(&member.node)?.1.clone()))).collect()
     }
 
+    pub(super) fn retain(&mut self, nodes: &[NodeId]) {
+        self.0.retain(|node, _| nodes.contains(node));
+    }
+
     fn has_any(&self) -> bool {
         self.0.values().any(|(_, zone)| zone.is_some())
     }

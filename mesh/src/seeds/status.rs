@@ -16,6 +16,8 @@ pub struct SeedStatus {
     pub listed: usize,
     /// The listed addresses at which no node of this cluster has replied.
     pub unreached: Vec<SocketAddr>,
+    /// The listed addresses at which a node has another cluster key.
+    pub rejecting: Vec<SocketAddr>,
     /// Whether an address of this node is listed.
     pub lists_self: bool,
 }
@@ -45,6 +47,7 @@ impl SeedStatus {
         SeedStatus {
             unresolved,
             lists_self,
+            rejecting: Vec::new(),
             listed: listed.len(),
             unreached: listed.into_iter().filter(is_unreached).collect(),
         }

@@ -1,4 +1,4 @@
-//! The listener of the admin port.
+//! The listener of the admin port, which the worker port uses too.
 //!
 //! Invariants:
 //! - Connections are limited in number and idle ones time out, so that probes can always connect.
@@ -15,6 +15,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     time::sleep,
 };
+use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 use tower_service::Service;
 
@@ -56,7 +57,19 @@ pub(crate) async fn serve_with_tls(
     balancers: Option<Balancers>,
     tls: Option<Tls>,
 ) {
-    let router = router(state);
+    accept_all(listener, router(state), balancers, tls.map_or(Encryption::None, Encryption::Optional)).await;
+}
+
+/// Whether the connections of a port use TLS.
+#[derive(Clone)]
+pub(super) enum Encryption {
+    None,
+    Optional(Tls),
+    Required(TlsAcceptor),
+}
+
+/// Serves every connection of `listener` until the future is dropped.
+pub(super) async fn accept_all(listener: TcpListener, router: Router, balancers: Option<Balancers>, tls: Encryption) {
     let (table, connections) = (ConnectionTable::new(CONNECTIONS_MAX), TaskTracker::new());
     loop {
         let (mut stream, peer) = match listener.accept().await {
@@ -93,17 +106,21 @@ pub(crate) async fn serve_with_tls(
     }
 }
 
-async fn serve_socket(tcp: TcpStream, tls: Option<Tls>, router: Router, permit: &Arc<ConnectionPermit>) {
+async fn serve_socket(tcp: TcpStream, tls: Encryption, router: Router, permit: &Arc<ConnectionPermit>) {
     // Disable Nagle's algorithm, so that each line of a streamed response is sent immediately.
     let _ = tcp.set_nodelay(true);
-    let Some(tls) = tls else { return serve_connection(tcp, router, permit).await };
-    match tls.accept(tcp).await {
+    let (port, accepted) = match tls {
+        Encryption::None => ("admin", Ok(Err(tcp))),
+        Encryption::Optional(tls) => ("admin", tls.accept(tcp).await),
+        Encryption::Required(acceptor) => ("worker", acceptor.accept(tcp).await.map(Ok)),
+    };
+    match accepted {
         Ok(Ok(encrypted)) => serve_connection(encrypted, router, permit).await,
         Ok(Err(plain)) => serve_connection(plain, router, permit).await,
         Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
-            warn_limited!(%error, "a TLS handshake on the admin port failed");
+            warn_limited!(%error, "a TLS handshake on the {port} port failed");
         }
-        Err(error) => tracing::debug!(%error, "a connection to the admin port ended before its first request"),
+        Err(error) => tracing::debug!(%error, "a connection to the {port} port ended before its first request"),
     }
 }
 

@@ -14,6 +14,7 @@
 //! | `presence_use` | Remembers that the application handles `online` and `offline` |
 //! | `vetting` | Decides which workers serve clients |
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
+//! | `reach` | Reports the instances that some workers cannot reach |
 //! | `absence` | Finds the workers that go on at other nodes without returning to this one |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | `POST /api/workers/emit`, for processes without clients |
@@ -30,6 +31,7 @@ mod exporting;
 mod journaling;
 pub(crate) mod presence_use;
 mod queries;
+pub(crate) mod reach;
 pub(crate) mod readiness;
 mod session;
 #[cfg(test)]
@@ -46,7 +48,10 @@ use axum::{
 use http::{StatusCode, header};
 use serde_json::{Value, json};
 
-use self::{directory::WorkersReport, socket::LinkSocket};
+use self::{
+    directory::{Port, WorkersReport},
+    socket::LinkSocket,
+};
 use super::{
     Shared,
     access::{Caller, CallerRole},
@@ -77,11 +82,12 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
         return refusal.into_response();
     }
     state.metrics.api_requests.of(ApiResult::Answered).inc();
+    let port = Port::for_caller(&state.node, &request);
     let (node, upgrade) = (state.node.clone(), hyper::upgrade::on(&mut request));
     state.node.context().workers.spawn(async move {
         // An error means that the worker disconnected before the response.
         if let Some(socket) = upgrade.await.ok().and_then(LinkSocket::take) {
-            session::serve(node, socket).await;
+            session::serve(node, socket, port).await;
         }
     });
     let identity = [("starling-node", state.node.context().node.0), ("starling-revision", REVISION)];

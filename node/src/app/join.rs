@@ -1,12 +1,14 @@
 //! Joins the cluster at startup, and afterwards reports nodes that are missing.
 //!
 //! With `cluster.expected_nodes`, a node starts its shards when a peer already serves, when `quorum` allows it to form
-//! a cluster, or when an operator bootstraps it. Without that key, it waits for any peer, for a limited time.
+//! a cluster, or when an operator bootstraps it. Without that key, it waits for any peer, for a limited time, and an
+//! instance of `starling start` follows `instance`.
 //!
 //! Invariants:
 //! - A waiting node runs no shard, so it opens no slot and starts no epoch. It passes the liveness probe.
 //! - A node that has joined never waits again.
 
+mod instance;
 mod last_size;
 mod quorum;
 mod turn_away;
@@ -20,6 +22,7 @@ use std::{
 use tokio::time::sleep;
 
 use self::{
+    instance::Step,
     last_size::LastSize,
     quorum::{DNS_STALE_MAX, Quorum},
     turn_away::turn_away,
@@ -54,7 +57,10 @@ pub(super) async fn wait(node: &NodeState, listeners: &[TcpListener]) {
 async fn wait_for_peers(node: &NodeState) {
     let (Some(mesh), settings) = (&node.mesh, node.settings().clone()) else { return };
     let (seeds, started) = (&settings.config.cluster.seeds, clock::now());
-    let uses_dns = seeds.iter().any(|seed| quorum::may_list_all_nodes(seed, &settings.config.cluster.node));
+    // The rules for a DNS name rely on the ordinals of a StatefulSet.
+    let has_ordinal = !settings.config.is_instance() || settings.config.is_set_by_operator("cluster.ordinal");
+    let uses_dns =
+        has_ordinal && seeds.iter().any(|seed| quorum::may_list_all_nodes(seed, &settings.config.cluster.node));
     let mut quorum = Quorum::new(node.node.0, uses_dns, started);
     let (last_size, mut log_at) = (LastSize::read(&settings.config.store), started + WAIT_LOG.0);
     mesh.seek_peers(true);
@@ -64,6 +70,12 @@ async fn wait_for_peers(node: &NodeState) {
         let has_peer = census.present.len() > 1;
         if has_peer && node.health.has_serving_peer() {
             return;
+        }
+        let step = settings.config.is_instance().then(|| instance::next_step(&census, now >= started + JOIN_TIMEOUT));
+        if let Some(step) = step.filter(|step| census.configured == 0 || *step == Step::Halt) {
+            if may_serve(node, step, &census, &mut log_at) {
+                return;
+            }
         } else if census.configured == 0 {
             if seeds.is_empty() || mesh.view().members.len() > 1 {
                 return;
@@ -87,6 +99,21 @@ async fn wait_for_peers(node: &NodeState) {
         }
         sleep(JOIN_POLL).await;
     }
+}
+
+/// Reports the step of an instance, and returns whether that ends its wait.
+fn may_serve(node: &NodeState, step: Step, census: &Census, log_at: &mut Instant) -> bool {
+    let Some(why) = census.shortfall() else { return step == Step::Serve };
+    if step == Step::Serve {
+        tracing::warn!(why, "serving without the other instances; rooms are shared with them once they are reached");
+    } else if clock::now() >= *log_at {
+        *log_at = clock::now() + WAIT_LOG.1;
+        tracing::warn!(why, "not serving clients yet");
+    }
+    if step == Step::Halt {
+        node.health.set_waiting(why);
+    }
+    step == Step::Serve
 }
 
 /// Logs missing nodes and records the size of the cluster, from when this node has joined. Never returns.

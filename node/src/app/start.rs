@@ -32,6 +32,7 @@ pub(super) use log::log;
 use retention::StoreRetention;
 
 use crate::{
+    api::WorkerPort,
     app::{
         mesh_events::Peers,
         shard_thread::{self, SavedSlots},
@@ -65,6 +66,7 @@ pub(super) const SIGXFSZ: i32 = rustix::process::Signal::XFSZ.as_raw();
 pub(super) struct Started {
     pub(super) node: Node,
     pub(super) admin: tokio::net::TcpListener,
+    pub(super) worker_port: Option<WorkerPort>,
     /// The cluster keys at startup.
     pub(super) keys: Option<ClusterKeys>,
 }
@@ -121,6 +123,7 @@ pub(super) fn begin(config: NodeConfig, handler: Arc<dyn Handler>, earlier: u64)
         .with_context(|| format!("cannot listen on {} for clients", config.server.listen))?;
     let admin = dual_stack::listen(config.server.admin_listen)
         .with_context(|| format!("cannot listen on {} for the admin port", config.server.admin_listen))?;
+    let worker_port = WorkerPort::bind(config)?;
     let keys = cluster_keys(config)?;
     let (end, ended) = (StopTokens::default(), CancellationToken::new());
     let bound = match &keys {
@@ -134,7 +137,8 @@ pub(super) fn begin(config: NodeConfig, handler: Arc<dyn Handler>, earlier: u64)
     context.note_store();
     let peers = Peers::new(context.clone(), services.rebalancer.clone(), services.webhooks.clone());
     let mesh = bound.map(|(_, thread)| thread.run(context.clone(), peers));
-    Ok(Started { node: Node { context, services, opened, inboxes, outward, listeners, mesh, end, ended }, admin, keys })
+    let node = Node { context, services, opened, inboxes, outward, listeners, mesh, end, ended };
+    Ok(Started { node, admin, worker_port, keys })
 }
 
 /// Starts the shards.
@@ -243,7 +247,10 @@ fn open_store(settings: &Settings) -> anyhow::Result<Opened> {
     Ok(opened)
 }
 
-fn cluster_keys(config: &Config) -> anyhow::Result<Option<ClusterKeys>> {
+fn cluster_keys(config: &NodeConfig) -> anyhow::Result<Option<ClusterKeys>> {
+    if let Some(secret) = config.secret() {
+        return Ok(Some(secret.mesh_keys()?));
+    }
     let Some(path) = &config.cluster.key_file else { return Ok(None) };
     let keys = key::read(path).map_err(|error| anyhow::anyhow!("cluster.key_file: {error}"))?;
     Ok(Some(keys))

@@ -36,13 +36,20 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
         flag(COMMAND, "limits.header_bytes", "256KiB"),
         flag(COMMAND, "limits.headers", "1000"),
     ]);
+    launch.join_instances(&sources, overrides).map_err(|problem| vec![problem])?;
     // The remaining values depend on the configured ones.
     let configured = NodeConfig::load_for(Some(launch.clone()), &sources, overrides)?;
+    launch.keep_stored_number(&configured);
     if configured.upstream.is_none() {
         launch.defaults.push(flag(COMMAND, "workers.serve_http", "true"));
     }
     if !has_open_admin_port(&configured) {
-        launch.keys.extend([generate_key(KeyRole::Admin)?, generate_key(KeyRole::Worker)?]);
+        for role in [KeyRole::Admin, KeyRole::Worker] {
+            match configured.secret() {
+                Some(secret) => launch.keys.extend(secret.keys(role)),
+                None => launch.keys.push(generate_key(role)?),
+            }
+        }
     }
     sources::warn_if_unread(&serve, NodeConfig::load_for(Some(launch), &sources, overrides))
 }

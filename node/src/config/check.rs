@@ -204,7 +204,7 @@ impl Checker<'_> {
         let cluster = &self.config.cluster;
         if let Some(file) = &cluster.key_file {
             self.key_file("cluster.key_file", file);
-        } else if !cluster.seeds.is_empty() {
+        } else if !cluster.seeds.is_empty() && !self.config.has_mesh() {
             let message = "\"cluster.seeds\" needs \"cluster.key_file\": nodes authenticate each other with it";
             self.refuse(
                 Code::Cluster,
@@ -213,9 +213,13 @@ impl Checker<'_> {
                 "set it to a file with the same 32 random bytes on every node",
             );
         }
-        if self.config.expected_nodes > 1 && cluster.key_file.is_none() {
+        if self.config.expected_nodes > 1 && !self.config.has_mesh() {
             let message = "\"cluster.expected_nodes\" needs \"cluster.key_file\": without it the node runs alone";
             self.refuse(Code::Cluster, "cluster.expected_nodes", message, MAKE_A_KEY);
+        }
+        if self.config.worker_listen.is_some() && self.config.secret().is_none() {
+            let message = "\"cluster.worker_listen\" has no effect without `starling start` and STARLING_SECRET";
+            self.refuse(Code::Ignored, "cluster.worker_listen", message, "");
         }
         let zone = &self.config.zone;
         if zone.len() > ZONE_BYTES_MAX || !zone.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -223,7 +227,7 @@ impl Checker<'_> {
             self.refuse(Code::Cluster, "cluster.zone", message, "");
         }
         let numbered = self.origins.contains_key("cluster.ordinal") || ordinal_of(&cluster.node).is_some();
-        if !cluster.seeds.is_empty() && !numbered {
+        if !cluster.seeds.is_empty() && !numbered && !self.config.is_instance() {
             let message = format!("the node name {} does not end in its number", quote(&cluster.node));
             self.refuse(Code::Cluster, "cluster.node", message, "set cluster.ordinal, unique in the cluster");
         }

@@ -85,6 +85,12 @@ fn value_of(text: &str) -> Option<Raw> {
     Some(list.map_or_else(|| Raw::Word(text.to_owned()), Raw::List))
 }
 
+/// Splits at commas, and drops the space and the quotes around each item.
+pub(super) fn items_of(text: &str) -> impl Iterator<Item = &str> {
+    let is_padding = |letter: char| letter.is_whitespace() || "\"'".contains(letter);
+    text.split(',').map(move |item| item.trim_matches(is_padding)).filter(|item| !item.is_empty())
+}
+
 /// Strips one pair of enclosing quotes, if the text has one.
 fn unquoted(text: &str) -> &str {
     let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inside| !inside.contains(quote));

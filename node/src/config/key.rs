@@ -194,8 +194,10 @@ keys! {
         compression.threshold: "Smaller messages are sent uncompressed.";
 
         cluster.node: "Name of this node, unique in the cluster. Default: the host name.";
-        cluster.ordinal: "Number of this node, unique in the cluster. Default: a trailing `-N` of the name.";
+        cluster.ordinal: "Number of this node, unique in the cluster. Default: a trailing `-N` of the name, or under `start` a drawn one.";
         cluster.mesh_listen: "UDP address for traffic between nodes.";
+        cluster.worker_listen in worker_listen: "TCP address for other instances' processes and for emitters. It needs STARLING_SECRET.\n\
+            Default: the port after that of `mesh_listen`.";
         cluster.advertise via Advertised: "IP address at which other nodes reach this node, if it differs from `mesh_listen`. The port is optional.";
         cluster.seeds: "Nodes to join, as HOST:PORT. Host names are resolved again periodically.";
         cluster.expected_nodes in expected_nodes: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\

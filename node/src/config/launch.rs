@@ -7,7 +7,10 @@ use std::{ffi::OsString, fmt, net::IpAddr};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Flag, HttpOptions, KeyRole, NodeConfig, Origin, Problem, Sources, defaults, key::Diagnostics, source};
+use super::{
+    Flag, HttpOptions, KeyRole, NodeConfig, Origin, Problem, Sources, defaults, instances::Instance, key::Diagnostics,
+    source,
+};
 use crate::net::address;
 
 /// The application that a node supervises.
@@ -25,6 +28,8 @@ pub(crate) struct Launch {
     pub(crate) adapter: Option<AdapterMode>,
     /// Keys of the admin port in addition to `[[admin.keys]]`. The supervisor passes on the first of each role.
     pub(crate) keys: Vec<HeldKey>,
+    /// Set if the node is in a cluster of identical instances.
+    pub(crate) instance: Option<Instance>,
     /// The defaults of the command.
     pub(crate) defaults: Vec<Flag>,
     /// The defaults that the application's Socket.IO options give.
@@ -158,6 +163,14 @@ impl NodeConfig {
         self.server.trusted_proxies.contains(caller) || self.is_presumed_proxy(caller)
     }
 
+    /// What the operator has configured, without dependent defaults or validation.
+    pub(super) fn unchecked(sources: &Sources, overrides: &str) -> NodeConfig {
+        let (mut config, mut set) =
+            (NodeConfig::with_defaults(defaults::defaults(&sources.facts)), Diagnostics::default());
+        source::apply(sources, overrides, &mut config, &mut set);
+        NodeConfig { origins: set.origins, ..config }
+    }
+
     /// As [`NodeConfig::load`], with the defaults of `launch`.
     pub(crate) fn load_for(
         launch: Option<Launch>,
@@ -165,9 +178,7 @@ impl NodeConfig {
         overrides: &str,
     ) -> Result<NodeConfig, Vec<Problem>> {
         let Some(launch) = launch else { return NodeConfig::load(sources, overrides) };
-        let (mut scratch, mut set) =
-            (NodeConfig::with_defaults(defaults::defaults(&sources.facts)), Diagnostics::default());
-        source::apply(sources, overrides, &mut scratch, &mut set);
+        let set = NodeConfig::unchecked(sources, overrides);
         let unset = launch.defaults.iter().chain(&launch.adopted).filter(|flag| !set.origins.contains_key(flag.path));
         let flags = sources.flags.iter().chain(unset).cloned().collect();
         let loaded = NodeConfig::build(Some(launch), &Sources { flags, ..sources.clone() }, overrides)?;

@@ -1,6 +1,8 @@
 //! Builds a [`NodeConfig`] from its sources, or from what a program has loaded.
 
-use super::{Launch, Loaded, NodeConfig, Problem, Sources, check, defaults, key::Diagnostics, source, spelling};
+use super::{
+    Launch, Loaded, NodeConfig, Problem, Sources, check, defaults, instances, key::Diagnostics, source, spelling,
+};
 
 impl NodeConfig {
     /// Reads and validates a configuration. The only inputs are the arguments and the key files that they name.
@@ -29,6 +31,8 @@ impl NodeConfig {
         let mesh_port = config.cluster.mesh_listen.port();
         config.cluster.advertise = config.advertise.and_then(|advertise| advertise.readings(mesh_port).next());
         defaults::apply_dependent_defaults(&mut config, sources.file.is_some());
+        config.apply_number();
+        problems.extend(instances::warn_if_ignored(&config, sources));
         // If a text is not valid TOML, all its values are missing, and cross-key rules would report false problems.
         if is_readable {
             check::check(&config, &mut problems);

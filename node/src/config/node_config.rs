@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     ops::{Deref, DerefMut},
     time::Duration,
 };
@@ -41,6 +42,8 @@ pub struct NodeConfig {
     pub(crate) python_channels: Vec<String>,
     /// The smallest number of nodes with which the cluster is meant to run; 0 if unknown.
     pub(crate) expected_nodes: u16,
+    /// The address of the worker port.
+    pub(crate) worker_listen: Option<SocketAddr>,
     /// This node's failure zone; empty for none.
     pub(crate) zone: String,
     /// `cluster.advertise` as it was written.
@@ -89,6 +92,7 @@ impl NodeConfig {
             admin_url: None,
             python_channels: vec!["socketio".to_owned(), "flask-socketio".to_owned()],
             expected_nodes: 0,
+            worker_listen: None,
             zone: String::new(),
             advertise: None,
             sync_namespaces: Vec::new(),

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, fs};
 
 use crate::{
-    config::{Config, Origin, StoreKind},
+    config::{Config, NodeConfig, Origin, StoreKind},
     platform,
 };
 
@@ -50,13 +50,11 @@ fn check_file_limit(limit: u64, connections: u64, configured: bool) -> Result<()
 /// # Errors
 /// The directory belongs to another node. Starting with that node's state would mislead peers about which data this
 /// node holds.
-pub(crate) fn volume(config: &Config) -> Result<(), PreflightError> {
+pub(crate) fn volume(config: &NodeConfig) -> Result<(), PreflightError> {
     let (dir, ordinal, node) = (&config.store.dir, config.cluster.ordinal, &config.cluster.node);
     let file = dir.join(OWNER_FILE);
-    // Read errors are ignored here, because the store reports disk problems.
-    let text = if has_volume(config) { fs::read_to_string(&file).unwrap_or_default() } else { String::new() };
-    match text.trim_end().split_once(' ') {
-        Some((owner, name)) if owner.parse().is_ok_and(|owner: u16| owner != ordinal) => Err(PreflightError {
+    match volume_owner(config) {
+        Some((owner, name)) if owner != ordinal => Err(PreflightError {
             found: format!("{} belongs to node {owner} ({name}), and this is node {ordinal} ({node})", dir.display()),
             remedy: format!(
                 "give each node a volume of its own in store.dir; if this node's ordinal has changed \
@@ -68,9 +66,22 @@ pub(crate) fn volume(config: &Config) -> Result<(), PreflightError> {
     }
 }
 
+/// The number and the name of the node that has claimed the data directory. Read errors are ignored, because the store
+/// reports disk problems.
+pub(super) fn volume_owner(config: &NodeConfig) -> Option<(u16, String)> {
+    let text = has_volume(config).then(|| fs::read_to_string(config.store.dir.join(OWNER_FILE)))?.ok()?;
+    let (number, name) = text.trim_end().split_once(' ')?;
+    Some((number.parse().ok()?, name.to_owned()))
+}
+
+/// Whether the data directory holds more than the record of its owner.
+pub(super) fn volume_has_data(config: &NodeConfig) -> bool {
+    fs::read_dir(&config.store.dir).is_ok_and(|entries| entries.flatten().any(|entry| entry.file_name() != OWNER_FILE))
+}
+
 /// Records this node as the owner of the data directory. Write errors are ignored, because the store reports disk
 /// problems.
-pub(crate) fn claim_volume(config: &Config) {
+pub(crate) fn claim_volume(config: &NodeConfig) {
     if has_volume(config) {
         let own = format!("{} {}\n", config.cluster.ordinal, config.cluster.node);
         let _ = fs::write(config.store.dir.join(OWNER_FILE), own);
@@ -78,8 +89,8 @@ pub(crate) fn claim_volume(config: &Config) {
 }
 
 /// Whether the data directory records its owning node, which is so only for a clustered node with a disk store.
-fn has_volume(config: &Config) -> bool {
-    config.is_clustered() && config.store.kind == StoreKind::Sled
+fn has_volume(config: &NodeConfig) -> bool {
+    config.has_mesh() && config.store.kind == StoreKind::Sled
 }
 
 #[cfg(test)]
@@ -108,7 +119,7 @@ mod tests {
                 set("STORE__DIR", &dir.path().display().to_string()),
             ];
             let loaded = load(&Sources { environment, ..Sources::of_text(None) });
-            loaded.unwrap_or_else(|problems| panic!("{problems:?}")).config
+            NodeConfig::from(loaded.unwrap_or_else(|problems| panic!("{problems:?}")))
         };
         assert_eq!(volume(&config("gw-0")), Ok(()));
         claim_volume(&config("gw-1"));

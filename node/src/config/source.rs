@@ -62,6 +62,11 @@ impl Sources {
         Sources { file, environment: Vec::new(), flags: Vec::new(), facts }
     }
 
+    /// The value of a variable, unless it is empty.
+    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+        self.environment.iter().find(|(found, value)| found == name && !value.is_empty()).map(|(_, value)| &**value)
+    }
+
     /// Returns the same sources with the file read again.
     pub(crate) fn reread(&self) -> Sources {
         Sources { file: self.file.as_ref().map(|file| File::read(file.name.clone())), ..self.clone() }

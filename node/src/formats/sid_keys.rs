@@ -39,6 +39,11 @@ impl SidKeys {
         SidKeys(ArcSwap::from_pointee(Ring::of(keys, &[])))
     }
 
+    /// As [`SidKeys::new`], but signs with the current key, for a rotation in which every node has that one.
+    pub(crate) fn signing_with_current(keys: &ClusterKeys) -> SidKeys {
+        SidKeys(ArcSwap::from_pointee(Ring::new(Ring::of(keys, &[]).secrets, 0)))
+    }
+
     /// Switches to new cluster keys, and keeps accepting recent ones.
     pub(crate) fn rotate(&self, keys: &ClusterKeys) {
         self.0.rcu(|ring| Ring::of(keys, &ring.secrets));

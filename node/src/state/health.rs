@@ -51,6 +51,8 @@ pub struct Health {
     waiting: ArcSwapOption<String>,
     /// Which running workers have not linked to this node.
     missing_workers: ArcSwapOption<String>,
+    /// Which instances lack links of running workers.
+    unlinked_workers: ArcSwapOption<String>,
     application: ArcSwapOption<ApplicationTrouble>,
     /// The number of slots that this node has long been unable to serve.
     stuck_slots: AtomicUsize,
@@ -102,6 +104,7 @@ impl Health {
             waiting: ArcSwapOption::empty(),
             missing_workers: ArcSwapOption::empty(),
             application: ArcSwapOption::empty(),
+            unlinked_workers: ArcSwapOption::empty(),
             stuck_slots: AtomicUsize::new(0),
             serving_peer: AtomicBool::new(false),
             listening: AtomicBool::new(false),
@@ -149,6 +152,15 @@ impl Health {
     /// Records which workers the node waits for before it admits clients.
     pub(crate) fn set_missing_workers(&self, why: Option<String>) {
         self.missing_workers.store(why.map(Arc::new));
+    }
+
+    /// Records which instances lack links of running workers. This does not affect readiness.
+    pub(crate) fn set_unlinked_workers(&self, why: Option<String>) {
+        self.unlinked_workers.store(why.map(Arc::new));
+    }
+
+    pub(crate) fn unlinked_workers(&self) -> Option<String> {
+        self.unlinked_workers.load().as_deref().cloned()
     }
 
     pub(crate) fn missing_workers(&self) -> Option<String> {

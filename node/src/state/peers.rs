@@ -1,6 +1,6 @@
 //! Compares the nodes that this node sees with those that its configuration and its seeds lead it to expect.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use mesh::{Member, MemberState, SeedStatus};
 
@@ -65,15 +65,26 @@ impl Census {
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
-    /// Describes each seed that does not resolve, and the listed addresses that have never replied.
+    /// Describes each seed that does not resolve, and the listed addresses that have another key or have never replied.
     pub(crate) fn seed_problems(&self) -> Vec<String> {
         let Some(seeds) = &self.seeds else { return Vec::new() };
         let unresolved = seeds.unresolved.iter().map(|(seed, why)| format!("the seed {seed} does not resolve: {why}"));
         let unreached = (self.unreached() > 0).then(|| {
-            let shown: Vec<_> = seeds.unreached.iter().take(ADDRESSES_SHOWN).map(ToString::to_string).collect();
-            let more = if seeds.unreached.len() > shown.len() { " and others" } else { "" };
-            format!("no node of this cluster has replied at the seed address {}{more}", shown.join(", "))
+            let silent = seeds.unreached.iter().find(|address| !seeds.rejecting.contains(address));
+            let causes = silent.map(SocketAddr::port).map_or_else(String::new, |port| {
+                format!(" (a firewall may block UDP port {port}, the record may be stale, or no node runs there yet)")
+            });
+            format!("no node of this cluster has replied at the seed address {}{causes}", list(&seeds.unreached))
         });
-        unresolved.chain(unreached).collect()
+        let rejecting = (!seeds.rejecting.is_empty()).then(|| {
+            format!("the node at {} has another secret (STARLING_SECRET or cluster.key_file)", list(&seeds.rejecting))
+        });
+        rejecting.into_iter().chain(unresolved).chain(unreached).collect()
     }
+}
+
+fn list(addresses: &[SocketAddr]) -> String {
+    let shown: Vec<_> = addresses.iter().take(ADDRESSES_SHOWN).map(ToString::to_string).collect();
+    let more = if addresses.len() > shown.len() { " and others" } else { "" };
+    format!("{}{more}", shown.join(", "))
 }

@@ -85,7 +85,7 @@ export class Worker implements Starling {
     const stopProbe = serveReadiness(isReady, report);
     const [codec, keys, flush] = [codecOf(io), this.#keys, () => this.flush()];
     const bufferMax = options.maxBufferSize ?? BUFFER_BYTES;
-    const access = { seeds, credentials: credentialsOf(options.key), tls: options.tls };
+    const access = { seeds, credentials: credentialsOf(options.key, seeds), tls: options.tls };
     const cluster = (this.#cluster = new Cluster({ ...access, bufferMax, report }, this.#handler(options)));
     const broadcaster = (this.#broadcaster = new Broadcaster(cluster, codec, report));
     const migration = (this.#migration = new Migration(cluster, report));

@@ -15,9 +15,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    api::worker_port,
     config::AdapterMode,
     metrics::WorkerMove,
     runtime::clock,
+    shard::handler::Node,
     state::{NodeState, application::sharing::SharingReport},
     worker::link::Link,
 };
@@ -70,6 +72,9 @@ pub(crate) struct NodeWorkers {
     /// Its `server.admin_url`, if that is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) url: Option<String>,
+    /// The address of its worker port, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) worker_port: Option<SocketAddr>,
     /// Its workers, in the order in which they linked.
     pub(crate) workers: Vec<WorkerReport>,
     /// Connections that wait for a worker to resume them.
@@ -143,6 +148,7 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         ordinal: node.node.0,
         admin: settings.config.server.admin_listen,
         url: settings.config.admin_url.as_ref().map(|url| url.uri().to_string()),
+        worker_port: settings.config.worker_listen.filter(|_| settings.config.secret().is_some()),
         workers: node.workers.links().iter().map(|link| WorkerReport::of(link, node)).collect(),
         held: node.metrics.worker_connections_held.get().unsigned_abs(),
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
@@ -154,8 +160,10 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
 }
 
 fn with_address(mut entry: NodeWorkers, reachable: Option<IpAddr>) -> NodeWorkers {
-    if let Some(address) = reachable.filter(|_| entry.admin.ip().is_unspecified()) {
-        entry.admin.set_ip(address.to_canonical());
+    for listener in [&mut entry.admin].into_iter().chain(&mut entry.worker_port) {
+        if let Some(address) = reachable.filter(|_| listener.ip().is_unspecified()) {
+            listener.set_ip(address.to_canonical());
+        }
     }
     entry
 }
@@ -202,6 +210,20 @@ pub(crate) async fn report(node: &NodeState) -> WorkersReport {
     WorkersReport { enabled: true, nodes }
 }
 
+/// The port at which a worker or an emitter reaches a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Port {
+    Admin,
+    Worker,
+}
+
+impl Port {
+    /// The port of the other nodes that accepts the caller's key.
+    pub(super) fn for_caller(node: &Node, request: &axum::extract::Request) -> Port {
+        if worker_port::has_key(node, request) { Port::Worker } else { Port::Admin }
+    }
+}
+
 /// One entry of `CLUSTER.nodes`.
 #[derive(Serialize)]
 pub(super) struct Address {
@@ -210,25 +232,35 @@ pub(super) struct Address {
     admin: SocketAddr,
     #[serde(skip_serializing_if = "Option::is_none")]
     url: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    worker_port: Option<SocketAddr>,
 }
 
 impl Address {
-    pub(super) fn of(entry: &NodeWorkers) -> Address {
-        Address { node: entry.ordinal, name: entry.node.clone(), admin: entry.admin, url: entry.url.clone() }
+    pub(super) fn of(entry: &NodeWorkers, port: Port) -> Address {
+        let worker_port = entry.worker_port.filter(|_| port == Port::Worker);
+        Address {
+            node: entry.ordinal,
+            name: entry.node.clone(),
+            admin: entry.admin,
+            url: entry.url.clone(),
+            worker_port,
+        }
     }
 }
 
 /// The admin addresses for one link. Each process of a peer is requested until it has replied once.
 pub(super) struct Directory {
     /// The address at which the worker has reached this node.
-    local: IpAddr,
+    local: SocketAddr,
+    port: Port,
     known: BTreeMap<Peer, NodeWorkers>,
     nodes: Vec<Address>,
 }
 
 impl Directory {
-    pub(super) fn new(local: IpAddr) -> Directory {
-        Directory { local, known: BTreeMap::new(), nodes: Vec::new() }
+    pub(super) fn new(local: SocketAddr, port: Port) -> Directory {
+        Directory { local, port, known: BTreeMap::new(), nodes: Vec::new() }
     }
 
     /// All nodes by number. Empty before the first refresh.
@@ -241,7 +273,10 @@ impl Directory {
         self.known.retain(|peer, _| peers.contains(peer));
         peers.retain(|peer| !self.known.contains_key(peer));
         self.known.extend(request(node, peers.into_iter()).await);
-        self.nodes = self.known.values().chain([&own(node, Some(self.local))]).map(Address::of).collect();
+        let mut own = own(node, Some(self.local.ip()));
+        // A process of this instance stays on the admin port.
+        own.worker_port.take_if(|address| *address != self.local);
+        self.nodes = self.known.values().chain([&own]).map(|entry| Address::of(entry, self.port)).collect();
         self.nodes.sort_by_key(|address| address.node);
     }
 }

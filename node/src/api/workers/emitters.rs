@@ -80,6 +80,7 @@ async fn accept(state: &Shared, bodies: &BodyReader, request: Request) -> Result
     let context = state.node.context();
     let Parameters { emitter, batch, retry } = serde_urlencoded::from_str(request.uri().query().unwrap_or_default())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let port = directory::Port::for_caller(&state.node, &request);
     let (frames, _permit) = bodies.read(request.into_body(), state.node.max_payload()).await?;
     let operations = emitted::operations(&frames).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let is_for_workers = operations.iter().any(|(command, _)| matches!(command, Command::Relay { .. }));
@@ -97,7 +98,7 @@ async fn accept(state: &Shared, bodies: &BodyReader, request: Request) -> Result
             .map_err(|_| Refused::new(Code::Overloaded, "this node is busy or shutting down; send the batch again"))?;
     let mut nodes = None;
     if retry || batch == 1 {
-        nodes = Some(directory::of_peers(context).await.map(|node| directory::Address::of(&node)).collect());
+        nodes = Some(directory::of_peers(context).await.map(|node| directory::Address::of(&node, port)).collect());
     }
     Ok(Receipt { problems, nodes })
 }

@@ -5,6 +5,7 @@
 //!   on what they resend. Those operations are for sessions that recover, and not for new clients.
 //! - A node is not ready while it waits for that, or while only its peers have workers.
 //! - A cluster without any worker is ready, so that the first worker can reach it through a balancer.
+//! - An instance of `starling start` waits for a limited time, so that it halts no rollout. `reach` then reports it.
 
 use std::{
     collections::BTreeMap,
@@ -28,6 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A running worker links within this time, because it dials at least once a second.
 const LINK_TIME: Duration = Duration::from_secs(3);
+/// How long an instance waits for the workers of the others.
+const INSTANCE_WAIT: Duration = Duration::from_secs(10);
 
 /// Updates the node's readiness. Never returns.
 pub(crate) async fn watch(context: &Context) {
@@ -40,10 +43,12 @@ pub(crate) async fn watch(context: &Context) {
         sleep(STARTUP_POLL_INTERVAL).await;
     }
     let mut last_ready = clock::now();
+    let wait_ends = context.settings().config.is_instance().then(|| last_ready + INSTANCE_WAIT);
     loop {
         let is_complete = context.workers.is_complete();
         let mut expected = BTreeMap::new();
-        if !is_complete || context.workers.links().is_empty() {
+        let may_wait = wait_ends.is_none_or(|end| clock::now() < end);
+        if may_wait && (!is_complete || context.workers.links().is_empty()) {
             let elsewhere = directory::of_peers(context).await.flat_map(|node| node.workers);
             expected.extend(elsewhere.filter(|it| !is_complete || it.state != "stopping").map(|it| (it.id, it.name)));
         }
@@ -54,7 +59,7 @@ pub(crate) async fn watch(context: &Context) {
             (!names.is_empty()).then(|| format!("workers of other nodes have not linked: {}", names.join(", ")));
         match &missing {
             None => last_ready = now,
-            Some(why) if now > last_ready + LINK_TIME => {
+            Some(why) if now > last_ready + LINK_TIME && wait_ends.is_none() => {
                 warn_limited!(
                     why,
                     "admitting no clients; check the workers' key, and that they can reach this admin port"

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::{
-    directory::Directory,
+    directory::{Directory, Port},
     socket::LinkSocket,
     transport::{End, Transport},
     vetting::Vetting,
@@ -35,7 +35,7 @@ use crate::{
 const CLUSTER_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Serves a link until it ends.
-pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }: LinkSocket) {
+pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }: LinkSocket, port: Port) {
     let (context, mut transport) = (node.context(), Transport::new(stream, &rest));
     let Some(hello) = context.workers.closing().run_until_cancelled(transport.read_hello(context)).await else {
         return;
@@ -54,7 +54,7 @@ pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }
         Ok(link) => link,
         Err(end) => return close(context, Some(transport), end, remote).await,
     };
-    let transport = run(&node, &link, transport, &runtime, Directory::new(local.ip())).await;
+    let transport = run(&node, &link, transport, &runtime, Directory::new(local, port)).await;
     let (reason, message) = link.ended().await;
     remove(context, &link, reason);
     close(context, transport, (reason, message.to_owned()), remote).await;

@@ -24,6 +24,10 @@ impl Stream for DuplexStream {
 /// Serves a link from after its HTTP upgrade.
 pub(crate) async fn serve(node: Node, stream: DuplexStream) {
     let address = ([127, 0, 0, 1], 0).into();
-    session::serve(node, LinkSocket { stream: Box::new(stream), rest: Bytes::new(), local: address, remote: address })
-        .await;
+    session::serve(
+        node,
+        LinkSocket { stream: Box::new(stream), rest: Bytes::new(), local: address, remote: address },
+        super::directory::Port::Admin,
+    )
+    .await;
 }

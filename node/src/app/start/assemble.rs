@@ -85,6 +85,7 @@ pub(super) fn assemble(
     let shards = config.server.shards;
     let threads = Threads::new(shards, mesh.is_some());
     let sid_keys = match keys {
+        Some(keys) if config.secret().is_some() => SidKeys::signing_with_current(keys),
         Some(keys) => SidKeys::new(keys),
         None => {
             let mut random = [0; 32];

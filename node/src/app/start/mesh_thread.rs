@@ -27,6 +27,8 @@ use crate::{
 
 /// How often the thread sends a heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an instance resolves its seeds. Instances that started without knowing of each other meet only then.
+const INSTANCE_SEED_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A mesh thread that has bound its UDP socket and waits for the node's context before it runs.
 pub(super) struct MeshThread {
@@ -57,6 +59,10 @@ pub(super) fn bind(
     let mut settings = mesh::Config::new(node, &cluster.node, generation, keys.clone(), listen);
     settings.advertise = advertised(config);
     settings.seeds.clone_from(&cluster.seeds);
+    if config.is_instance() {
+        settings.timings.seed_retry = INSTANCE_SEED_INTERVAL;
+        settings.timings.seed_refresh = INSTANCE_SEED_INTERVAL;
+    }
     let zone = config.zone.clone();
     let (bound, binding) = mpsc::channel();
     let (context, contexts) = mpsc::channel();
@@ -100,6 +106,9 @@ fn advertised(config: &NodeConfig) -> Option<SocketAddr> {
 
 async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: CancellationToken) -> anyhow::Result<()> {
     context.threads.register(context.threads.mesh());
+    if context.settings().config.is_instance() {
+        driver.handle().forget_unlisted_members();
+    }
     let heartbeats = async {
         loop {
             context.health.beat(context.threads.mesh(), clock::now());

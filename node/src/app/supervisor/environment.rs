@@ -17,7 +17,7 @@ use tokio::process::Command;
 
 use super::{directory, preload};
 use crate::{
-    config::{AdapterMode, KeyRole, KeyRow, Launch, NodeConfig, read_api_key},
+    config::{AdapterMode, KeyRole, KeyRow, Launch, NodeConfig, SECRET_VARIABLES, read_api_key},
     state::reloads::{Folders, Update},
 };
 
@@ -91,7 +91,10 @@ impl Environment {
     pub(super) fn command(&self, config: &NodeConfig, control: &str, slot: u16) -> anyhow::Result<Command> {
         let (launch, admin) = (&self.launch, admin_address(config));
         let mut command = Command::new(&launch.program);
-        let Source { folders: Folders { followed, .. }, variables } = self.source().clone();
+        let Source { folders: Folders { followed, .. }, mut variables } = self.source().clone();
+        if config.secret().is_some() {
+            variables.retain(|name, _| SECRET_VARIABLES.iter().all(|secret| name != secret));
+        }
         let variable = |name: &str| variables.get(OsStr::new(name)).cloned();
         let directory = followed.canonicalize().with_context(|| format!("cannot enter {}", followed.display()))?;
         command.args(&launch.arguments).current_dir(&directory).env_clear().envs(&variables).env("PWD", &followed);
@@ -193,6 +196,9 @@ fn wildcard(family_of: SocketAddr) -> IpAddr {
 
 /// The key with which the application links; empty if the node needs none. It never gets a key with more rights.
 fn worker_key(config: &NodeConfig) -> anyhow::Result<String> {
+    if let Some([used, _]) = config.secret().map(|secret| secret.keys(KeyRole::Worker)) {
+        return Ok(used.text);
+    }
     let rows = KeyRow::of(config);
     // Other nodes know a configured key, but not a generated one.
     let row = rows.iter().find(|row| row.role == KeyRole::Worker);

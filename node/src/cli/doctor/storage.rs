@@ -39,7 +39,7 @@ pub(super) fn directory(config: &Config) -> Vec<Finding> {
     };
     let mut findings = vec![writable(dir, &existing)];
     findings.extend(free_space(&existing, config.store.max_bytes.0));
-    if let Err(PreflightError { found, remedy: to_do }) = preflight::volume(config) {
+    if let Err(PreflightError { found, remedy: to_do }) = preflight::volume(&Config::clone(config).into()) {
         findings.push(Finding::fail(DIRECTORY, found, to_do));
     }
     findings.push(store(dir));
