@@ -146,7 +146,6 @@ fn add_settings(command: &mut Command, Launch { keeps, adapter, .. }: &Launch) {
         (keeps.ports, "own_ports"),
         (keeps.code, "stock_fallback"),
         (keeps.code, "auto_link"),
-        (keeps.headers, "own_peer"),
         (keeps.options, "own_options"),
     ];
     let settings: Vec<&str> = settings.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)).collect();

@@ -3,10 +3,9 @@
 /**
  * - `own_ports`: the node listens where the application requests to, and PORT is the operator's.
  * - `stock_fallback`: an application that cannot be a worker serves as a stock server.
- * - `own_peer`: a request's peer is the caller, spelt as on a stock server.
  * - `own_options`: compression, the header size, keep-alive and `serveClient` are the application's.
  */
-export type Setting = "own_ports" | "stock_fallback" | "own_peer" | "own_options";
+export type Setting = "own_ports" | "stock_fallback" | "own_options";
 
 const settings = new Set(process.env.STARLING_RUN_SETTINGS?.split(","));
 
