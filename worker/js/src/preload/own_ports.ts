@@ -33,8 +33,8 @@ export class OwnPorts {
   readonly #rules: OwnPortRules;
   readonly #known = new WeakMap<Server, Binding>();
   readonly #open = new Set<Binding>();
-  /** Where the node listens for this process. */
-  #published: { port: number; key: string } | undefined;
+  /** The port on which the node listens for this process. */
+  #published: number | undefined;
 
   constructor(env: NodeJS.ProcessEnv, requests: Requests, rules: OwnPortRules) {
     this.host = env.STARLING_HTTP_HOST!;
@@ -64,7 +64,7 @@ export class OwnPorts {
   }
 
   hasPublished(port: number): boolean {
-    return this.#published?.port === port;
+    return this.#published === port;
   }
 
   /** Whether the node listens on the port of a server that has found it taken. */
@@ -75,15 +75,12 @@ export class OwnPorts {
 
   /** Makes the node listen in the server's place. Resolves to the reason if it cannot. */
   async publish(binding: Binding): Promise<string | undefined> {
-    const { host, port } = binding.requested;
-    const key = JSON.stringify([host, port, Boolean(binding.options.ipv6Only)]);
-    if (this.#published && this.#published.key !== key) await this.release(this.#published.port);
     const hasSiblings = this.#hasOtherSlots || (cluster.isWorker && !binding.options.exclusive);
     const failure = await repeatWhile<string | undefined>(
       (reason) => hasSiblings && /in use/.test(reason ?? ""),
       () => this.#requests.listen(binding, () => this.divert(binding)),
     );
-    if (!failure) this.#published = { port, key };
+    if (!failure) this.#published = binding.requested.port;
     return failure;
   }
 

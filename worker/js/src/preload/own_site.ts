@@ -206,6 +206,8 @@ export class OwnSite {
     if (!this.#main) void reportInspector(this.#requests);
     [this.#main, this.#pages] = [main, undefined];
     this.router.add(server, requested);
+    // A launcher may start the next process while this one is still ending.
+    server.once("close", () => void this.#decide(async () => this.isClosed && this.#request("guess")));
     const confirm = async () => {
       const obstacle = this.#worker() ? undefined : await this.#attachments.obstacle(server);
       if (!obstacle) return this.#placements.get(server)!.resolve();

@@ -15,13 +15,13 @@ export class Requests {
   }
 
   /**
-   * Makes the node listen in the place of a server. Resolves to the reason if it cannot.
-   * `vacate` runs directly before the request leaves, so that the port is closed as briefly as possible.
+   * Makes the node listen in the place of a server, and no longer for an earlier one. Resolves to the reason if it
+   * cannot. `vacate` runs directly before the request leaves, so that the port is closed as briefly as possible.
    */
   async listen({ requested, options }: Binding, vacate: () => Promise<void>): Promise<string | undefined> {
     const { host = null, port } = requested;
     const address = { host, port, ipv6_only: options.ipv6Only === true, reuse_port: reusesPort(options) };
-    const reply = await this.#send({ listen: [address] }, vacate);
+    const reply = await this.#send({ listen: [address], replace: true }, vacate);
     return reply === "listening" ? undefined : (reply?.replace(/^failed \S+ /, "") ?? "the supervisor does not reply");
   }
 
