@@ -11,6 +11,7 @@ manager lies below the queue's class, and takes the work that a stock `Manager` 
 just above `PubSubManager`, so that the methods of the application's own subclass still run first.
 """
 
+import inspect
 import logging
 import os
 import uuid
@@ -28,7 +29,20 @@ from ._wire import Json
 log = logging.getLogger("starling_worker")
 
 _OPERATIONS = ("emit", "enter_room", "leave_room", "close_room", "can_disconnect", "disconnect")
+_BYPASSES = {"_send_eio_packet", "Manager", "AsyncManager"}
 _MESSAGES = ("_handle_emit", "_handle_enter_room", "_handle_leave_room", "_handle_close_room", "_handle_disconnect")
+
+
+def obstacle(manager: object) -> str | None:
+    """A reason to serve as stock, if the application's subclass would not work on top of a local manager."""
+    added = {*dir(AsyncLocalManager), "_parts"} - {*dir(AsyncPubSubManager)}
+    own_classes = [kind for kind in type(manager).__mro__ if not kind.__module__.startswith("socketio.")]
+    for kind in own_classes:
+        for name, member in vars(kind).items():
+            is_taken = name in added and not name.startswith("__")
+            if is_taken or (inspect.isfunction(member) and _BYPASSES.intersection(member.__code__.co_names)):
+                return f"its client manager's {kind.__name__}.{name} would bypass the node"
+    return None
 
 
 class Adapter:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from typing import Any, NamedTuple
 
-from . import _forks, _startup
+from . import _adapter, _forks, _startup
 from ._application import Application, check_monkey_patching
 from ._errors import StarlingError
 from ._http.finder import Found
@@ -89,7 +89,8 @@ def _obstacle(http_server: str, server: Any) -> str | None:
     Application.inspect(server)
     check_monkey_patching(http_server.lower())
     own_handshake = overridden(server.eio, ("_handle_connect", "generate_id", "send", "send_packet"), _LIBRARIES)
-    return own_handshake or overridden(server, ("_send_packet", "_send_eio_packet"), _LIBRARIES)
+    own_output = overridden(server, ("_send_packet", "_send_eio_packet"), _LIBRARIES)
+    return own_handshake or own_output or _adapter.obstacle(server.manager)
 
 
 def _listen(worker: Worker, found: Found, address: Address) -> None:

@@ -36,7 +36,9 @@ def report_stock(reason: str) -> None:
     """`reason` completes "the application serves as a stock server, because"."""
     if not has("stock_fallback"):
         refuse(f"the application cannot be a worker, because {reason}")
-    exit_if_refused(_request({"stock": reason}))
+    # A daemon can outlive the supervisor.
+    with contextlib.suppress(ConnectionError):
+        exit_if_refused(_request({"stock": reason}))
 
 
 def exit_if_refused(reply: str) -> None:

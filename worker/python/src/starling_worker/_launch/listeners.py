@@ -17,6 +17,8 @@ from . import control
 _PRIVATE_HOST = "127.0.0.1"
 _BACKLOG = 2048
 _POLL_SECONDS = 0.05
+# Shorter than the time after which Gunicorn kills a silent worker.
+_RELEASE_SECONDS = 20
 
 
 class Address(NamedTuple):
@@ -103,6 +105,13 @@ class Reservation(NamedTuple):
             return False
         return port in (0, self.port())
 
+    def wait_for_release(self) -> None:
+        """If another program of the command is the worker now, the node closes this address once that one serves."""
+        address, deadline = self.address, time.monotonic() + _RELEASE_SECONDS
+        if address.is_held_by_node() and is_private_port_taken():
+            while not (self.port() or address.is_free()) and time.monotonic() < deadline:
+                time.sleep(_POLL_SECONDS)
+
     def bind_requested(self) -> None:
         if self.spare is None and self.port() in (0, self.address.port):
             self.listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, self.address.reuse_port)
@@ -135,15 +144,6 @@ def is_private(listener: Any) -> bool:
 
 def is_private_port_taken() -> bool:
     return not private_address().is_free()
-
-
-def wait_for_release(addresses: Iterable[Address]) -> None:
-    """If another process of the command is the worker now, the node closes an earlier address once that one serves."""
-    deadline = time.monotonic() + control.REPLY_SECONDS
-    for address in addresses:
-        was_held = str(address.port) == os.environ.get("STARLING_RUN_OWN_PORT") and not address.reuse_port
-        while was_held and not address.is_free() and time.monotonic() < deadline:
-            time.sleep(_POLL_SECONDS)
 
 
 def give_to_node(addresses: Iterable[Address]) -> None:

@@ -50,17 +50,14 @@ class Placement:
 
     def take(self, front: Front, addresses: list[Address]) -> socket.socket | None:
         """Returns the private socket for a server, or None if that must bind the addresses itself."""
-        if (target := self._choose(front, addresses)) is None:
-            return None
-        private = listeners.private_address()
-        listener = private.new_socket()
-        try:
-            if self._move(front, target, [Reservation(listener, addresses[0])], addresses):
+        target = self._choose(front, addresses)
+        with contextlib.ExitStack() as cleanup:
+            listener = cleanup.enter_context(listeners.private_address().new_socket())
+            reservations = [Reservation(listener, addresses[0])]
+            if target is not None and self._move(front, target, reservations, addresses):
+                cleanup.pop_all()
                 return listener
-        except OSError:
-            listener.close()
-            raise
-        listener.close()
+            reservations[0].wait_for_release()
         return None
 
     def settle(self, front: Front, reservations: Sequence[Reservation]) -> bool:
@@ -71,6 +68,7 @@ class Placement:
         if target is not None and self._move(front, target, reservations, addresses):
             return True
         for each in reservations:
+            each.wait_for_release()
             each.bind_requested()
         return False
 
@@ -118,7 +116,6 @@ class Placement:
             target = self._inspect(front, addresses)
         except _ObstacleError as obstacle:
             self._become_stock(str(obstacle))
-            listeners.wait_for_release(addresses)
             return None
         if target is None and self._taken is None and any(address.is_held_by_node() for address in addresses):
             control.report_stock(self._stock_reason or "its HTTP server leads to no Socket.IO server")
@@ -147,7 +144,6 @@ class Placement:
         ports = [0 if self._taken else listeners.private_address().port] + [0] * len(reservations)
         if not all(map(Reservation.bind_private, reservations, ports)):
             self._become_stock("another of its processes already serves Socket.IO")
-            listeners.wait_for_release(addresses)
             return False
         listeners.give_to_node(addresses)
         self._taken = self._taken or _Taken(front, target, [])
@@ -158,7 +154,7 @@ class Placement:
     def _become_stock(self, reason: str) -> None:
         taken, is_new = self._taken, self._stock_reason is None
         self._taken, self._stock_reason = None, self._stock_reason or reason
-        linker = sys.modules.get(_LINKER)
+        linker = import_module(_LINKER) if "starling_worker" in sys.modules else None
         with linker.unlinking(taken.addresses if taken else []) if linker else contextlib.nullcontext():
             if not is_new:
                 return

@@ -10,7 +10,7 @@ from .listeners import Address, Reservation
 from .placement import GIVEN_SOCKET, TLS, UNIX, Front, placement
 from .wrapping import around, overridden
 
-# What `eventlet.listen` was asked for, by process and descriptor.
+# The addresses passed to `eventlet.listen`, by process and descriptor.
 _requested: dict[tuple[int, int], Address] = {}
 
 
@@ -75,12 +75,19 @@ def patch_gevent(pywsgi: Any) -> None:
         obstacle = TLS if server.ssl_enabled else overridden(server, ("handle", "do_read"), libraries)
         obstacle = obstacle or overridden(server.handler_class, ["handle"], libraries)
         front = Front("gevent", server, server.application, obstacle)
-        if not hasattr(server, "socket") and isinstance(server.address, tuple):
+        if not isinstance(server.address, tuple):
+            placement.leave(front, UNIX)
+        elif not hasattr(server, "socket"):
             if listener := placement.take(front, [Address.resolve(server.family, *server.address[:2])]):
                 listener.setblocking(False)
                 server.socket = listener
-        elif not (placement.has(server) or (hasattr(server, "socket") and gunicorn.owns(server.socket))):
-            placement.leave(front, GIVEN_SOCKET if isinstance(server.address, tuple) else UNIX)
+        elif placement.has(server) or gunicorn.owns(server.socket):
+            pass
+        elif listeners.is_private(server.socket):
+            # The parent process has opened the socket.
+            placement.settle(front, [Reservation(server.socket, Address.resolve(server.family, *server.address[:2]))])
+        else:
+            placement.leave(front, GIVEN_SOCKET)
         original(server)
 
     @around(pywsgi.WSGIServer, "start")
