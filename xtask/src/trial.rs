@@ -7,6 +7,7 @@ mod instances;
 mod leave_redis;
 mod load;
 mod reloads;
+mod rollback;
 mod scripts;
 mod soak;
 mod stock;
@@ -29,6 +30,8 @@ pub(crate) enum Trial {
     Instances(instances::Options),
     /// Take three stock instances and a job from Redis to a cluster by rolling deploys; checks that nothing is lost.
     LeaveRedis(leave_redis::Options),
+    /// Roll one node back to 0.4.0; checks that sockets with newer ids stay reachable and keep their sessions.
+    Rollback,
     /// Run five nodes and three workers for an hour of random operations; checks that nothing is lost or grows.
     Soak(soak::Options),
     /// Connect 45,000 clients in small rooms to three nodes and kill one; checks that all recover and nothing is lost.
@@ -80,6 +83,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Apps(options) => apps::command(options),
         Trial::Instances(options) => instances::command(options),
         Trial::LeaveRedis(options) => leave_redis::command(options),
+        Trial::Rollback => rollback::command(),
         Trial::Soak(options) => soak::command(options),
         Trial::Crowd(options) => bench::crowd::command(options),
         Trial::Joins(options) => load::command("joins", &load::JOINS, options),
