@@ -48,7 +48,7 @@ export class Network extends Agent {
 
   /** Sends later connections to this URL. */
   route(url) {
-    const { hostname: host, port } = urlToHttpOptions(new URL(url));
+    const { hostname: host, port = 80 } = urlToHttpOptions(new URL(url));
     this.#target = { host, port };
   }
 
