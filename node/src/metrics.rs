@@ -202,7 +202,8 @@ metrics! {
     worker_moves: By<WorkerMove, Counter> = "Moves of connections between workers, by result";
     worker_status_events: By<StatusResult, Counter> = "The events online and offline, by result";
     workers_refusing: Gauge = "Workers that refuse every new client of this node";
-    worker_handshakes_waiting: Gauge = "Client handshakes that wait for a worker to link";
+    worker_handshakes_waiting: Gauge = "Client handshakes that wait for a worker, or for their turn";
+    worker_handshakes_deferred: Counter = "Client handshakes that received 503 after their wait for `workers.connect_rate`";
     worker_trials_refused: Counter = "Connections that stayed with their worker because a new worker refused them in a trial";
     worker_handovers_forced: Counter = "Times a worker got a key of workers.route_by that another had not given up in time";
     worker_keys_split: Gauge = "Keys of workers.route_by that are open in more than one worker";
@@ -270,6 +271,7 @@ metrics! {
     store_repaired_messages: Counter = "Damaged messages that were replaced with a copy from another node";
     store_queue_bytes: Gauge = "Bytes queued for the store";
     log_lines_dropped: Counter = "Log lines dropped because standard error was slow or unwritable";
+    http_connections_shed: Counter = "HTTP connections that were closed because memory or descriptors ran short";
     memory_limit_bytes: Gauge = "Memory limit for load shedding; 0 without a limit";
     memory_pressure: Gauge = "Load shed under memory pressure: 0 none, 1 new connections, 2 polling sessions, 3 slow consumers, 4 \
          volatile messages, 5 all publishes";

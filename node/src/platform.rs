@@ -27,10 +27,10 @@ use self::linux as system;
 use self::portable as system;
 pub(crate) use heap::heap_stats;
 pub(crate) use system::{
-    COUNTS_UDP_DROPS, bind_local_socket, container_arguments, cores, ended_children, ephemeral_ports, group_members,
-    ignores_hangup, kernel_setting, listen, local_sockets, open_files, port_owner_command, process_stats,
-    program_and_variable, resident_bytes, resource_limits, send, set_unsent_limit, set_user_timeout, total_memory,
-    udp_drops,
+    COUNTS_UDP_DROPS, MemoryGauge, bind_local_socket, container_arguments, cores, ended_children, ephemeral_ports,
+    group_members, ignores_hangup, kernel_setting, listen, local_sockets, open_files, port_owner_command,
+    process_stats, program_and_variable, resident_bytes, resource_limits, send, set_unsent_limit, set_user_timeout,
+    total_memory, udp_drops,
 };
 
 /// The backlog that listening sockets request.
@@ -45,6 +45,14 @@ pub(crate) struct ResourceLimits {
     pub(crate) memory_bytes: Option<u64>,
     /// The CPU quota, in thousandths of a core.
     pub(crate) millicores: Option<u64>,
+}
+
+/// The memory of a cgroup or of the machine, which this process shares with others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SharedMemory {
+    pub(crate) limit: u64,
+    /// The bytes that are free, or hold cached files.
+    pub(crate) available: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -35,6 +35,7 @@ pub(crate) mod transport;
 mod upstream;
 mod websocket;
 mod worker_handshake;
+mod worker_wait;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};

@@ -1,7 +1,7 @@
 //! State that all threads of a node share. [`NodeState`] holds one of each part, and none of them knows about shards.
 //!
 //! - Configuration in force: `settings`, `client_limits`.
-//! - Admission of clients: `admission` and `ip_limits` (connection limits).
+//! - Admission of clients: `admission` and `ip_limits` (connection limits), `http_connections` (shedding).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling run`: `application`.
 //! - Other nodes: `view`, `peers`, `absences`, `old_peers`.
@@ -16,6 +16,7 @@ pub(crate) mod client_limits;
 pub(crate) mod epoch_marks;
 pub(crate) mod forwarding;
 pub(crate) mod health;
+pub(crate) mod http_connections;
 pub(crate) mod ip_limits;
 pub(crate) mod memory;
 pub(crate) mod node;

@@ -40,6 +40,7 @@ mod fields;
 pub(crate) mod journal;
 pub(crate) mod link;
 mod output;
+pub(crate) mod pacing;
 pub(crate) mod packet;
 mod placement;
 pub(crate) mod profile;

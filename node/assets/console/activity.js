@@ -44,7 +44,8 @@ export function showActivity({ points, step_seconds: step }, { deploys, hasWorke
 
   blocked.hidden = !hasWorkers;
   blocked.show(frame, [series("Event loops, in total", "amber", (it) => it.blocked_ms)]);
-  clients.show(frame, [series("WebSocket", "teal", (it) => it.connections - it.polling), series("Polling", "amber", (it) => it.polling)]);
+  const waiting = points.some((it) => it.waiting > 0) ? [series("Waiting to connect", "violet", (it) => it.waiting)] : [];
+  clients.show(frame, [series("WebSocket", "teal", (it) => it.connections - it.polling), series("Polling", "amber", (it) => it.polling), ...waiting]);
   events.show(frame, [series("To clients", "blue", (it) => it.sent / step), series("From clients", "teal", (it) => it.received / step)]);
   const causes = CAUSES.map((cause) =>
     series(cause.label, cause.colour, (it) => sum(Object.entries(it.closed).map(([reason, count]) => (causeOf(reason) === cause ? count : 0)))),

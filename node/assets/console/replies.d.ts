@@ -22,6 +22,7 @@ export interface Point {
   time: number;
   connections: number;
   polling: number;
+  waiting: number;
   received: number;
   sent: number;
   blocked_ms: number;

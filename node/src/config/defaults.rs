@@ -79,12 +79,17 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
 /// Sets the defaults that depend on other values.
 pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) {
     let is_production = has_file || config.launch.as_ref().is_some_and(|launch| launch.production);
+    let keeps_limits = config.keeps().limits;
     let NodeConfig { base: config, origins, workers, upstream, .. } = config;
     let unset = |path: &str| !origins.contains_key(path);
     if workers.enabled {
         config.limits.suit_workers(config.socketio.max_payload, origins);
+        config.limits.follow_heartbeat(&config.socketio, origins);
     }
     config.limits.follow_max_payload(config.socketio.max_payload, origins);
+    if keeps_limits {
+        config.limits.leave_to_application(config.socketio.max_payload, origins);
+    }
     // A program that lists its namespaces relies on their rules, as the author of a file does.
     config.development = !is_production && unset("namespace") && config.server.listen.ip().is_loopback();
     if config.development {

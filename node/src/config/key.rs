@@ -285,7 +285,7 @@ keys! {
         limits.keep_alive: "How long an idle HTTP connection from one of server.trusted_proxies stays open. Keep it above the proxy's own idle timeout.";
         limits.tls_timeout: "How long a TLS handshake may take.";
         limits.memory_bytes: "Memory limit for load shedding. Near it the node sheds, in this order: new connections, idle polling \
-             sessions,\nslow consumers, volatile messages, all publishes. Default: the cgroup limit, if any. \
+             sessions,\nslow consumers, volatile messages, all publishes. Default: that of the cgroup or machine. \
              \"0B\" means no limit.";
 
         bridge.redis.url: "URL of the Redis server, such as \"redis://10.0.0.5:6379\", or \"rediss://\" for TLS; a user name goes \
@@ -326,7 +326,8 @@ keys! {
             \"namespace\". Give every node the same setting.";
         workers.serve_http: "Forward the requests that the client port does not serve to the HTTP ports of the ready workers,\n\
             instead of server.upstream.";
-        workers.client_buffer: "The most output that may wait for a worker's client that keeps reading.";
+        workers.client_buffer: "The most output that may wait for a worker's client.";
+        workers.connect_rate: "The most new clients that this node passes to the workers in a second. The others wait. 0 means no limit.";
     [[server.certificates in certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\
          All others get that of server.tls. Repeat the table for more.";
     [[admin.keys via KeyRow]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \

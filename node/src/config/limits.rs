@@ -6,7 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Origin, Size};
+use super::{Origin, Size, SocketIo};
+
+/// The highest value that the timeouts of `[limits]` accept.
+const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 
 /// `[limits]`: resource limits per client and per node.
 #[derive(Clone, Debug, PartialEq)]
@@ -62,7 +65,7 @@ pub struct Limits {
     pub keep_alive: Duration,
     /// How long a TLS handshake may take.
     pub tls_timeout: Duration,
-    /// The memory limit for load shedding. `None` means the cgroup limit, if there is one.
+    /// The memory limit for load shedding. `None` means that of the cgroup, or else of the machine.
     pub memory_bytes: Option<Size>,
 }
 
@@ -124,6 +127,40 @@ impl Limits {
         }
         if unset("connect_bytes") {
             self.connect_bytes = Size(max_payload.0.clamp(self.connect_bytes.0, 1_000_000));
+        }
+    }
+
+    /// Lets a client pause, in either direction, for as long as its heartbeat allows.
+    pub(super) fn follow_heartbeat(&mut self, socketio: &SocketIo, origins: &BTreeMap<String, Origin>) {
+        self.allow_pauses(socketio.ping_interval.saturating_add(socketio.ping_timeout).min(TIMEOUT_MAX), origins);
+    }
+
+    fn allow_pauses(&mut self, pause: Duration, origins: &BTreeMap<String, Origin>) {
+        let timeouts = [
+            ("limits.lag_timeout", &mut self.lag_timeout),
+            ("limits.assembly_timeout", &mut self.assembly_timeout),
+            ("limits.body_timeout", &mut self.body_timeout),
+        ];
+        for (_, timeout) in timeouts.into_iter().filter(|(key, _)| !origins.contains_key(*key)) {
+            *timeout = pause.max(*timeout);
+        }
+    }
+
+    /// Turns off the limits that a stock server lacks and that are not set explicitly. Those that bound a parser get
+    /// their highest value.
+    pub(super) fn leave_to_application(&mut self, max_payload: Size, origins: &BTreeMap<String, Origin>) {
+        self.lift(origins);
+        self.allow_pauses(TIMEOUT_MAX, origins);
+        let counts = [
+            ("limits.connections", &mut self.connections, 1_000_000),
+            ("limits.packets_per_poll", &mut self.packets_per_poll, 100_000),
+            ("limits.fragments", &mut self.fragments, 1_000_000),
+        ];
+        for (_, count, highest) in counts.into_iter().filter(|(key, ..)| !origins.contains_key(*key)) {
+            *count = highest;
+        }
+        if !origins.contains_key("limits.connect_bytes") {
+            self.connect_bytes = Size(max_payload.0.clamp(self.connect_bytes.0, 1_536 << 10));
         }
     }
 

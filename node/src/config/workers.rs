@@ -26,8 +26,10 @@ pub(crate) struct Workers {
     pub(crate) route_by: Option<RouteBy>,
     /// The client port forwards other requests to the workers' HTTP ports.
     pub(crate) serve_http: bool,
-    /// The most output that may wait for a client that keeps reading.
+    /// The most output that may wait for a client.
     pub(crate) client_buffer: Size,
+    /// The most new clients that this node passes to the workers in a second; 0 is no limit.
+    pub(crate) connect_rate: usize,
     /// The files of the `[[admin.keys]]` with the role `worker`, each with the number of its row.
     keys: Vec<(usize, PathBuf)>,
 }
@@ -44,6 +46,7 @@ impl Default for Workers {
             route_by: None,
             serve_http: false,
             client_buffer: Size(128 << 20),
+            connect_rate: 0,
             keys: Vec::new(),
         }
     }

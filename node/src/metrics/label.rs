@@ -170,7 +170,7 @@ label! {
         Attachments = "attachments", "A packet with more than `limits.attachments`.";
         JsonDepth = "json_depth", "A packet nested deeper than `limits.json_depth`.";
         Packets = "packets", "A POST with more than `limits.packets_per_poll`, or with something that a client may not send.";
-        SlowConsumer = "slow_consumer", "A client too far behind: `limits.queue_bytes`, `limits.lag_timeout`.";
+        SlowConsumer = "slow_consumer", "A client too far behind: `limits.queue_bytes`, `limits.lag_timeout`, `workers.client_buffer`, or a shortage of memory.";
         Assembly = "assembly", "An incomplete message stalled for `limits.assembly_timeout`.";
         Fragments = "fragments", "A message in more pieces than `limits.fragments`.";
         Body = "body", "A request body stalled for `limits.body_timeout`, or was slower than 1 KiB a second.";

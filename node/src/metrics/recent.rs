@@ -20,6 +20,7 @@ pub(crate) struct Sample {
     pub(crate) time: u64,
     pub(crate) connections: u64,
     pub(crate) polling: u64,
+    pub(crate) waiting: u64,
     pub(crate) received: u64,
     pub(crate) sent: u64,
     pub(crate) blocked_ms: u64,

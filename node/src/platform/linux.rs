@@ -11,7 +11,7 @@ use std::{
         fd::AsFd,
         unix::{ffi::OsStrExt, fs::MetadataExt},
     },
-    path::Path,
+    path::{Path, PathBuf},
     thread,
     time::Duration,
 };
@@ -24,7 +24,7 @@ pub(crate) use self::processes::{
     bind_local_socket, ended_children, ephemeral_ports, group_members, ignores_hangup, local_sockets, open_files,
     program_and_variable,
 };
-use super::{BACKLOG, ProcessStats, ResourceLimits, bound_socket};
+use super::{BACKLOG, ProcessStats, ResourceLimits, SharedMemory, bound_socket};
 
 /// Whether [`udp_drops`] is available.
 pub(crate) const COUNTS_UDP_DROPS: bool = true;
@@ -90,6 +90,33 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 /// The physical memory of the machine, in bytes.
 pub(crate) fn total_memory() -> Option<u64> {
     Some(Meminfo::current().ok()?.mem_total)
+}
+
+/// Reads how much memory is left for this process and its neighbours.
+#[derive(Default)]
+pub(crate) struct MemoryGauge {
+    /// The folders and the limits of the cgroups that have one.
+    groups: Vec<(PathBuf, u64)>,
+}
+
+impl MemoryGauge {
+    /// Finds the cgroups again. The known ones stay if that fails, as it does when no file descriptor is free.
+    pub(crate) fn locate(&mut self) {
+        if let Some(groups) = cgroup::memory_groups(Path::new("/")) {
+            self.groups = groups;
+        }
+    }
+
+    /// The memory of the cgroup or of the machine, whichever has least available.
+    pub(crate) fn read(&self) -> Option<SharedMemory> {
+        let machine = Meminfo::current()
+            .ok()
+            .and_then(|info| Some(SharedMemory { limit: info.mem_total, available: info.mem_available? }));
+        let groups = self.groups.iter().filter_map(|(group, limit)| {
+            Some(SharedMemory { limit: *limit, available: limit.saturating_sub(cgroup::used_bytes(group)?) })
+        });
+        groups.chain(machine).min_by_key(|memory| memory.available)
+    }
 }
 
 /// The limits of this process's cgroups.

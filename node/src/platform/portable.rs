@@ -19,7 +19,7 @@ use rustix::{
     time::{ClockId, clock_gettime},
 };
 
-use super::{BACKLOG, OpenFile, ProcessStats, ResourceLimits, bound_socket};
+use super::{BACKLOG, OpenFile, ProcessStats, ResourceLimits, SharedMemory, bound_socket};
 
 pub(crate) const COUNTS_UDP_DROPS: bool = false;
 const SOCKET_EXTENSION: &str = "starling-run";
@@ -75,6 +75,18 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 
 pub(crate) fn total_memory() -> Option<u64> {
     None
+}
+
+#[derive(Default)]
+pub(crate) struct MemoryGauge {}
+
+#[expect(clippy::unused_self, reason = "the signatures are those of Linux")]
+impl MemoryGauge {
+    pub(crate) fn locate(&mut self) {}
+
+    pub(crate) fn read(&self) -> Option<SharedMemory> {
+        None
+    }
 }
 
 pub(crate) fn resource_limits() -> ResourceLimits {

@@ -39,6 +39,14 @@ macro_rules! checks {
             }
 
             #[test]
+            fn the_available_memory_is_known_on_linux() {
+                let mut gauge = system::MemoryGauge::default();
+                gauge.locate();
+                let is_plausible = gauge.read().map(|memory| (1..memory.limit).contains(&memory.available));
+                assert_eq!(is_plausible, $is_complete.then_some(true));
+            }
+
+            #[test]
             fn a_port_that_is_in_use_is_refused() {
                 let first = system::listen("127.0.0.1:0".parse().unwrap(), 2).unwrap();
                 let second = system::listen(first[0].local_addr().unwrap(), 2);

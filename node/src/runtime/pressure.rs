@@ -1,14 +1,16 @@
 //! Memory pressure levels, and the load that the node sheds at each.
 //!
+//! A [`Level`] follows the node's own memory. A [`Shortage`] follows that of its container or machine, and comes earlier.
+//!
 //! Invariants: a level is entered as soon as its threshold is reached, and left only well below it, so that it does not
 //! flap. Each level also sheds everything that the lower levels shed.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 /// How far memory use must fall below a level's threshold to leave the level, in thousandths of the limit.
 const HYSTERESIS: u64 = 50;
 
-/// The memory limit that the levels refer to, in bytes. The first level begins at four fifths of either kind.
+/// The memory limit that the levels refer to, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Limit {
     /// `limits.memory_bytes`. The last level begins at the limit.
@@ -16,11 +18,14 @@ pub(crate) enum Limit {
     /// The limit at which the kernel kills the process. The last level begins at nine tenths, because the kernel also
     /// counts socket buffers and the allocator's free memory.
     Cgroup(u64),
+    /// What the application and other processes leave to the node. The first level begins at nine tenths instead of four
+    /// fifths, so that a [`Shortage`] is relieved before ordinary clients are affected.
+    Remainder(u64),
 }
 
 impl Limit {
     pub(crate) fn bytes(self) -> u64 {
-        let (Limit::Configured(bytes) | Limit::Cgroup(bytes)) = self;
+        let (Limit::Configured(bytes) | Limit::Cgroup(bytes) | Limit::Remainder(bytes)) = self;
         bytes
     }
 }
@@ -49,26 +54,72 @@ impl Level {
 
     /// The threshold of this level, in thousandths of the limit.
     fn threshold(self, limit: Limit) -> u64 {
-        let step = match limit {
-            Limit::Configured(_) => 50,
-            Limit::Cgroup(_) => 25,
+        let (first, step) = match limit {
+            Limit::Configured(_) => (800, 50),
+            Limit::Cgroup(_) => (800, 25),
+            Limit::Remainder(_) => (900, 15),
         };
-        u64::from(self as u8).checked_sub(1).map_or(0, |steps| 800 + steps * step)
+        u64::from(self as u8).checked_sub(1).map_or(0, |steps| first + steps * step)
     }
 }
 
-/// The current memory pressure level, shared by all threads.
+/// What the node gives up while its container or machine is short of memory. It gives up nothing that would free little,
+/// so an application that fills its container by itself keeps its clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    /// Idle HTTP connections are closed.
+    pub(crate) sheds_idle: bool,
+    /// While more bytes than this wait for clients, those with the longest queues are closed.
+    pub(crate) queue_bytes_max: Option<u64>,
+    /// A public address that has most of the connections gets no new session, and loses open requests.
+    pub(crate) is_severe: bool,
+}
+
+impl Shortage {
+    /// `growth` is the memory that the node has recently taken, and `http_bytes` that of its HTTP connections.
+    pub(crate) fn assess(limit: u64, available: u64, growth: u64, http_bytes: u64) -> Shortage {
+        let is_used = |percent: u64| available <= limit / 100 * (100 - percent);
+        let holds_much = growth.max(http_bytes) > available / 4;
+        Shortage {
+            sheds_idle: is_used(75) && holds_much,
+            queue_bytes_max: (is_used(80) && growth > available / 2).then_some(available / 2),
+            is_severe: is_used(85) && holds_much,
+        }
+    }
+}
+
+/// The current memory pressure, shared by all threads.
 #[derive(Debug, Default)]
-pub(crate) struct Pressure(AtomicU8);
+pub(crate) struct Pressure {
+    level: AtomicU8,
+    /// 0 stands for no limit.
+    queue_bytes_max: AtomicU64,
+    is_severe: AtomicBool,
+}
 
 impl Pressure {
+    pub(crate) fn set_shortage(&self, shortage: Shortage) {
+        self.queue_bytes_max.store(shortage.queue_bytes_max.map_or(0, |bytes| bytes.max(1)), Ordering::Relaxed);
+        self.is_severe.store(shortage.is_severe, Ordering::Relaxed);
+    }
+
+    /// As [`Shortage::queue_bytes_max`].
+    pub(crate) fn queue_bytes_max(&self) -> Option<u64> {
+        Some(self.queue_bytes_max.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// As [`Shortage::is_severe`].
+    pub(crate) fn is_severe(&self) -> bool {
+        self.is_severe.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn level(&self) -> Level {
-        Level::ALL.get(usize::from(self.0.load(Ordering::Relaxed))).copied().unwrap_or_default()
+        Level::ALL.get(usize::from(self.level.load(Ordering::Relaxed))).copied().unwrap_or_default()
     }
 
     /// Publishes a new level to all threads.
     pub(crate) fn set(&self, level: Level) {
-        self.0.store(level as u8, Ordering::Relaxed);
+        self.level.store(level as u8, Ordering::Relaxed);
     }
 }
 
@@ -85,6 +136,19 @@ pub(crate) fn level(before: Level, used: u64, limit: Limit) -> Level {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shortage_sheds_in_order_and_only_if_the_node_holds_enough() {
+        let steps = |available, growth| {
+            let shortage = Shortage::assess(1_000, available, growth, 0);
+            [shortage.sheds_idle, shortage.queue_bytes_max.is_some(), shortage.is_severe]
+        };
+        assert_eq!(steps(300, 500), [false, false, false]);
+        assert_eq!(steps(250, 500), [true, false, false]);
+        assert_eq!(steps(200, 500), [true, true, false]);
+        assert_eq!(steps(150, 500), [true, true, true]);
+        assert_eq!(steps(50, 10), [false, false, false], "the application has filled the container");
+    }
 
     #[test]
     fn levels_are_entered_at_their_share_and_left_five_percent_below() {

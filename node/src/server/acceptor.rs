@@ -131,7 +131,12 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
                 if acceptor.upstream.is_some() {
                     suit_pages(&tcp, user_timeout(shard.context()));
                 }
+                let is_scarce = acceptor.reserve.is_near(tcp.as_raw_fd().unsigned_abs().into());
                 handle_accepted(&shard, acceptor, tcp, peer.ip().to_canonical());
+                if is_scarce {
+                    // The connections that were shed have to close before a burst takes the remaining descriptors.
+                    tokio::task::yield_now().await;
+                }
             }
             Err(error) => {
                 acceptor.warn_exhausted(&error.to_string(), clock::now());
@@ -143,7 +148,12 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
 
 fn handle_accepted(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, peer: IpAddr) {
     let (at, acceptor) = (shard.clone(), acceptor.clone());
-    let verdict = acceptor.reserve.verdict(tcp.as_raw_fd().unsigned_abs().into());
+    let descriptor = tcp.as_raw_fd().unsigned_abs().into();
+    if acceptor.reserve.is_near(descriptor) {
+        shard.context().permits.note_scarce_descriptors(clock::now());
+        shard.context().shed_http(RejectReason::Descriptors, true, clock::now());
+    }
+    let verdict = acceptor.reserve.verdict(descriptor);
     if verdict != Verdict::Serve {
         note_limit(shard.context(), peer, RejectReason::Descriptors);
         acceptor.warn_exhausted("the remaining descriptors are reserved for the node", clock::now());
@@ -217,26 +227,34 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
     let (at, acceptor) = (shard.clone(), acceptor.clone());
     if acceptor.tls().is_none() {
         return shard.spawn(async move {
-            let waited = wait_for_request(&at, &tcp).await;
-            let ends = Ends::of(&tcp, acceptor.is_own, &at.context().settings().config);
-            Box::pin(serve(at, acceptor.site(), tcp, RemoteAddr { address, secure: false, ends }, waited)).await;
-            drop(permit);
+            let served = async {
+                let waited = wait_for_request(&at, &tcp).await;
+                let ends = Ends::of(&tcp, acceptor.is_own, &at.context().settings().config);
+                let remote = RemoteAddr { address, secure: false, ends };
+                Box::pin(serve(at, acceptor.site(), tcp, remote, &permit, waited)).await;
+            };
+            until_aborted(&permit, pin!(served)).await;
         });
     }
     shard.spawn(async move {
         let Some(tls) = acceptor.tls() else { return };
-        if let Some(stream) = tls_handshake(&at, &acceptor, tls, tcp, address).await {
-            serve(
-                at.clone(),
-                acceptor.site(),
-                stream,
-                RemoteAddr { address, secure: true, ends: None },
-                Duration::ZERO,
-            )
-            .await;
-        }
-        drop(permit);
+        let served = async {
+            if let Some(stream) = tls_handshake(&at, &acceptor, tls, tcp, address).await {
+                let remote = RemoteAddr { address, secure: true, ends: None };
+                serve(at.clone(), acceptor.site(), stream, remote, &permit, Duration::ZERO).await;
+            }
+        };
+        until_aborted(&permit, pin!(served)).await;
     });
+}
+
+/// Serves a connection until it ends, or until a shortage of memory or descriptors ends it.
+async fn until_aborted(permit: &HttpPermit, served: impl Future<Output = ()> + Unpin) {
+    tokio::select! {
+        biased;
+        () = permit.connection().aborted() => {}
+        () = served => {}
+    }
 }
 
 /// Waits briefly for the first bytes of a request, and returns the time waited. This delays allocating hyper's state,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::Either;
+use http_body_util::{BodyExt as _, Either};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
@@ -34,7 +34,9 @@ use super::{
 use crate::{
     metrics::RejectReason,
     net::{http_client::streaming::Stream, http_syntax},
+    runtime::clock,
     shard::Shard,
+    state::admission::{AdmissionError, HttpPermit},
 };
 
 /// The smallest header buffer that hyper accepts.
@@ -65,6 +67,7 @@ pub(super) async fn serve(
     site: Site<'_>,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     remote: RemoteAddr,
+    permit: &HttpPermit,
     waited: Duration,
 ) {
     let settings = shard.context().settings().clone();
@@ -77,12 +80,15 @@ pub(super) async fn serve(
         let shard = shard.clone();
         async move {
             let is_last = asks_to_close(request.headers());
-            let mut response =
-                handle_request(&shard, site, visit, request).await.ok_or("the application has closed it")?;
+            let admitted = permit.admit_request(clock::now());
+            let mut response = match admitted {
+                Ok(_) => handle_request(&shard, site, visit, request).await.ok_or("the application has closed it")?,
+                Err(why) => refuse(&shard, remote, why).map(Either::Left),
+            };
             // Close the connection during shutdown, so that the client's next request can reach another node.
             let stays_open = !is_last && !asks_to_close(response.headers()) && shard.context().shutdown.is_accepting();
             announce_reuse(&mut response, keep_alive.as_ref().filter(|_| stays_open));
-            Ok::<_, &str>(response)
+            Ok::<_, &str>(response.map(|body| holding(body, admitted)))
         }
     });
     let mut http = http1::Builder::new();
@@ -105,7 +111,7 @@ pub(super) async fn serve(
             () = stays_silent, if idle.first < idle.later => {
                 return refusals::note_limit(shard.context(), remote.address, RejectReason::Headers);
             }
-            () = shard.context().shutdown.port_closed().cancelled(), if settings.config.launch.is_some() => {
+            () = must_close(&shard, permit) => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
@@ -120,8 +126,33 @@ pub(super) async fn serve(
     }
     // The tunnel runs in this task, which holds the permit of the client's address.
     if let Some(tunnel) = visit.tunnel.take() {
+        let _open = permit.admit_request(clock::now());
         Box::pin(tunnel.run()).await;
     }
+}
+
+/// Completes when the connection must end after its present response.
+async fn must_close(shard: &Shard, permit: &HttpPermit) {
+    let is_supervisor = shard.context().settings().config.launch.is_some();
+    tokio::select! {
+        biased;
+        () = shard.context().shutdown.port_closed().cancelled(), if is_supervisor => {}
+        () = permit.connection().closing() => {}
+    }
+}
+
+/// Makes a body keep `guard` until its end.
+fn holding<B: hyper::body::Body, G>(body: B, guard: G) -> impl hyper::body::Body<Data = B::Data, Error = B::Error> {
+    body.map_err(move |error| {
+        let _ = &guard;
+        error
+    })
+}
+
+fn refuse(shard: &Rc<Shard>, remote: RemoteAddr, why: AdmissionError) -> Response<Body> {
+    let mut response = engine_io::refusal_response(shard, remote.address, why);
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response
 }
 
 /// Handles one request. `None` closes the connection without a response, as the application has done or would have done.

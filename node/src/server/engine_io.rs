@@ -7,7 +7,7 @@
 //! - Checks run in the order of the reference server: transport, origin, session, then method, upgrade and version.
 //! - A session keeps its protocol version.
 
-use std::rc::Rc;
+use std::{net::IpAddr, rc::Rc};
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
@@ -241,7 +241,7 @@ async fn open_polling(
 ) -> Response<Body> {
     let mut new_session = match shard.context().admit(client.address, request, clock::now()) {
         Ok(new_session) => new_session,
-        Err(why) => return refusal_response(shard, client, why),
+        Err(why) => return refusal_response(shard, client.address, why),
     };
     let (_offer, headers) = match worker_handshake::offer(shard, client, delegation, request, &mut new_session).await {
         Ok(accepted) => accepted.unzip(),
@@ -255,8 +255,8 @@ async fn open_polling(
     response
 }
 
-fn refusal_response(shard: &Rc<Shard>, client: &ClientInfo, why: AdmissionError) -> Response<Body> {
-    refusals::note_limit(shard.context(), client.address, why.reason());
+pub(super) fn refusal_response(shard: &Rc<Shard>, address: IpAddr, why: AdmissionError) -> Response<Body> {
+    refusals::note_limit(shard.context(), address, why.reason());
     let (status, text) = why.response();
     let mut response = plain(StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE), text);
     let retry_after = if why == AdmissionError::Stopping { RETRY_ELSEWHERE } else { RETRY_AFTER };
@@ -294,7 +294,7 @@ async fn upgrade(
         },
         None => match shard.context().admit(client.address, request, clock::now()) {
             Ok(new_session) => UpgradeTarget::Local(LocalSession::New(new_session)),
-            Err(why) => return refusal_response(shard, client, why),
+            Err(why) => return refusal_response(shard, client.address, why),
         },
     };
     let mut offer = None;

@@ -35,6 +35,11 @@ impl Reserve {
         Reserve { first: limit - size, size }
     }
 
+    /// Whether this descriptor is in the last eighth before the reserve, so that idle connections should make room.
+    pub(super) fn is_near(self, descriptor: u64) -> bool {
+        descriptor >= self.first - self.first / RESERVE_SHARE
+    }
+
     /// Decides on the socket that was accepted with this descriptor number.
     pub(super) fn verdict(self, descriptor: u64) -> Verdict {
         match descriptor.checked_sub(self.first) {

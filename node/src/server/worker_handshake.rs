@@ -3,17 +3,13 @@
 //! Invariant: if no worker decides in time, the response is 503, which stock clients retry. They do not retry a
 //! CONNECT_ERROR.
 
-use std::{rc::Rc, time::Duration};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Full;
-use prometheus_client::metrics::gauge::Gauge;
 use serde_json::{Value, json};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep_until, timeout, timeout_at},
-};
+use tokio::time::{sleep_until, timeout_at};
 
 use super::{
     delegation::Delegation,
@@ -21,6 +17,7 @@ use super::{
     remote_addr::{ClientInfo, Ends},
     transport::Body,
     websocket::is_upgrade,
+    worker_wait::{WaitError, until_offered},
 };
 use crate::{
     config::NodeConfig,
@@ -33,15 +30,6 @@ use crate::{
     worker::{ConnId, command::Verdict, route::RouteKey},
 };
 
-/// How long a handshake waits for the remaining workers to link to a node that has just started.
-const LINK_WAIT: Duration = Duration::from_secs(4);
-/// How long a handshake waits for a worker that is ready, except in a restart. The JavaScript client gives an
-/// attempt 20 s.
-const WORKER_WAIT: Duration = Duration::from_secs(10);
-/// The most handshakes that wait for that on a node.
-const WAITING_MAX: i64 = 10_000;
-/// How often they check for what no notification reports: a drain, or the end of a link's congestion.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A handshake that has outlived this many workers may be what ends them.
 const OFFERS_MAX: usize = 5;
 
@@ -110,12 +98,20 @@ pub(super) async fn offer<B>(
     }
     let route = settings.config.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request));
     let is_old = new_session.legacy_query.is_some();
-    let deadline = Instant::now() + settings.config.socketio.connect_timeout;
+    let mut deadline = clock::now() + settings.config.socketio.connect_timeout;
     for _ in 0..OFFERS_MAX {
-        let begun =
-            begin(shard, || describe(&settings.config, client, delegation, request, is_old), route, deadline).await;
-        let (offer, verdict) = begun.inspect_err(|_| give_up(WorkerHandshake::NoWorker))?;
-        match timeout_at(deadline, verdict).await {
+        let description = || describe(&settings.config, client, delegation, request, is_old);
+        let begin =
+            |is_overdue| shard.with(|gateway| gateway.handshakes().begin(description, route, is_overdue, clock::now()));
+        let (conn, verdict) = until_offered(shard, &mut deadline, begin).await.map_err(|error| {
+            match error {
+                WaitError::Rate => note_deferred(shard, client),
+                WaitError::Unlinked | WaitError::NoWorker => give_up(WorkerHandshake::NoWorker),
+            }
+            unavailable(error.report())
+        })?;
+        let offer = Offer { shard: shard.clone(), conn };
+        match timeout_at(deadline.into(), verdict).await {
             Ok(Ok(_)) if !delegation.still_holds(shard.context()) => return Err(undecided()),
             Ok(Ok(Verdict::Refuse { status: StatusCode::MISDIRECTED_REQUEST, .. })) if delegation.other_path => {
                 return Err(undecided());
@@ -144,57 +140,10 @@ pub(super) async fn offer<B>(
     Err(unavailable("the worker did not reply\n"))
 }
 
-/// Offers a handshake to a worker, as soon as there is one.
-async fn begin(
-    shard: &Rc<Shard>,
-    describe: impl Fn() -> Value,
-    route: Option<RouteKey>,
-    deadline: Instant,
-) -> Result<(Offer, oneshot::Receiver<Verdict>), Box<Response<Body>>> {
-    let context = shard.context();
-    let until = if context.reloads.is_restarting() { deadline } else { deadline.min(Instant::now() + WORKER_WAIT) };
-    let (workers, mut waiting) = (&context.workers, None);
-    loop {
-        if !workers.is_complete()
-            && !workers.links().is_empty()
-            && timeout(LINK_WAIT, workers.completed()).await.is_err()
-        {
-            warn_limited!("refusing a client with 503: some running workers have not linked to this node");
-            return Err(unavailable("some workers have not linked to this node\n"));
-        }
-        let now = Instant::now();
-        let is_overdue = (until..deadline).contains(&now);
-        let offer = shard.with(|gateway| gateway.handshakes().begin(&describe, route, is_overdue, clock::now()));
-        if let Some((conn, verdict)) = offer {
-            return Ok((Offer { shard: shard.clone(), conn }, verdict));
-        }
-        waiting = waiting.or_else(|| Waiting::begin(&context.metrics.worker_handshakes_waiting));
-        if waiting.is_none() || until <= now || !context.shutdown.is_accepting() {
-            warn_limited!(
-                "refusing a client with 503: no worker that takes clients is linked to this node (workers.enabled is on)"
-            );
-            return Err(unavailable("no worker is linked to this node\n"));
-        }
-        let changed = shard.with(|gateway| gateway.handshakes().workers_changed());
-        let _ = timeout_at(until.min(now + RECHECK_INTERVAL), changed.notified()).await;
-    }
-}
-
-/// Counts a handshake that waits for a worker.
-struct Waiting<'a>(&'a Gauge);
-
-impl Waiting<'_> {
-    /// Returns `None` if too many are waiting.
-    fn begin(count: &Gauge) -> Option<Waiting<'_>> {
-        let (before, waiting) = (count.inc(), Waiting(count));
-        (before < WAITING_MAX).then_some(waiting)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.dec();
-    }
+fn note_deferred(shard: &Shard, client: &ClientInfo) {
+    shard.context().metrics.worker_handshakes_deferred.inc();
+    let text = "more clients wait than `workers.connect_rate` admits in time; the client received 503";
+    shard.context().trace.add_refusal(client.address, &Cause::new(Actor::Node, "connect_rate", text));
 }
 
 /// Adds a worker's headers to a response. Where both have a header, the node's stays.

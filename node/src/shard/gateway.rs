@@ -59,7 +59,6 @@ use self::{
     webhooks::WebhookEvents,
 };
 use crate::{
-    metrics::RejectReason,
     runtime::clock,
     shard::{
         audience::EVERYONE,
@@ -208,7 +207,7 @@ impl Gateway {
             self.slots.report_handover();
         }
         if self.slots.sample_gauges(&self.rooms, self.queues.bytes(), &mut self.tally, now) {
-            self.clients.check_lagging(&self.env);
+            self.clients.check_lagging(&self.env, &mut self.rooms);
             self.webhooks.report_vacated(now);
         }
         self.rooms.deflater().end_turn(&self.env.context.metrics);
@@ -269,10 +268,7 @@ impl Gateway {
         while let Some((socket_ref, due)) = self.schedule.pop_due(now) {
             self.handle_record_timer(&socket_ref, due, now);
         }
-        for (key, reason) in self.overload.relieve_memory(&self.env, &self.clients, now) {
-            self.tally.rejected.push(RejectReason::Memory);
-            self.close(key, reason, now);
-        }
+        self.relieve_memory(now);
     }
 
     /// Replies to the requests that needed no slot, then handles the output of this shard's slots in order.

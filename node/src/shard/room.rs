@@ -4,12 +4,13 @@
 //! - A room has one stream per encoding that its members use, and a stream without members costs nothing. Recoverable
 //!   members are in no stream.
 //! - A frame is encoded, compressed and appended once per stream, regardless of the number of members.
-//! - A log holds the bytes that some member has not been sent, and those from its oldest cursor on, up to
+//! - A log holds the bytes that some member has not been sent, and those that its cursors cover, up to twice
 //!   `log_bytes_max`.
 //! - A room exists while it has a member, a listener, a pending join, or a cursor into one of its logs.
 
 mod head;
 pub(crate) mod listeners;
+mod log;
 mod notices;
 pub(crate) mod overlap;
 mod recoverable;
@@ -17,6 +18,7 @@ mod stream;
 
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
+    ops::Range,
     rc::Rc,
     time::Instant,
 };
@@ -28,13 +30,14 @@ use slab::Slab;
 use smallvec::SmallVec;
 use thin_vec::ThinVec;
 
+pub(crate) use self::log::Log;
 use self::{head::Head, listeners::ListenerTx};
 use crate::{
-    formats::conn_key::ConnKey,
+    formats::{conn_key::ConnKey, maps::HashSet},
     shard::transport::deflate::{Deflater, Window},
 };
 pub(crate) use recoverable::{Batch, QueuedMessage, Recipient, RecoverableMembers};
-pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, JoinParams, Log, Skip, Stream, StreamId};
+pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, JoinParams, Skip, Stream, StreamId};
 
 /// The index of a room on this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -213,6 +216,8 @@ pub(crate) struct Rooms {
     /// The number of rooms other than those of namespaces.
     named: usize,
     log_bytes_max: usize,
+    /// The streams whose logs were marked since the last sweep.
+    marked: HashSet<StreamId>,
     deflater: Rc<Deflater>,
 }
 
@@ -387,9 +392,26 @@ impl Rooms {
         }
     }
 
-    /// The log's bytes in `from..to`, or `None` if they were already discarded.
+    /// The first contiguous part of the log's bytes in `from..to`, or `None` if it was already discarded.
     pub(crate) fn log(&self, id: StreamId, from: u64, to: u64) -> Option<&[u8]> {
         self.stream(id)?.read(from..to)
+    }
+
+    /// Records that a lagging client needs this range of a stream's log.
+    pub(crate) fn mark_log(&mut self, id: StreamId, range: Range<u64>) {
+        if let Some(stream) = self.stream_mut(id) {
+            stream.log_mut().mark(range);
+            self.marked.insert(id);
+        }
+    }
+
+    /// Frees what lagging clients have read or skipped. Every cursor must have been passed to `mark_log` just before.
+    pub(crate) fn sweep_logs(&mut self) {
+        for id in std::mem::take(&mut self.marked) {
+            if let Some(stream) = self.stream_mut(id) {
+                stream.log_mut().sweep();
+            }
+        }
     }
 
     /// Releases a lagging client's cursor into a stream's log, and removes the stream and the room if they are now

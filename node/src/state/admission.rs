@@ -7,7 +7,7 @@
 use std::{
     net::IpAddr,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant, UNIX_EPOCH},
@@ -23,7 +23,8 @@ use crate::{
     policy::credentials::HandshakeCredentials,
     runtime::{clock, random},
     state::{
-        ip_limits::{Addresses, Client, Excess, Kind},
+        http_connections::{HttpConnection, HttpConnections},
+        ip_limits::{Addresses, Client, Excess, Kind, dominates},
         settings::SharedSettings,
     },
     worker::ConnId,
@@ -31,6 +32,9 @@ use crate::{
 
 /// The response text for clients whose address is temporarily barred.
 pub(crate) const BARRED: &str = "clients from your address were refused too often; try again in a minute\n";
+
+/// How long descriptors count as scarce after a socket has got one of the last.
+const SCARCE_FOR: Duration = Duration::from_secs(5);
 
 /// The permit of one session, which counts against the limits of the node and of the client's address.
 pub(crate) struct SessionPermit {
@@ -63,6 +67,17 @@ pub(crate) struct NewSession {
 pub(crate) struct HttpPermit {
     permits: Arc<Permits>,
     client: Option<Client>,
+    /// Whether the connection counts against its address only during a request.
+    counts_requests: bool,
+    key: usize,
+    connection: Arc<HttpConnection>,
+}
+
+/// The permit of a request, held until the end of its response or its tunnel. Without one, a connection is idle.
+pub(crate) struct RequestPermit {
+    permits: Arc<Permits>,
+    client: Option<Client>,
+    connection: Arc<HttpConnection>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +123,8 @@ impl AdmissionError {
 pub(crate) struct Permits {
     live: SharedSettings,
     addresses: Addresses,
+    http: HttpConnections,
+    descriptors_scarce_until: Mutex<Option<Instant>>,
     /// The number of open connections on all shards, including those still being opened.
     connections: AtomicUsize,
     /// The headers of a connection's first request that are kept for the handler.
@@ -118,7 +135,14 @@ impl Permits {
     /// Starts without connections. Each session keeps the values of `headers` from its first request.
     pub(crate) fn new(live: SharedSettings, headers: Vec<HeaderName>) -> Arc<Permits> {
         let addresses = Addresses::new(&live.load().config.limits);
-        Arc::new(Permits { live, addresses, connections: AtomicUsize::new(0), headers })
+        Arc::new(Permits {
+            live,
+            addresses,
+            http: HttpConnections::default(),
+            descriptors_scarce_until: Mutex::default(),
+            connections: AtomicUsize::new(0),
+            headers,
+        })
     }
 
     /// Open connections of all shards.
@@ -129,6 +153,24 @@ impl Permits {
     /// The limits per client address.
     pub(crate) fn addresses(&self) -> &Addresses {
         &self.addresses
+    }
+
+    pub(super) fn http(&self) -> &HttpConnections {
+        &self.http
+    }
+
+    pub(crate) fn note_scarce_descriptors(&self, now: Instant) {
+        *self.descriptors_scarce_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(now + SCARCE_FOR);
+    }
+
+    pub(super) fn has_scarce_descriptors(&self, now: Instant) -> bool {
+        self.descriptors_scarce_until.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|until| now < until)
+    }
+
+    /// Whether an address has so many of the sessions that a shortage leaves the remaining room to the others.
+    pub(super) fn must_yield(&self, address: IpAddr) -> bool {
+        !self.live.load().config.is_set_by_operator("limits.per_ip")
+            && dominates(address, self.addresses.sessions(address), self.open_connections())
     }
 
     /// Acquires a permit for a new session.
@@ -181,12 +223,20 @@ impl Permits {
         address: IpAddr,
         now: Instant,
     ) -> Result<HttpPermit, AdmissionError> {
-        let client = if self.live.load().config.is_proxy(address) {
+        let config = &self.live.load().config;
+        let is_proxy = config.is_proxy(address);
+        // A browser keeps six idle connections to a site, so a school would soon reach the default limits.
+        let has_pages = config.upstream.is_some() || config.workers.serve_http;
+        let is_configured =
+            config.is_set_by_operator("limits.per_ip") || config.is_set_by_operator("limits.per_ip_rate");
+        let counts_requests = has_pages && !is_configured && !is_proxy;
+        let client = if is_proxy || counts_requests {
             None
         } else {
             self.addresses.enter(address, Kind::Socket, now).map_err(AdmissionError::Address)?
         };
-        Ok(HttpPermit { permits: self.clone(), client })
+        let (key, connection) = self.http.insert(address, now);
+        Ok(HttpPermit { permits: self.clone(), client, counts_requests, key, connection })
     }
 }
 
@@ -243,8 +293,38 @@ impl Drop for SessionPermit {
     }
 }
 
+impl HttpPermit {
+    pub(crate) fn connection(&self) -> &HttpConnection {
+        &self.connection
+    }
+
+    /// Acquires a permit for the connection's next request.
+    pub(crate) fn admit_request(&self, now: Instant) -> Result<RequestPermit, AdmissionError> {
+        let client = if self.counts_requests {
+            self.permits
+                .addresses
+                .enter(self.connection.address(), Kind::Request, now)
+                .map_err(AdmissionError::Address)?
+        } else {
+            None
+        };
+        self.connection.set_busy();
+        Ok(RequestPermit { permits: self.permits.clone(), client, connection: self.connection.clone() })
+    }
+}
+
+impl Drop for RequestPermit {
+    fn drop(&mut self) {
+        self.connection.set_idle(clock::now());
+        if let Some(client) = self.client {
+            self.permits.addresses.leave(client, Kind::Request);
+        }
+    }
+}
+
 impl Drop for HttpPermit {
     fn drop(&mut self) {
+        self.permits.http.remove(self.key);
         if let Some(client) = self.client {
             self.permits.addresses.leave(client, Kind::Socket);
         }

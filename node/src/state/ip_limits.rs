@@ -23,6 +23,7 @@ use arc_swap::ArcSwap;
 
 use crate::{
     config::Limits,
+    net::address,
     runtime::rate::{Bucket, Rate},
 };
 
@@ -42,6 +43,14 @@ const FORWARDED_FOR: Duration = Duration::from_secs(60);
 const REPEATS_COUNTED: u8 = 5;
 /// The most failed credentials that are remembered. The set is cleared when it is full.
 const CREDENTIALS_MAX: usize = 65_536;
+
+/// An address with this many connections is not a single visitor.
+pub(super) const MANY_CONNECTIONS: usize = 100;
+
+/// Whether an address with `own` of `all` connections has to yield in a shortage. A private one may be a load balancer.
+pub(super) fn dominates(address: IpAddr, own: usize, all: usize) -> bool {
+    own >= MANY_CONNECTIONS && own > all / 2 && address::is_public(address)
+}
 
 /// The key under which an address is counted: an IPv4 address or an IPv6 /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -63,6 +72,8 @@ impl From<IpAddr> for Client {
 pub(crate) enum Kind {
     /// A TCP connection that has not been upgraded to a WebSocket.
     Socket,
+    /// An open request on a connection that is not counted itself. It has the limit of sockets, and no rate.
+    Request,
     Session,
 }
 
@@ -95,7 +106,7 @@ struct Entry {
 impl Entry {
     fn account(&mut self, kind: Kind) -> &mut Account {
         match kind {
-            Kind::Socket => &mut self.sockets,
+            Kind::Socket | Kind::Request => &mut self.sockets,
             Kind::Session => &mut self.sessions,
         }
     }
@@ -171,7 +182,8 @@ impl Addresses {
     /// Counts one more socket or session of an address. Returns `None` if it was not counted and so needs no `leave`.
     pub(crate) fn enter(&self, address: IpAddr, kind: Kind, now: Instant) -> Result<Option<Client>, Excess> {
         let bounds = **self.bounds.load();
-        if bounds.open_max.is_none() && bounds.rate.is_none() && bounds.failures.is_none() {
+        let may_dominate = kind == Kind::Session && address::is_public(address);
+        if !may_dominate && bounds.open_max.is_none() && bounds.rate.is_none() && bounds.failures.is_none() {
             return Ok(None);
         }
         let client = Client::from(address);
@@ -184,9 +196,10 @@ impl Addresses {
         if kind == Kind::Session && entry.is_barred(now) {
             return Err(Excess::Barred);
         }
-        let sessions = if kind == Kind::Socket { entry.sessions_served(bounds.open_max, now) } else { 0 };
+        let sessions = if kind == Kind::Session { 0 } else { entry.sessions_served(bounds.open_max, now) };
         let account = entry.account(kind);
-        if sessions == 0 && bounds.rate.is_some_and(|rate| !account.arrivals.take(rate, 1, now)) {
+        let has_rate = sessions == 0 && kind != Kind::Request;
+        if has_rate && bounds.rate.is_some_and(|rate| !account.arrivals.take(rate, 1, now)) {
             return Err(Excess::Rate);
         }
         if bounds
@@ -197,6 +210,12 @@ impl Addresses {
         }
         account.open += 1;
         Ok(Some(client))
+    }
+
+    /// The open sessions of an address. Those of a public one are counted even without a limit.
+    pub(super) fn sessions(&self, address: IpAddr) -> usize {
+        let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        table.entries.get(&Client::from(address)).map_or(0, |entry| entry.sessions.open)
     }
 
     /// Records that a request from this address carried a valid id of a session on another node.
@@ -378,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn without_limits_nothing_is_counted() {
-        assert_eq!(addresses(0, 0).enter(ip("192.0.2.1"), Kind::Session, clock::now()), Ok(None));
+    fn without_limits_a_private_address_is_not_counted() {
+        assert_eq!(addresses(0, 0).enter(ip("10.0.0.1"), Kind::Session, clock::now()), Ok(None));
     }
 }

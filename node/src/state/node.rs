@@ -30,7 +30,8 @@ use crate::{
     auth::Authenticator,
     config::ADMIN_UI_NAMESPACE,
     formats::{names::Names, sid_keys::SidKeys},
-    metrics::Metrics,
+    logging::log_limit::warn_limited,
+    metrics::{Label as _, Metrics, RejectReason},
     runtime::pressure::{Level, Pressure},
     trace::Trace,
     worker::registry::Registry,
@@ -110,10 +111,24 @@ impl NodeState {
         if !self.shutdown.is_accepting() {
             return Err(AdmissionError::Stopping);
         }
-        if self.pressure.level() >= Level::Newcomers {
+        if self.pressure.level() >= Level::Newcomers || (self.pressure.is_severe() && self.permits.must_yield(address))
+        {
             return Err(AdmissionError::Memory);
         }
+        if self.permits.has_scarce_descriptors(now) && self.permits.must_yield(address) {
+            return Err(AdmissionError::Descriptors);
+        }
         self.permits.admit(address, request, now)
+    }
+
+    /// Closes a share of the HTTP connections, idle ones first, because `resource` is short.
+    pub(crate) fn shed_http(&self, resource: RejectReason, may_cut_requests: bool, now: Instant) {
+        let may_cut_requests = may_cut_requests && !self.settings().config.is_set_by_operator("limits.per_ip");
+        let closed = self.permits.http().shed(may_cut_requests, now);
+        if closed > 0 {
+            self.metrics.http_connections_shed.inc_by(closed as u64);
+            warn_limited!(short_of = resource.as_str(), closed, "closing HTTP connections, idle ones first");
+        }
     }
 
     /// Open connections of all shards.

@@ -165,11 +165,17 @@ impl Reloads {
         self.failed_requests.load(Relaxed)
     }
 
-    /// Sets the final summary of the reload that ended last.
-    pub(crate) fn settle(&self, summary: DeploySummary) {
+    /// Sets the final summary of the reload that ended last, and adds `advice` to its warning.
+    pub(crate) fn settle(&self, summary: DeploySummary, advice: Option<String>) {
         self.recent.send_modify(|reloads| {
             if let Some((_, report)) = reloads.iter_mut().rfind(|(_, report)| !report.running) {
                 report.summary = Some(summary);
+                report.warning = report
+                    .warning
+                    .take()
+                    .into_iter()
+                    .chain(advice)
+                    .reduce(|first, second| format!("{first}; {second}"));
             }
         });
     }

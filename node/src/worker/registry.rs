@@ -19,6 +19,7 @@ use super::{
     external::External,
     journal::Journal,
     link::{Link, LinkId},
+    pacing::Pacing,
     placement::Placement,
     profile::Facts,
     reconnects::Reconnects,
@@ -49,6 +50,7 @@ pub(crate) struct Registry {
     uses_presence: AtomicBool,
     emitted: Inbox,
     reconnects: Reconnects,
+    pacing: Pacing,
     admissions: Totals,
     external: External,
     census_wanted: Notify,
@@ -119,6 +121,10 @@ impl Registry {
     /// Is notified when a key waits for a new census.
     pub(crate) fn census_wanted(&self) -> &Notify {
         &self.census_wanted
+    }
+
+    pub(crate) fn pacing(&self) -> &Pacing {
+        &self.pacing
     }
 
     pub(crate) fn reconnects(&self) -> &Reconnects {

@@ -48,6 +48,9 @@ pub(super) struct ActivityPoint {
     connections: u64,
     /// Those of them that use HTTP long-polling.
     polling: u64,
+    /// Clients whose handshake waits for a worker or for `workers.connect_rate`.
+    #[serde(default)]
+    waiting: u64,
     /// Events from clients.
     received: u64,
     /// Events to clients, once per recipient.
@@ -63,6 +66,7 @@ impl ActivityPoint {
         self.time = other.time;
         self.connections += other.connections;
         self.polling += other.polling;
+        self.waiting += other.waiting;
         self.received += other.received;
         self.sent += other.sent;
         // Each worker reports the same time to every node.
@@ -85,6 +89,7 @@ pub(super) fn sample(metrics: &Metrics, time: u64) -> Sample {
         time,
         connections: open(Transport::Polling) + open(Transport::WebSocket),
         polling: open(Transport::Polling),
+        waiting: metrics.worker_handshakes_waiting.get().unsigned_abs(),
         received: metrics.packets_received.of(PacketType::Event).get(),
         sent: metrics.packets_sent.of(Sent::Event).get(),
         blocked_ms: metrics.blocked_ms.get(),
@@ -102,6 +107,7 @@ pub(super) fn own(metrics: &Metrics, steps: Steps) -> Vec<ActivityPoint> {
             time: time.checked_mul(1_000)?,
             connections: end.connections,
             polling: end.polling,
+            waiting: end.waiting,
             received: end.received - start.received,
             sent: end.sent - start.sent,
             blocked_ms: end.blocked_ms - start.blocked_ms,

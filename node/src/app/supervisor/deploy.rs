@@ -102,7 +102,8 @@ pub(super) async fn serve(launcher: &Launcher<'_>, slots: &[mpsc::Sender<Request
             () = until(|| node.reloads.report(None).is_some_and(|next| next.running)) => {}
         }
         let summary = count.summary(true);
-        node.reloads.settle(summary);
+        let advice = count.advice().inspect(|advice| tracing::warn!("{advice}"));
+        node.reloads.settle(summary, advice);
         node.trace.add(Note::general(Kind::Deploy, &format!("the {command} {result}; {summary}")));
     }
 }

@@ -13,17 +13,26 @@ use crate::{
 /// A stock client reconnects within 1.5 s, so the count ends when none has returned for this long.
 const QUIET_TIME: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(15);
+/// So many refusals by the application, and one in twenty clients, may come from overload.
+const MANY_REFUSALS: u64 = 10;
 
 pub(super) struct Count<'a> {
     node: &'a NodeState,
     clients: u64,
     without_socket: u64,
     totals: [u64; 5],
+    refusals: u64,
 }
 
 impl<'a> Count<'a> {
     pub(super) fn begin(node: &'a NodeState) -> Count<'a> {
-        Count { node, clients: clients(node), without_socket: without_socket(node), totals: totals(node) }
+        Count {
+            node,
+            clients: clients(node),
+            without_socket: without_socket(node),
+            totals: totals(node),
+            refusals: application_refusals(node),
+        }
     }
 
     /// Completes when the clients have returned, or no more do.
@@ -39,6 +48,18 @@ impl<'a> Count<'a> {
                 (most, last_return) = (most.max(clients_after), Instant::now());
             }
         }
+    }
+
+    /// What the operator can do if the application has refused many of the returning clients.
+    pub(super) fn advice(&self) -> Option<String> {
+        let refused = application_refusals(self.node) - self.refusals;
+        let verb = if self.node.settings().config.workers.connect_rate == 0 { "set" } else { "lower" };
+        (refused >= MANY_REFUSALS.max(self.clients / 20)).then(|| {
+            format!(
+                "the application refused {refused} clients; if they returned faster than it can sign them in, {verb} \
+                 workers.connect_rate (STARLING_WORKERS__CONNECT_RATE) to the number that it can take in a second"
+            )
+        })
     }
 
     pub(super) fn summary(&self, settled: bool) -> DeploySummary {
@@ -65,6 +86,10 @@ fn clients(node: &NodeState) -> u64 {
 
 fn without_socket(node: &NodeState) -> u64 {
     (node.open_connections() as u64).saturating_sub(clients(node))
+}
+
+fn application_refusals(NodeState { metrics, .. }: &NodeState) -> u64 {
+    metrics.worker_handshakes.of(WorkerHandshake::Refused).get() + metrics.packets_sent.of(Sent::ConnectError).get()
 }
 
 fn totals(NodeState { metrics, reloads, .. }: &NodeState) -> [u64; 5] {

@@ -17,6 +17,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     checker.within("workers.recovery_window", &workers.recovery_window, &Duration::from_secs(1), &(24 * HOUR));
     checker.within("workers.offline_after", &workers.offline_after, &Duration::ZERO, &HOUR);
     checker.within("workers.client_buffer", &workers.client_buffer, &Size(16 << 10), &Size(4 << 30));
+    checker.within("workers.connect_rate", &workers.connect_rate, &0, &1_000_000);
     let max = config.limits.name_bytes;
     let is_valid = |pattern: &String| {
         (1..=max).contains(&pattern.len()) && !pattern.contains(char::is_control) && !pattern.contains("{user}")

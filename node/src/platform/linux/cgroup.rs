@@ -1,4 +1,4 @@
-//! Reads the memory limit and the CPU quota of this process from cgroups, version 1 or 2.
+//! Reads the memory limit, the memory use and the CPU quota of this process from cgroups, version 1 or 2.
 //!
 //! `/proc/self/cgroup` names the process's group in each hierarchy. `/proc/self/mountinfo` shows where a hierarchy is
 //! mounted and which group is at the top of that mount. In a container this is usually the container's own group.
@@ -19,15 +19,39 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 
 /// Reads the limits from the file system at `root`.
 pub(super) fn limits(root: &Path) -> ResourceLimits {
-    // Paths of unrelated mounts need not be UTF-8.
-    let read = |file: &str| String::from_utf8_lossy(&fs::read(root.join(file)).unwrap_or_default()).into_owned();
-    let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
     let lowest = |controller: &str, limit: fn(&Path) -> Option<u64>| {
-        let (mount_point, group) = locate(controller, &groups, &mounts)?;
-        let top = root.join(mount_point.strip_prefix("/").ok()?);
-        group.ancestors().filter_map(|group| limit(&top.join(group))).min()
+        folders(root, controller)?.iter().filter_map(|group| limit(group)).min()
     };
     ResourceLimits { memory_bytes: lowest("memory", memory_bytes), millicores: lowest("cpu", millicores) }
+}
+
+/// The folder and the limit of each group that limits this process's memory.
+pub(super) fn memory_groups(root: &Path) -> Option<Vec<(PathBuf, u64)>> {
+    let groups = folders(root, "memory")?.into_iter();
+    Some(groups.filter_map(|group| memory_bytes(&group).map(|limit| (group, limit))).collect())
+}
+
+/// The memory of a group's processes that the kernel cannot reclaim.
+pub(super) fn used_bytes(group: &Path) -> Option<u64> {
+    let stat = fs::read_to_string(group.join("memory.stat")).ok()?;
+    let sum = |names: &[&str]| -> u64 {
+        let fields = stat.lines().filter_map(|line| line.split_once(' ')).filter(|(name, _)| names.contains(name));
+        fields.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()
+    };
+    Some(match number(&group.join("memory.current")) {
+        Some(current) => current.saturating_sub(sum(&["active_file", "inactive_file", "slab_reclaimable"])),
+        // Version 1 does not show which part of the kernel's memory is a cache.
+        None => sum(&["total_rss", "total_shmem"]),
+    })
+}
+
+/// The folders of the process's group and of its visible ancestors, in the hierarchy that has `controller`.
+fn folders(root: &Path, controller: &str) -> Option<Vec<PathBuf>> {
+    // Paths of unrelated mounts need not be UTF-8.
+    let read = |file: &str| String::from_utf8_lossy(&fs::read(root.join(file)).unwrap_or_default()).into_owned();
+    let (mount_point, group) = locate(controller, &read("proc/self/cgroup"), &read("proc/self/mountinfo"))?;
+    let top = root.join(mount_point.strip_prefix("/").ok()?);
+    Some(group.ancestors().map(|group| top.join(group)).collect())
 }
 
 /// The mount point of the hierarchy that has `controller`, and the path of the process's group below it.
@@ -143,6 +167,17 @@ mod tests {
         let mount = |name| format!("31 21 0:27 {top} /sys/fs/cgroup/{name} ro master:9 - cgroup cgroup rw,{name}\n");
         ["memory", "cpu,cpuacct", "cpuset"].map(mount).concat()
             + "35 21 0:31 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw"
+    }
+
+    #[test]
+    fn cached_files_do_not_count_as_used_in_either_version() {
+        let group = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(group.path().join(name), text).unwrap();
+        write("memory.stat", "rss 1\ntotal_cache 900\ntotal_rss 100\ntotal_rss_huge 50\ntotal_shmem 20\n");
+        assert_eq!(used_bytes(group.path()), Some(120));
+        write("memory.stat", "anon 100\nfile 820\ninactive_file 500\nactive_file 300\nslab_reclaimable 50\n");
+        write("memory.current", "1000\n");
+        assert_eq!(used_bytes(group.path()), Some(150));
     }
 
     #[test]

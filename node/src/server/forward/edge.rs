@@ -128,13 +128,12 @@ async fn release_poll(
 pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl BodySource) -> PollReply {
     let posted = async {
         let context = shard.context();
-        let (max, time_limit) = {
+        let mut body = {
             let settings = context.settings();
             // The session's node applies the limit too, and only it can report the cause to a worker.
             let max = if settings.config.workers.enabled { usize::MAX } else { settings.session.max_payload };
-            (max, settings.config.limits.body_timeout)
+            LimitedBody::new(body, max, &settings.client_limits).map_err(body_error(context))?
         };
-        let mut body = LimitedBody::new(body, max, time_limit).map_err(body_error(context))?;
         let pipe = open(context, What::Post, sid).await?;
         let early = tokio::select! {
             biased;

@@ -27,11 +27,9 @@ use crate::{
         trace::causes,
         transport::poll_reply::PollReply,
     },
+    state::client_limits::Limits,
     trace::Cause,
 };
-
-/// The initial time allowance for a request body. Every `RATE_MIN` bytes received add one second.
-const BODY_GRACE: Duration = Duration::from_secs(5);
 
 /// The shortest interval at which a session is notified of a body's progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
@@ -197,26 +195,28 @@ pub(crate) struct LimitedBody<S> {
     source: S,
     max: usize,
     idle_timeout: Duration,
-    start: Instant,
+    /// The end of the initial time allowance. Every `RATE_MIN` bytes received add one second.
+    grace_end: Instant,
     received: usize,
 }
 
 impl<S: BodySource> LimitedBody<S> {
-    /// Wraps a body of at most `max` bytes that never pauses for longer than `idle_timeout`.
+    /// Wraps a body of at most `max` bytes that never pauses for longer than `limits` allow.
     ///
     /// # Errors
     /// The body's declared size exceeds `max`.
-    pub(crate) fn new(source: S, max: usize, idle_timeout: Duration) -> Result<LimitedBody<S>, BodyError> {
+    pub(crate) fn new(source: S, max: usize, limits: &Limits) -> Result<LimitedBody<S>, BodyError> {
         if source.min_size() > max as u64 {
             return Err(BodyError::TooLarge { size: Some(source.min_size()), max });
         }
-        Ok(LimitedBody { source, max, idle_timeout, start: Instant::from_std(clock::now()), received: 0 })
+        let grace_end = Instant::from_std(clock::now()) + limits.body_grace;
+        Ok(LimitedBody { source, max, idle_timeout: limits.body_timeout, grace_end, received: 0 })
     }
 
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         #[expect(clippy::cast_precision_loss, reason = "a body has far fewer than 2^52 bytes")]
-        let earned = BODY_GRACE + Duration::from_secs_f64(self.received as f64 / RATE_MIN);
-        let by = (self.start + earned).min(Instant::from_std(clock::now()) + self.idle_timeout);
+        let earned = Duration::from_secs_f64(self.received as f64 / RATE_MIN);
+        let by = (self.grace_end + earned).min(Instant::from_std(clock::now()) + self.idle_timeout);
         let chunk = timeout_at(by, self.source.next()).await.map_err(|_| BodyError::TimedOut)??;
         self.received += chunk.as_ref().map_or(0, Bytes::len);
         if self.received > self.max { Err(BodyError::TooLarge { size: None, max: self.max }) } else { Ok(chunk) }
@@ -230,7 +230,7 @@ async fn read_body(
     context: &Context,
     on_progress: impl Fn(),
 ) -> Result<Bytes, BodyError> {
-    let mut body = LimitedBody::new(source, max, context.settings().config.limits.body_timeout)?;
+    let mut body = LimitedBody::new(source, max, &context.settings().client_limits)?;
     let (mut whole, mut reported) = (BytesMut::new(), clock::now());
     while let Some(chunk) = body.next().await? {
         whole.extend_from_slice(&chunk);

@@ -29,6 +29,7 @@ use crate::{
         counters::Tally,
         env::Env,
         recovery::{Phase, RecoveryAttempt, Session},
+        room::Rooms,
         socket_ref::SocketRef,
     },
     trace::Cause,
@@ -370,7 +371,7 @@ impl Clients {
 
     /// Samples the send queue of each lagging client, and marks those that do not catch up as broken. While no client
     /// of the node lags, no connection is visited.
-    pub(crate) fn check_lagging(&mut self, env: &Env) {
+    pub(crate) fn check_lagging(&mut self, env: &Env, rooms: &mut Rooms) {
         let metrics = &env.context.metrics;
         if metrics.lagging_members.get() == 0 {
             return;
@@ -378,10 +379,17 @@ impl Clients {
         for (index, (serial, connection)) in &mut self.connections {
             let Some(wire) = connection.wire.as_mut().filter(|wire| wire.lags()) else { continue };
             metrics.send_queue_bytes.observe(wire.backlog_bytes());
-            if wire.stays_behind(env.queue_bytes(), env.settings.config.workers.enabled) {
+            if wire.stays_behind(env.queue_bytes(), env.settings.client_limits.stall) {
                 self.broken.push((key(index, *serial), CloseReason::SlowConsumer));
             }
         }
+        self.trim_logs(rooms);
+    }
+
+    /// Frees the parts of the rooms' logs that no lagging client needs.
+    pub(crate) fn trim_logs(&self, rooms: &mut Rooms) {
+        self.iter().filter_map(|(_, connection)| connection.wire.as_ref()).for_each(|wire| wire.mark_logs(rooms));
+        rooms.sweep_logs();
     }
 }
 

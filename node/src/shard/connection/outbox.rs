@@ -16,6 +16,7 @@ use crate::shard::{
     room::{Rooms, StreamId},
     transport::tcp::Tcp,
 };
+use crate::state::client_limits::Stall;
 use lag::Lag;
 pub(crate) use lag::behind_max;
 
@@ -60,8 +61,15 @@ impl Outbox {
     }
 
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
-    pub(crate) fn stays_behind(&mut self, queue_bytes: usize, reading_suffices: bool) -> bool {
-        self.lag.as_mut().is_some_and(|lag| lag.stays_behind(queue_bytes, reading_suffices))
+    pub(crate) fn stays_behind(&mut self, queue_bytes: usize, stall: Stall) -> bool {
+        self.lag.as_mut().is_some_and(|lag| lag.stays_behind(queue_bytes, stall))
+    }
+
+    /// Marks the parts of the rooms' logs that the backlog needs, so that `Rooms::sweep_logs` keeps them.
+    pub(crate) fn mark_logs(&self, rooms: &mut Rooms) {
+        if let Some(lag) = &self.lag {
+            lag.mark_logs(rooms);
+        }
     }
 
     pub(crate) fn backlog_bytes(&self) -> usize {

@@ -30,6 +30,7 @@ use crate::shard::{
         tcp::Tcp,
     },
 };
+use crate::state::client_limits::Stall;
 
 /// The state that a `Wire` shares with the reader of its TCP socket.
 pub(crate) struct WireHandle {
@@ -295,9 +296,14 @@ impl Wire {
         self.outbox.backlog_bytes()
     }
 
+    /// As [`Outbox::mark_logs`].
+    pub(crate) fn mark_logs(&self, rooms: &mut Rooms) {
+        self.outbox.mark_logs(rooms);
+    }
+
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
-    pub(crate) fn stays_behind(&mut self, queue_bytes: usize, reading_suffices: bool) -> bool {
-        self.outbox.stays_behind(queue_bytes, reading_suffices)
+    pub(crate) fn stays_behind(&mut self, queue_bytes: usize, stall: Stall) -> bool {
+        self.outbox.stays_behind(queue_bytes, stall)
     }
 
     /// Sends a close frame, with the code and reason if there is a code, and ends the wire. The backlog of a client

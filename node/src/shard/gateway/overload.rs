@@ -27,6 +27,9 @@ use crate::{
 /// The interval at which connections are closed under memory pressure.
 const RELIEVE_EVERY: Duration = Duration::from_millis(500);
 
+/// The interval at which the longest queues are closed in a shortage. It leaves time for a new sample of the memory.
+const CUT_EVERY: Duration = Duration::from_millis(100);
+
 /// Under memory pressure, each step closes one in this many of the eligible connections.
 const RELIEF_SHARE: usize = 8;
 
@@ -41,6 +44,8 @@ pub(crate) struct Overload {
     forwarded: Slab<ForwardedWebSocket>,
     /// When connections were last closed to free memory.
     relieved_at: Option<Instant>,
+    /// When the queues were last compared with their limit in a shortage.
+    cut_at: Option<Instant>,
 }
 
 /// A WebSocket that this node forwards to the node of its session.
@@ -121,6 +126,28 @@ impl Overload {
 
     pub(crate) fn remove_forwarded(&mut self, id: usize) {
         self.forwarded.try_remove(id);
+    }
+
+    /// Returns the connections with the longest queues, if this shard holds more than its share of what a shortage of
+    /// memory allows. Similar queues go together, because those of one room share their bytes.
+    pub(super) fn longest_queues(&mut self, env: &Env, clients: &mut Clients, now: Instant) -> Vec<ConnKey> {
+        let is_due = |_: &u64| self.cut_at.is_none_or(|at| at + CUT_EVERY <= now);
+        let Some(allowed) = env.context.pressure.queue_bytes_max().filter(is_due) else { return Vec::new() };
+        self.cut_at = Some(now);
+        let queues = || clients.iter().filter(|(_, it)| !it.shed).map(|(key, it)| (key, it.backlog_bytes()));
+        let (total, longest) =
+            queues().fold((0, 0), |(total, longest), (_, bytes)| (total + bytes, bytes.max(longest)));
+        if total.saturating_mul(env.context.shards.len()) as u64 <= allowed {
+            return Vec::new();
+        }
+        let least = BEHIND_MIN.max(longest / 4 * 3);
+        let keys: Vec<ConnKey> = queues().filter(|(_, bytes)| *bytes >= least).map(|(key, _)| key).collect();
+        for key in &keys {
+            if let Some(connection) = clients.get_mut(*key) {
+                connection.shed = true;
+            }
+        }
+        keys
     }
 
     /// Returns the connections to close at the current memory pressure: a share of the polling ones, idlest first, and

@@ -21,14 +21,11 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use thin_vec::ThinVec;
 
-use super::RoomId;
+use super::{Log, RoomId};
 use crate::{
     formats::conn_key::ConnKey,
     shard::transport::deflate::{Deflater, Window},
 };
-
-/// The capacity that an empty log retains.
-const BYTES_KEPT: usize = 16 * 1024;
 
 /// Up to this many members, a linear search beats a hash lookup: delivery reads the entries anyway, while the hash
 /// index is not in the CPU cache.
@@ -112,7 +109,7 @@ impl From<Parser> for Encoding {
 }
 
 /// Identifies the stream of one room for one encoding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StreamId {
     pub(crate) room: RoomId,
     pub(crate) encoding: Encoding,
@@ -136,36 +133,6 @@ pub(crate) struct DeliveryOptions<'a> {
     pub(crate) except: &'a [ByteString],
     /// Whether the frame is dropped for a member whose queue is full.
     pub(crate) volatile: bool,
-}
-
-/// The encoded frames of a room that some member still needs. A position in the log counts all bytes ever appended to
-/// it.
-#[derive(Debug, Default)]
-pub(crate) struct Log {
-    start: u64,
-    bytes: Vec<u8>,
-}
-
-impl Log {
-    /// The position after the last byte.
-    pub(crate) fn end(&self) -> u64 {
-        self.start + self.bytes.len() as u64
-    }
-
-    /// The bytes in this range, or `None` if they were already discarded.
-    pub(crate) fn get(&self, range: Range<u64>) -> Option<&[u8]> {
-        let at = |position: u64| usize::try_from(position.checked_sub(self.start)?).ok();
-        self.bytes.get(at(range.start)?..at(range.end)?)
-    }
-
-    fn discard_before(&mut self, position: u64) {
-        let gone = usize::try_from(position.saturating_sub(self.start)).unwrap_or(usize::MAX).min(self.bytes.len());
-        self.bytes.drain(..gone);
-        self.start += gone as u64;
-        if self.bytes.is_empty() {
-            self.bytes.shrink_to(BYTES_KEPT);
-        }
-    }
 }
 
 /// The members of a room that share one encoding, and the log that they are served from.
@@ -254,8 +221,8 @@ impl Stream {
 
     fn push(&mut self, payload: &[u8], DeliveryOptions { except, volatile, .. }: DeliveryOptions<'_>) {
         let from = self.log.end();
-        self.largest = payload.len().max(if self.log.bytes.is_empty() { 0 } else { self.largest });
-        self.log.bytes.extend_from_slice(payload);
+        self.largest = payload.len().max(if self.log.is_empty() { 0 } else { self.largest });
+        self.log.append(payload);
         self.frames += 1;
         if !except.is_empty() {
             self.skips.push(Skip { except: except.to_vec(), bytes: from..self.log.end() });
@@ -285,9 +252,13 @@ impl Stream {
         &self.volatile
     }
 
-    /// The log's bytes in this range, or `None` if they were already discarded.
+    /// As [`Log::front`].
     pub(super) fn read(&self, range: Range<u64>) -> Option<&[u8]> {
-        self.log.get(range)
+        self.log.front(range)
+    }
+
+    pub(super) fn log_mut(&mut self) -> &mut Log {
+        &mut self.log
     }
 
     /// Moves the log out for a delivery, until `give_back`. Also returns the deliveries to count: new frames times
@@ -328,7 +299,7 @@ impl Stream {
     }
 
     /// Ends a delivery pass over the members, and discards the bytes that are no longer needed. A client that lags by
-    /// more than `log_bytes_max`, plus the allowance for large messages, may lose its bytes.
+    /// more than twice `log_bytes_max`, plus the allowance for large messages, may lose its bytes.
     pub(super) fn end_round(&mut self, log_bytes_max: usize) {
         let log_bytes_max = log_bytes_max + burst_allowance(self.largest);
         let end = self.log.end();
@@ -339,9 +310,8 @@ impl Stream {
         self.volatile.retain(|bytes| bytes.start >= self.given);
         if self.cursors == 0 {
             self.log.discard_before(self.given);
-        } else if self.log.bytes.len() > 2 * log_bytes_max {
-            // Discard in large chunks, because the remaining bytes have to be moved each time.
-            self.log.discard_before(self.given.min(end - log_bytes_max as u64));
+        } else {
+            self.log.set_aside_before(self.given, 2 * log_bytes_max);
         }
     }
 

@@ -16,7 +16,10 @@ use std::collections::VecDeque;
 use bytes::{Buf, Bytes, BytesMut};
 use protocol::engine::{burst_allowance, frame::next_frame_or_compressed};
 
-use crate::shard::room::{Rooms, StreamId};
+use crate::{
+    shard::room::{Rooms, StreamId},
+    state::client_limits::Stall,
+};
 
 /// Maximum bytes queued for this connection alone, such as acks: enough for two of the largest history replies.
 /// `limits.queue_bytes` applies if it is larger.
@@ -27,9 +30,6 @@ const OWN_LARGE_FRAMES: usize = 4;
 const OWN_SEGMENT_BYTES: usize = 1024 * 1024;
 /// How far a burst of small messages may push a backlog beyond `limits.queue_bytes`.
 const BURST_BYTES: usize = 4 * 1024 * 1024;
-/// The number of consecutive checks, one per second, at which a backlog may exceed `limits.queue_bytes` without
-/// shrinking. Five seconds outlast a lost packet or a switch of mobile network cells.
-const STRIKES_MAX: u8 = 5;
 
 /// The maximum backlog of room messages, and so the size that room logs retain, before the allowance for large
 /// messages.
@@ -64,7 +64,7 @@ pub(super) struct Lag {
     open: usize,
     /// The size of the backlog at the last check.
     last_size: usize,
-    strikes: u8,
+    strikes: u16,
     /// The client has read something since the last check.
     has_read: bool,
 }
@@ -93,12 +93,11 @@ impl Lag {
     }
 
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
-    /// With `reading_suffices`, the backlog may grow for as long as the client reads.
-    pub(super) fn stays_behind(&mut self, queue_bytes: usize, reading_suffices: bool) -> bool {
-        let keeps_up = (std::mem::take(&mut self.has_read) && reading_suffices) || self.bytes() < self.last_size;
+    pub(super) fn stays_behind(&mut self, queue_bytes: usize, stall: Stall) -> bool {
+        let keeps_up = (std::mem::take(&mut self.has_read) && stall.reading_suffices) || self.bytes() < self.last_size;
         self.last_size = self.bytes();
         self.strikes = if keeps_up || self.room_bytes <= queue_bytes { 0 } else { self.strikes.saturating_add(1) };
-        self.strikes > STRIKES_MAX
+        u64::from(self.strikes) > stall.seconds
     }
 
     /// Adds frames that only this connection gets, except for the first `written` bytes.
@@ -182,6 +181,14 @@ impl Lag {
         }
     }
 
+    pub(super) fn mark_logs(&self, rooms: &mut Rooms) {
+        for segment in &self.segments {
+            if let Segment::Room { stream, from, to } = *segment {
+                rooms.mark_log(stream, from..to);
+            }
+        }
+    }
+
     /// Discards the backlog and releases its cursors.
     pub(super) fn abandon(self, rooms: &mut Rooms) {
         for segment in self.segments {
@@ -218,6 +225,7 @@ mod tests {
     use super::*;
 
     const QUEUE: usize = 1_000;
+    const STALL: Stall = Stall { seconds: 5, reading_suffices: false };
 
     fn behind(bytes: usize) -> Lag {
         let mut lag = Lag::default();
@@ -237,16 +245,16 @@ mod tests {
         let (mut lag, mut rooms) = (behind(10 * QUEUE), Rooms::default());
         for _ in 0..20 {
             lag.advance(1, &mut rooms);
-            assert!(!lag.stays_behind(QUEUE, false));
+            assert!(!lag.stays_behind(QUEUE, STALL));
         }
-        assert_eq!((1..20).find(|_| lag.stays_behind(QUEUE, false)), Some(6));
+        assert_eq!((1..20).find(|_| lag.stays_behind(QUEUE, STALL)), Some(6));
     }
 
     #[test]
     fn a_backlog_within_the_limit_need_not_shrink_and_replies_do_not_count() {
         let mut lag = behind(QUEUE);
         lag.push_own(&[0; 10 * QUEUE], 0);
-        assert!((0..20).all(|_| !lag.stays_behind(QUEUE, false)));
+        assert!((0..20).all(|_| !lag.stays_behind(QUEUE, STALL)));
     }
 
     #[test]

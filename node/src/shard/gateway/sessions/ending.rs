@@ -10,13 +10,14 @@ use protocol::{engine::session::CloseReason, sid::Sid};
 use super::Gateway;
 use crate::{
     formats::conn_key::ConnKey,
+    metrics::RejectReason,
     shard::{
         connection::{input_limits, lifecycle},
         handler::DisconnectReason,
         trace::{Tracer, causes},
         workers::closing,
     },
-    trace::Cause,
+    trace::{Actor, Cause},
 };
 
 impl Gateway {
@@ -49,6 +50,25 @@ impl Gateway {
         if self.workers.is_enabled() {
             closing::close_gracefully(self, key, reason, now);
         } else {
+            self.close(key, reason, now);
+        }
+    }
+
+    /// Closes the connections that the memory pressure requires, if any.
+    pub(in crate::shard::gateway) fn relieve_memory(&mut self, now: Instant) {
+        let longest = self.overload.longest_queues(&self.env, &mut self.clients, now);
+        for &key in &longest {
+            self.tally.rejected.push(RejectReason::Memory);
+            let text = "memory ran short, and this client had one of the longest queues";
+            self.explain_close(key, Cause::new(Actor::Node, CloseReason::SlowConsumer.as_str(), text));
+            self.close(key, CloseReason::SlowConsumer, now);
+        }
+        if !longest.is_empty() {
+            // Their part of the rooms' logs must be free before the next sample.
+            self.clients.trim_logs(&mut self.rooms);
+        }
+        for (key, reason) in self.overload.relieve_memory(&self.env, &self.clients, now) {
+            self.tally.rejected.push(RejectReason::Memory);
             self.close(key, reason, now);
         }
     }

@@ -1,0 +1,182 @@
+//! The open HTTP connections of the client port, and the choice of those to close when memory or descriptors run short.
+//!
+//! Invariants:
+//! - Idle connections go first: those of the address that has most, and of these the ones idle longest.
+//! - A request is cut off only if no idle connection is left to close, and a public address has most of the connections.
+
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    net::IpAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use slab::Slab;
+use tokio::sync::Notify;
+
+use super::ip_limits::{Client, MANY_CONNECTIONS, dominates};
+
+/// A connection that has been idle for less is probably about to send a request. It stays, unless its address has many.
+const IDLE_MIN: Duration = Duration::from_secs(1);
+/// One step closes at most one in this many connections.
+const STEP_SHARE: usize = 8;
+/// The pause between two steps, for each connection. It bounds the share of time that goes into choosing.
+const PAUSE_PER_CONNECTION: Duration = Duration::from_micros(2);
+
+#[derive(Clone, Copy)]
+enum Activity {
+    /// No complete request has arrived since this time.
+    New(Instant),
+    Busy,
+    /// The last response was produced at this time. Its end may still be unsent.
+    Idle(Instant),
+}
+
+/// What the task of a connection shares with [`HttpConnections`].
+pub(crate) struct HttpConnection {
+    address: IpAddr,
+    activity: Mutex<Activity>,
+    close: Notify,
+    abort: Notify,
+}
+
+impl HttpConnection {
+    /// Completes when the connection has to close after its present response.
+    pub(crate) async fn closing(&self) {
+        self.close.notified().await;
+    }
+
+    /// Completes when the connection has to be dropped.
+    pub(crate) async fn aborted(&self) {
+        self.abort.notified().await;
+    }
+
+    pub(super) fn address(&self) -> IpAddr {
+        self.address
+    }
+
+    pub(super) fn set_busy(&self) {
+        *self.activity() = Activity::Busy;
+    }
+
+    pub(super) fn set_idle(&self, now: Instant) {
+        *self.activity() = Activity::Idle(now);
+    }
+
+    fn idle_since(&self) -> Option<Instant> {
+        match *self.activity() {
+            Activity::New(since) | Activity::Idle(since) => Some(since),
+            Activity::Busy => None,
+        }
+    }
+
+    /// The connection then counts as busy, so that one whose client does not read is not chosen again and again.
+    fn close_idle(&self) {
+        let before = std::mem::replace(&mut *self.activity(), Activity::Busy);
+        match before {
+            Activity::New(_) => self.abort.notify_one(),
+            Activity::Idle(_) | Activity::Busy => self.close.notify_one(),
+        }
+    }
+
+    fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    open: Slab<Arc<HttpConnection>>,
+    next_step: Option<Instant>,
+}
+
+#[derive(Default)]
+pub(crate) struct HttpConnections(Mutex<Table>);
+
+impl HttpConnections {
+    /// Returns the new entry, and its key for `remove`.
+    pub(super) fn insert(&self, address: IpAddr, now: Instant) -> (usize, Arc<HttpConnection>) {
+        let activity = Mutex::new(Activity::New(now));
+        let connection = Arc::new(HttpConnection { address, activity, close: Notify::new(), abort: Notify::new() });
+        (self.table().open.insert(connection.clone()), connection)
+    }
+
+    pub(super) fn remove(&self, key: usize) {
+        self.table().open.try_remove(key);
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.table().open.len()
+    }
+
+    /// Closes a share of the connections, and returns how many.
+    pub(super) fn shed(&self, may_cut_requests: bool, now: Instant) -> usize {
+        let all = self.begin_step(now);
+        let step = all.len().div_ceil(STEP_SHARE);
+        let idle = idle_in_order(&all, now);
+        let mut closed = idle.len().min(step);
+        idle[..closed].iter().for_each(|connection| connection.close_idle());
+        if may_cut_requests && closed < step {
+            let counts = count_by_address(all.iter().map(Arc::as_ref));
+            let dominant = all.iter().filter(|it| dominates(it.address, counts[&it.address.into()], all.len()));
+            for connection in dominant.take(step - closed) {
+                connection.abort.notify_one();
+                closed += 1;
+            }
+        }
+        closed
+    }
+
+    /// All connections, or none if the last step is too recent.
+    fn begin_step(&self, now: Instant) -> Vec<Arc<HttpConnection>> {
+        let mut table = self.table();
+        if table.next_step.is_some_and(|at| now < at) {
+            return Vec::new();
+        }
+        table.next_step = Some(now + PAUSE_PER_CONNECTION * u32::try_from(table.open.len()).unwrap_or(u32::MAX));
+        table.open.iter().map(|(_, connection)| connection.clone()).collect()
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn idle_in_order(all: &[Arc<HttpConnection>], now: Instant) -> Vec<&HttpConnection> {
+    let mut idle: Vec<_> = all.iter().filter_map(|it| Some((it.as_ref(), it.idle_since()?))).collect();
+    let counts = count_by_address(idle.iter().map(|(connection, _)| *connection));
+    let count = |connection: &HttpConnection| counts[&connection.address.into()];
+    idle.retain(|(connection, since)| *since + IDLE_MIN <= now || count(connection) >= MANY_CONNECTIONS);
+    idle.sort_by_cached_key(|(connection, since)| (Reverse(count(connection)), *since));
+    idle.into_iter().map(|(connection, _)| connection).collect()
+}
+
+fn count_by_address<'a>(connections: impl Iterator<Item = &'a HttpConnection>) -> HashMap<Client, usize> {
+    let mut counts = HashMap::new();
+    for connection in connections {
+        *counts.entry(connection.address.into()).or_default() += 1;
+    }
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::runtime::clock;
+
+    #[test]
+    fn requests_are_cut_only_for_a_public_address_that_has_most_connections() {
+        for (crowd, may_cut, expected) in [("203.0.113.7", true, 25), ("203.0.113.7", false, 0), ("10.0.0.1", true, 0)]
+        {
+            let (connections, now) = (HttpConnections::default(), clock::now());
+            let open = |address: &str| connections.insert(address.parse().unwrap(), now).1;
+            let visitor = open("203.0.113.8");
+            (0..199).for_each(|_| open(crowd).set_busy());
+            assert_eq!(connections.shed(may_cut, now), expected);
+            assert!(visitor.aborted().now_or_never().is_none());
+        }
+    }
+}
