@@ -65,7 +65,8 @@ impl HttpConnection {
     }
 
     fn idle_since(&self) -> Option<Instant> {
-        match *self.activity() {
+        let activity = *self.activity();
+        match activity {
             Activity::New(since) | Activity::Idle(since) => Some(since),
             Activity::Busy => None,
         }

@@ -290,6 +290,7 @@ fn acknowledge(post: Option<oneshot::Sender<PollReply>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::client_limits::Stall;
     use crate::{
         runtime::{clock, rate::Rate},
         state::client_limits::FLOOD_SECONDS,
@@ -303,6 +304,9 @@ mod tests {
             joins: rate(joins),
             flood_messages: (messages > 0).then_some(messages * FLOOD_SECONDS),
             connect_bytes: 100,
+            body_timeout: Duration::ZERO,
+            body_grace: Duration::ZERO,
+            stall: Stall { seconds: 0, reading_suffices: false },
             assembly_timeout: Duration::from_secs(10),
         }
     }
