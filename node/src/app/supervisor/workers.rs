@@ -63,9 +63,11 @@ impl<'a> Workers<'a> {
             return None;
         }
         if self.members.all().is_empty() {
-            let text = "it has no Socket.IO server that listens (it is still starting, or it is in Python or bundled and \
-                        does not call the worker package)";
-            return Some(text.to_owned());
+            let unseen = if self.node.settings().config.keeps().code { "bundled" } else { "in Python or bundled" };
+            return Some(format!(
+                "it has no Socket.IO server that listens (it is still starting, or it is {unseen} and does not call the \
+                 worker package)"
+            ));
         }
         let mut obstacle = "its worker has not linked to the node".to_owned();
         for link in self.links() {
