@@ -79,10 +79,12 @@ impl Shortage {
     /// `growth` is the memory that the node has recently taken, and `http_bytes` that of its HTTP connections.
     pub(crate) fn assess(limit: u64, available: u64, growth: u64, http_bytes: u64) -> Shortage {
         let is_used = |percent: u64| available <= limit / 100 * (100 - percent);
-        let holds_much = growth.max(http_bytes) > available / 4;
+        // A container that swaps has nothing available, whatever the node does.
+        let least = limit / 100;
+        let holds_much = growth.max(http_bytes) > least.max(available / 4);
         Shortage {
             sheds_idle: is_used(75) && holds_much,
-            queue_bytes_max: (is_used(80) && growth > available / 2).then_some(available / 2),
+            queue_bytes_max: (is_used(80) && growth > least.max(available / 2)).then_some(available / 2),
             is_severe: is_used(85) && holds_much,
         }
     }
@@ -148,6 +150,7 @@ mod tests {
         assert_eq!(steps(200, 500), [true, true, false]);
         assert_eq!(steps(150, 500), [true, true, true]);
         assert_eq!(steps(50, 10), [false, false, false], "the application has filled the container");
+        assert_eq!(steps(0, 10), [false, false, false]);
     }
 
     #[test]

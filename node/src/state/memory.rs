@@ -83,12 +83,13 @@ impl Sampler {
         let Some(resident) = resident() else { return };
         let settings = context.settings();
         self.shared = if settings.config.limits.memory_bytes.is_none() { self.gauge.read() } else { None };
-        let limit = match self.shared.filter(|_| settings.config.launch.is_some()) {
+        let shortage = self.assess(context, resident);
+        // The application's memory raises the level only if shedding can make a difference.
+        let limit = match self.shared.filter(|_| settings.config.launch.is_some() && shortage.is_severe) {
             Some(shared) => Limit::Remainder(resident.saturating_add(shared.available)),
             None => self.fixed_limit(context).unwrap_or(Limit::Configured(u64::MAX)),
         };
         update_level(context, resident, limit);
-        let shortage = self.assess(context, resident);
         context.pressure.set_shortage(shortage);
         if shortage.sheds_idle || context.pressure.level() > Level::Calm {
             context.shed_http(RejectReason::Memory, shortage.is_severe, clock::now());
