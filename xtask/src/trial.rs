@@ -50,6 +50,10 @@ pub(crate) enum Trial {
     HotRoom,
     /// Check that the default limits admit 2,000 clients from ten addresses behind nginx, including a drain.
     DefaultLimits(scripts::DefaultLimits),
+    /// Run `starling start` in a small cgroup; clients that never read, and floods, must leave the others served.
+    MemoryCap(scripts::MemoryCap),
+    /// Restart an application with a database under 2,000 users; measures refusals and time beside a stock server.
+    Storm(scripts::Storm),
     /// Measure the server's memory per idle client.
     Idle(idle::Options),
     /// Measure publishes over the HTTP API at rising rates, and the effect of a backend that stalls for 30 seconds.
@@ -92,6 +96,12 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Overload(options) => load::command("overload", &load::OVERLOAD, options),
         Trial::HotRoom => scripts::run("tests/limits/hot_room.mjs", &()),
         Trial::DefaultLimits(options) => scripts::run_with_balancers("tests/limits/default_limits.mjs", options),
+        Trial::MemoryCap(options) => {
+            install::machines()?;
+            install::worker_js()?;
+            scripts::run("tests/workers/traffic/memory_cap.mjs", options)
+        }
+        Trial::Storm(options) => install::worker_js().and_then(|_| scripts::run("bench/storm.mjs", options)),
         Trial::Idle(options) => idle::command(options),
         Trial::Backend(options) => backend::command(options),
         Trial::AnyNode(options) => scripts::run_with_balancers("tests/balancers/any_node.mjs", options),

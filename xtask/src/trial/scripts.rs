@@ -62,6 +62,40 @@ pub(crate) struct DefaultLimits {
     every: u32,
 }
 
+/// Options of `cargo xtask trial memory-cap`.
+#[derive(Args, Serialize)]
+pub(crate) struct MemoryCap {
+    /// The memory of the node and the application together, in MiB.
+    #[arg(long, default_value_t = 256)]
+    megabytes: u32,
+    /// Clients that never read.
+    #[arg(long, default_value_t = 1_000)]
+    clients: u32,
+    /// Connections of a flood.
+    #[arg(long, default_value_t = 15_000)]
+    connections: u32,
+    /// Only scenarios whose name contains this.
+    #[arg(long, default_value = "")]
+    only: String,
+}
+
+/// Options of `cargo xtask trial storm`.
+#[derive(Args, Serialize)]
+pub(crate) struct Storm {
+    /// Connected users.
+    #[arg(long, default_value_t = 2_000)]
+    users: u32,
+    /// Sign-ins a second that the limited database serves.
+    #[arg(long, default_value_t = 500)]
+    rate: u32,
+    /// Milliseconds that the application takes to start.
+    #[arg(long, default_value_t = 2_000)]
+    start_ms: u32,
+    /// Restarts of each server with each database.
+    #[arg(long, default_value_t = 3)]
+    rounds: u32,
+}
+
 /// Options of `cargo xtask trial kill-store`.
 #[derive(Args, Serialize)]
 pub(crate) struct KillStore {
