@@ -26,6 +26,8 @@ export class Installation {
   namespace = "";
   /** The number of pods that is wanted. */
   replicas = 3;
+  /** The number of clients in a trial with an application. */
+  userCount = 100;
   /** @type {Chart | Overlay} */
   source;
   /** @type {Pods} */

@@ -22,6 +22,7 @@ import { TIMEOUT_MS, waitFor } from "./report.mjs";
 const RESOURCES = { requests: { cpu: "200m", memory: "128Mi" }, limits: { memory: "1Gi" } };
 
 export class Unedited extends Installation {
+  userCount = 30;
   /** @type {Release} */
   #release;
 

@@ -40,8 +40,8 @@ export class Users {
   /** @type {NodeJS.Timeout[]} */
   #timers = [];
 
-  /** @param {string} url @param {string} folder For the clients' records. */
-  constructor(url, folder, clients = 100) {
+  /** @param {string} url @param {string} folder For the clients' records. @param {number} clients */
+  constructor(url, folder, clients) {
     const service = { name: "service", url };
     [this.#url, this.#folder] = [url, folder];
     this.#clients = Array.from({ length: clients }, (_, index) => new Client(index, SETUP, () => service));

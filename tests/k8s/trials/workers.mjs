@@ -40,7 +40,7 @@ async function deploy(installation, changes) {
  */
 export function withUsers(operate) {
   return async (installation) => {
-    const users = new Users(`http://${installation.addresses.service.client}`, installation.folder);
+    const users = new Users(`http://${installation.addresses.service.client}`, installation.folder, installation.userCount);
     try {
       await users.start();
       await operate(installation, users);
