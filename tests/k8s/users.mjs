@@ -32,8 +32,8 @@ export class Users {
   #url;
   #folder;
   #clients;
-  /** As an ingress controller does, it keeps connections open. */
-  #agent = new Agent({ keepAlive: true });
+  /** As an ingress controller does, it keeps connections open. Without a timeout, it would ignore the header `Keep-Alive`. */
+  #agent = new Agent({ keepAlive: true, timeout: 60_000 });
   /** @type {Promise<Page>[]} */
   #pages = [];
   #broadcasts = 0;
