@@ -75,6 +75,7 @@ const START = [
     path: /\.upgrade\.headers\.sec-websocket-extensions$/,
     holds: (stock, ours) => /^permessage-deflate/.test(stock) && /^permessage-deflate.*no_context_takeover/.test(ours),
   },
+  { name: "A refused client of Engine.IO 3", shownBy: "default options", path: /\.old\.upgrade\.status$/, holds: (stock, ours) => stock === "closed" && ours === 400 },
   { name: "Limits of a POST", shownBy: "timeouts", path: /^timeouts\.(httpRequestBodyTimeout|maxBufferedChunks)$/, holds: becomes(false) },
   {
     name: "`server.trusted_proxies`",

@@ -39,15 +39,15 @@ function differences(path, stock, ours) {
   return keys.flatMap((key) => differences(`${path}.${key}`, stock[key], ours[key]));
 }
 
-/** @param {string} scenario @param {"start" | "run"} command @param {Difference[]} found */
-function assertAllowed(scenario, command, found) {
+/** @param {string} scenario @param {"start" | "run"} command @param {Difference[]} found @param {string} output */
+function assertAllowed(scenario, command, found, output) {
   const unlisted = found.filter((difference) => !ALLOWED[command].some((entry) => allows(entry, difference)));
   const gone = ALLOWED[command].filter((entry) => entry.shownBy === scenario && !found.some((difference) => allows(entry, difference)));
   const faults = [
     ...unlisted.map(({ path, stock, ours }) => `${path}: ${JSON.stringify(stock)} on a stock server, ${JSON.stringify(ours)} under ${command}`),
     ...gone.map(({ name }) => `the allowed difference "${name}" no longer occurs`),
   ];
-  assert.ok(faults.length === 0, faults.join("\n"));
+  assert.ok(faults.length === 0, [...faults, output.slice(-1500)].join("\n"));
 }
 
 /**
@@ -66,7 +66,10 @@ export function compareAll(scenarios, create, options = {}) {
         const stock = await observe(create("stock"), scenario);
         assert.ok(!JSON.stringify(stock).includes(TIMED_OUT), `there is nothing to compare: ${JSON.stringify(stock)}`);
         for (const command of commands) {
-          await t.test(`under starling ${command}`, async () => assertAllowed(name, command, differences(name, stock, await observe(create(command), scenario))));
+          await t.test(`under starling ${command}`, async () => {
+            const site = create(command);
+            assertAllowed(name, command, differences(name, stock, await observe(site, scenario)), site.output);
+          });
         }
       });
     }

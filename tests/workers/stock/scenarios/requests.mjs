@@ -52,7 +52,8 @@ const DETAILS = `const details = ({ httpVersion, socket }) => ({
     ownPort: [socket.localPort, server.address().port, PORT].map((port) => port === Number(process.env.OWN_PORT)),
   });
   const server = http.createServer((request, response) => response.end(JSON.stringify(details(request)))).listen(PORT);
-  serve(new Server(server)).on("connection", (socket) => socket.on("details", (reply) => reply(details(socket.request))));`;
+  const allowRequest = (request, done) => done(null, (request.details = details(request)));
+  serve(new Server(server, { allowRequest })).on("connection", (socket) => socket.on("details", (reply) => reply(socket.request.details)));`;
 
 export default [
   server("unusual requests", { visit: unusual }),

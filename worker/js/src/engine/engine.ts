@@ -199,7 +199,8 @@ export class Engine extends EventEmitter {
     this.clientsCount++;
     const first: unknown = this.opts.initialPacket;
     if (handshake.own_options && !handshake.resumed && typeof first === "string" && hasHeader(first)) {
-      connection.write(first);
+      // The node drops packets until it has opened the session, which the client's first packet proves.
+      connection.once("data", () => connection.write(first));
     }
     this.emit("connection", connection);
   }
