@@ -3,7 +3,7 @@
 import type { Namespace, Server } from "socket.io";
 import { StarlingError } from "../errors.js";
 import type { WorkerOptions } from "../hosting.js";
-import { serverInternals } from "../internals.js";
+import { serverInternals, socketInternals } from "../internals.js";
 import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
 import { Arrivals } from "./arrivals.js";
 import { Bypasses } from "./bypasses.js";
@@ -113,6 +113,9 @@ export class Adapters {
         if (!(adapter instanceof StarlingAdapter)) retire(adapter, namespace.adapter);
         this.#keep(namespace);
       }
+      // This includes the sockets that are still in middleware.
+      const sockets = Object.values(this.#services.engine.clients).flatMap((connection) => connection.sockets);
+      for (const socket of sockets) socketInternals(socket).adapter = socket.nsp.adapter;
       this.workersChanged(this.#services.peers.ids);
     }
     for (const watcher of this.#watchers) watcher(this.#use);

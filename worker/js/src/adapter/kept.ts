@@ -6,7 +6,7 @@
 import type { Namespace } from "socket.io";
 import type { Adapter } from "socket.io-adapter";
 import { StarlingError } from "../errors.js";
-import { namespaceInternals, serverInternals, socketInternals } from "../internals.js";
+import { namespaceInternals, serverInternals } from "../internals.js";
 import { findAdapter, type Services, StarlingAdapter } from "./adapter.js";
 import type { Arrivals } from "./arrivals.js";
 import { baseOf, type Diversion, divert, hasOwnFanOut, OPERATIONS } from "./base.js";
@@ -38,7 +38,6 @@ export function keepAdapter(namespace: Namespace, keeping: Keeping): void {
   const own = findAdapter(namespace) ?? new StarlingAdapter(namespace, services);
   // The worker may have replaced the server's parser.
   Object.assign(adapter, { encoder: serverInternals(namespace.server).encoder });
-  for (const socket of namespace.sockets.values()) socketInternals(socket).adapter = adapter;
   if (!base) return;
   Object.assign(own, { rooms: adapter.rooms, sids: adapter.sids, emit: adapter.emit.bind(adapter) });
   divert(adapter, base, diversionTo(own, hasOwnFanOut(adapter, base), keeping));
