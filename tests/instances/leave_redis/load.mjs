@@ -17,7 +17,8 @@ import { pause } from "../../support/wait.mjs";
 const TRANSPORTS = [["websocket"], ["polling"], ["polling", "websocket"]];
 /** Node.js inflates each message in its thread pool, so with compression the clients would fall behind. */
 const CLIENT = { forceNew: true, perMessageDeflate: false, reconnectionDelay: 100, reconnectionDelayMax: 500 };
-const INTERVAL_MS = { client: 500, page: 50, job: 50 };
+/** A client emits once in so many intervals, and the pages and each job once in every one. */
+const CLIENT_INTERVALS = 10;
 const IN_FLIGHT_MS = 1000;
 const WAIT_MS = 60_000;
 
@@ -34,15 +35,17 @@ export class Load {
   /** @type {Set<Promise<void>>} */
   #openPages = new Set();
   #clients;
+  #interval;
   #pageTimer;
 
-  /** @param {string} url @param {number} clients */
-  constructor(url, clients) {
+  /** @param {string} url @param {number} clients @param {number} interval in ms */
+  constructor(url, clients, interval) {
+    this.#interval = interval;
     this.#clients = Array.from({ length: clients }, (_, user) => this.#connect(url, user));
     this.#pageTimer = setInterval(() => {
       const page = this.#requestPage(url).finally(() => this.#openPages.delete(page));
       this.#openPages.add(page);
-    }, INTERVAL_MS.page);
+    }, interval);
   }
 
   /** Resolves when the pages that have been requested so far have ended. */
@@ -63,7 +66,7 @@ export class Load {
       if ((await lines.next()).done) throw new Error(`${source} has exited: ${program.output.slice(-1000)}`);
     };
     const emitAll = async () => {
-      for (let n = 1; stdin.writable; n += 1) await Promise.all([this.#emit(source, n, send), pause(INTERVAL_MS.job)]);
+      for (let n = 1; stdin.writable; n += 1) await Promise.all([this.#emit(source, n, send), pause(this.#interval)]);
     };
     await this.#emit(source, 0, send);
     const done = emitAll().catch((error) => this.#fault(error.message));
@@ -141,7 +144,7 @@ export class Load {
   async #chat(client, connection) {
     for (let n = 0; connection.ended === Infinity; n += 1) {
       await this.#emit(connection.name, n, () => client.emitWithAck("say", connection.name, n));
-      await pause(INTERVAL_MS.client);
+      await pause(CLIENT_INTERVALS * this.#interval);
     }
   }
 

@@ -1,7 +1,7 @@
 // `cargo xtask trial leave-redis`: takes three stock instances and a job through the steps of
 // docs/how-to/move-from-redis.md under load. Each step is rolled out, rolled back and rolled out again.
 //
-//   node tests/instances/leave_redis/trial.mjs [--language node|python] [--clients 30] [STAGE...]
+//   node tests/instances/leave_redis/trial.mjs [--language node|python] [--clients 30] [--interval 50] [STAGE...]
 //
 // STAGEs name another route. `stock stock` shows how stock servers do, and `cluster no-adapter` must fail.
 
@@ -29,6 +29,7 @@ const { values: options, positionals } = parseArgs({
   options: {
     language: { type: "string", multiple: true, default: Object.keys(LANGUAGES) },
     clients: { type: "string", default: "30" },
+    interval: { type: "string", default: "50" },
   },
 });
 
@@ -87,7 +88,7 @@ async function travel(deployment, language, route, logs) {
   const stages = stagesOf(language, `redis://${redis.machine.address}`);
   let stage = stages[route[0]];
   while (deployment.instances.length < INSTANCES) await deployment.add(stage.web);
-  const load = new Load(deployment.url, Number(options.clients));
+  const load = new Load(deployment.url, Number(options.clients), Number(options.interval));
   try {
     let endJob = await load.drive(await deployment.launch("job", stage.job));
     await verify(load, route[0], logs);

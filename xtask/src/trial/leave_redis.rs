@@ -19,10 +19,13 @@ pub(crate) struct Options {
     /// Socket.IO clients, of all transports.
     #[arg(long, default_value_t = 30)]
     clients: u32,
+    /// The time between two pages, and between two events of the job, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 50)]
+    interval: u32,
 }
 
 /// Returns whether no connected client missed or repeated an event, no page failed and each step ended healthy.
-pub(crate) fn command(Options { stages, language, clients }: &Options) -> Result<bool> {
+pub(crate) fn command(Options { stages, language, clients, interval }: &Options) -> Result<bool> {
     install::npm()?;
     install::worker_js()?;
     install::machines()?;
@@ -30,7 +33,7 @@ pub(crate) fn command(Options { stages, language, clients }: &Options) -> Result
     install::redis()?;
     let mut node = run::command("node");
     node.arg(install::tests().join("instances/leave_redis/trial.mjs")).env("WORKER_PYTHON", install::worker_python()?);
-    node.arg(format!("--clients={clients}"));
+    node.args([format!("--clients={clients}"), format!("--interval={interval}")]);
     node.args(language.iter().map(|language| format!("--language={language}"))).args(stages);
     if std::env::var_os("STARLING_BIN").is_none() {
         binaries::with_binaries(&mut node)?;
