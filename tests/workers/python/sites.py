@@ -2,6 +2,7 @@
 
 The middleware admits a request with an unspent ticket, which is a file in the folder `TICKETS` with the user's name.
 It removes the header `X-Role`. The page `/peer` shows what the server knows about the visitor.
+With `SITE_UNEDITED` the site does not use the package.
 """
 
 import sys
@@ -18,20 +19,28 @@ elif SERVER == "eventlet":
 
 import asyncio
 import contextlib
+import gc
 import json
 import os
 import signal
 import subprocess
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs
 
 import socketio
-from starling_worker import use_starling
 
 PREFIX = os.environ.get("SITE_PREFIX", "")
 REFUSAL = {"WWW-Authenticate": "Ticket"}
 COOKIE = "seen=1"
+
+
+def use_starling(sio: Any) -> Any:
+    if "SITE_UNEDITED" not in os.environ:
+        return import_module("starling_worker").use_starling(sio)
+    gc.freeze()
+    return asyncio.sleep(0) if isinstance(sio, socketio.AsyncServer) else None
 
 
 def spend(query: str) -> str | None:
@@ -173,7 +182,7 @@ async def run_tornado(port: int) -> None:
 
     starling = await use_starling(sio)
     tornado.web.Application([(".*", Guard)]).listen(port, "127.0.0.1")
-    await starling.wait()
+    await (starling or asyncio.Event()).wait()
 
 
 def job() -> None:

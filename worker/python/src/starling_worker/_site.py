@@ -12,7 +12,7 @@ from enum import Enum, auto
 from ._application import Application
 from ._http import ports
 from ._http.finder import Finder, Found, unsupported_name
-from ._launch import control, records
+from ._launch import records
 from ._mounts import Mounts
 from ._notices import Notices
 from ._options import Options
@@ -39,6 +39,7 @@ class Site:
         self._mounts = Mounts(application.server)
         self._is_descendant = _is_descendant() and not (options.serve_clients or options.automatic)
         self._needs_pages = options.supervised and options.http_port is not None
+        self._has_own_ports = ports.are_own()
         has_given_port = str(options.http_port) == os.environ.get("STARLING_HTTP_PORT")
         moves_port = self._needs_pages and has_given_port and ports.can_move() and not self._is_descendant
         self._finder = Finder(application.server, options.http_port, moves_port)
@@ -78,7 +79,7 @@ class Site:
     @property
     def awaits_address(self) -> bool:
         """Whether the application has called `use_starling` before the node has taken its HTTP server's address."""
-        return self._needs_pages and control.has("own_ports") and not records.front and self._role is not Role.SERVING
+        return self._needs_pages and self._has_own_ports and not records.front and self._role is not Role.SERVING
 
     def start(self) -> None:
         self._finder.start()
@@ -142,7 +143,8 @@ class Site:
             return
         port = self._options.http_port
         self._has_peer = self._has_peer or self._finder.pages_have_peer()
-        if port and not (self._has_peer or self._has_port or self._finder.is_starting()):
+        # With its own ports, the process opens the private one a moment before its supported server runs there.
+        if port and not (self._has_own_ports or self._has_peer or self._has_port or self._finder.is_starting()):
             # A supported server can begin to listen on another thread during these checks.
             is_own = ports.is_in_this_process(port) and ports.is_open(port)
             self._has_port = is_own and not (self._finder.is_starting() or self._finder.pages_have_peer())
@@ -175,7 +177,7 @@ class Site:
     def _serves_pages(self, destination: Found | int | None) -> bool:
         if self._has_peer or self._has_port:
             return True
-        if control.has("own_ports") or not (isinstance(destination, Found) and destination.route):
+        if self._has_own_ports or not (isinstance(destination, Found) and destination.route):
             return False
         if self._role is Role.SERVING or ports.is_open(self._options.http_port or 0):
             return True
@@ -196,6 +198,8 @@ class Site:
         options, is_late = self._options, self._age() > _WARN_SECONDS
         if self._role is Role.SERVING or self._finder.is_starting():
             return
+        if self._has_own_ports and not options.serve_clients:
+            return
         is_standalone = not options.require_guards and (
             self._is_waiting or options.serve_clients or not self._mounts.exist
         )
@@ -211,7 +215,7 @@ class Site:
             elif is_late:
                 self._role = Role.JOB
                 self._notices.once("This process gets no clients, because another one serves the application's pages")
-        elif is_late and self._role is Role.STARTING and not control.has("own_ports"):
+        elif is_late and self._role is Role.STARTING and not self._has_own_ports:
             self._notices.once(
                 f"No client can connect yet, because {unsupported_name() or 'the HTTP server'} does not listen on the "
                 f"port in PORT ({options.http_port}). Pass it that port in place of a fixed one"

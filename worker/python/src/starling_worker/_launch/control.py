@@ -20,9 +20,9 @@ def has(setting: str) -> bool:
     return "STARLING_RUN" in os.environ and setting in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
 
 
-def listen(addresses: list[dict[str, object]]) -> None:
+def listen(addresses: list[dict[str, object]], replace: bool) -> None:
     """Makes the node listen in the application's place. Raises the error that the application's `bind` would."""
-    match _request({"listen": addresses}).split(" ", 2):
+    match _request({"listen": addresses, "replace": replace}).split(" ", 2):
         case ["listening"]:
             return
         case ["failed", code, *text]:
@@ -32,13 +32,22 @@ def listen(addresses: list[dict[str, object]]) -> None:
             raise OSError(errno.EPROTO, f"the supervisor does not listen: {' '.join(reply) or 'it sent no reply'}")
 
 
+def port_state(port: int) -> str:
+    """`requested` if the node listens there for this command, `held` if for an earlier one, and otherwise `free`."""
+    return _request({"holds": port}) or "free"
+
+
+def release(port: int) -> None:
+    """Makes the node close a port that it holds only for an earlier process."""
+    if port_state(port) == "held":
+        _request({"release": port})
+
+
 def report_stock(reason: str) -> None:
     """`reason` completes "the application serves as a stock server, because"."""
     if not has("stock_fallback"):
         refuse(f"the application cannot be a worker, because {reason}")
-    # A daemon can outlive the supervisor.
-    with contextlib.suppress(ConnectionError):
-        exit_if_refused(_request({"stock": reason}))
+    exit_if_refused(_request({"stock": reason}))
 
 
 def exit_if_refused(reply: str) -> None:
@@ -60,7 +69,13 @@ def refuse(text: str) -> NoReturn:
 
 
 def _request(fields: dict[str, object]) -> str:
+    """The reply is empty without a supervisor, which a daemon can outlive."""
     port, _, token = os.environ["STARLING_RUN"].partition(":")
-    with socket.create_connection(("127.0.0.1", int(port)), REPLY_SECONDS) as stream, stream.makefile("rb") as lines:
+    with (
+        contextlib.suppress(ConnectionError),
+        socket.create_connection(("127.0.0.1", int(port)), REPLY_SECONDS) as stream,
+        stream.makefile("rb") as lines,
+    ):
         stream.sendall(f"{json.dumps({'token': token, **fields})}\n".encode())
         return lines.readline(MAX_LINE).decode(errors="replace").strip()
+    return ""

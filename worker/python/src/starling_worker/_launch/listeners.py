@@ -8,7 +8,6 @@ import contextlib
 import errno
 import os
 import socket
-import time
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
@@ -16,9 +15,6 @@ from . import control
 
 _PRIVATE_HOST = "127.0.0.1"
 _BACKLOG = 2048
-_POLL_SECONDS = 0.05
-# Shorter than the time after which Gunicorn kills a silent worker.
-_RELEASE_SECONDS = 20
 
 
 class Address(NamedTuple):
@@ -67,12 +63,11 @@ class Address(NamedTuple):
         try:
             self.bound_socket(self.reuse_port).close()
         except OSError as error:
-            if error.errno != errno.EADDRINUSE:
+            if error.errno != errno.EADDRINUSE or not self.is_held_by_node():
                 raise
-            give_to_node([self])
 
     def is_held_by_node(self) -> bool:
-        return str(self.port) in map(os.environ.get, ("STARLING_RUN_OWN_PORT", "STARLING_RUN_NODE_PORT"))
+        return str(self.port) == os.environ.get("STARLING_RUN_NODE_PORT") or control.port_state(self.port) != "free"
 
     def is_free(self) -> bool:
         with contextlib.suppress(OSError), self.bound_socket():
@@ -105,14 +100,8 @@ class Reservation(NamedTuple):
             return False
         return port in (0, self.port())
 
-    def wait_for_release(self) -> None:
-        """If another program of the command is the worker now, the node closes this address once that one serves."""
-        address, deadline = self.address, time.monotonic() + _RELEASE_SECONDS
-        if address.is_held_by_node() and is_private_port_taken():
-            while not (self.port() or address.is_free()) and time.monotonic() < deadline:
-                time.sleep(_POLL_SECONDS)
-
     def bind_requested(self) -> None:
+        control.release(self.address.port)
         if self.spare is None and self.port() in (0, self.address.port):
             self.listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, self.address.reuse_port)
             self._listen(self.address.host, self.address.port)
@@ -146,5 +135,7 @@ def is_private_port_taken() -> bool:
     return not private_address().is_free()
 
 
-def give_to_node(addresses: Iterable[Address]) -> None:
-    control.listen([address._asdict() for address in addresses])
+def give_to_node(addresses: list[Address], is_first: bool) -> None:
+    # After an edit, the child of a reloader can request another port than its predecessor.
+    replace = is_first and not addresses[0].is_held_by_node()
+    control.listen([address._asdict() for address in addresses], replace)

@@ -50,14 +50,13 @@ class Placement:
 
     def take(self, front: Front, addresses: list[Address]) -> socket.socket | None:
         """Returns the private socket for a server, or None if that must bind the addresses itself."""
-        target = self._choose(front, addresses)
-        with contextlib.ExitStack() as cleanup:
-            listener = cleanup.enter_context(listeners.private_address().new_socket())
-            reservations = [Reservation(listener, addresses[0])]
-            if target is not None and self._move(front, target, reservations, addresses):
-                cleanup.pop_all()
-                return listener
-            reservations[0].wait_for_release()
+        if (target := self._choose(front, addresses)) is not None:
+            with contextlib.ExitStack() as cleanup:
+                listener = cleanup.enter_context(listeners.private_address().new_socket())
+                if self._move(front, target, [Reservation(listener, addresses[0])], addresses):
+                    cleanup.pop_all()
+                    return listener
+        control.release(addresses[0].port)
         return None
 
     def settle(self, front: Front, reservations: Sequence[Reservation]) -> bool:
@@ -68,7 +67,6 @@ class Placement:
         if target is not None and self._move(front, target, reservations, addresses):
             return True
         for each in reservations:
-            each.wait_for_release()
             each.bind_requested()
         return False
 
@@ -117,7 +115,7 @@ class Placement:
         except _ObstacleError as obstacle:
             self._become_stock(str(obstacle))
             return None
-        if target is None and self._taken is None and any(address.is_held_by_node() for address in addresses):
+        if target is None and self._is_main() and any(address.is_held_by_node() for address in addresses):
             control.report_stock(self._stock_reason or "its HTTP server leads to no Socket.IO server")
         return target
 
@@ -145,11 +143,15 @@ class Placement:
         if not all(map(Reservation.bind_private, reservations, ports)):
             self._become_stock("another of its processes already serves Socket.IO")
             return False
-        listeners.give_to_node(addresses)
+        listeners.give_to_node(addresses, is_first=self._taken is None)
         self._taken = self._taken or _Taken(front, target, [])
         self._taken.addresses.extend(addresses)
         records.front[:] = [self._taken.front.server, *target.route]
         return True
+
+    def _is_main(self) -> bool:
+        """False if the node serves another HTTP server of this command, whose addresses it must keep."""
+        return self._taken is None and (self._shares_private_port or not listeners.is_private_port_taken())
 
     def _become_stock(self, reason: str) -> None:
         taken, is_new = self._taken, self._stock_reason is None
@@ -158,10 +160,9 @@ class Placement:
         with linker.unlinking(taken.addresses if taken else []) if linker else contextlib.nullcontext():
             if not is_new:
                 return
-            if taken or self._shares_private_port or not listeners.is_private_port_taken():
+            if taken or self._is_main():
                 control.report_stock(reason)
             else:
-                # Another process of the command is a worker, and the node must keep its addresses.
                 print(f"Starling: process {os.getpid()} serves as a stock server, because {reason}", file=sys.stderr)
 
     def forget(self) -> None:

@@ -5,6 +5,7 @@ Launchers such as that of Reflex test their port first, and would exit or choose
 
 import errno
 import inspect
+import os
 import socket
 import traceback
 from typing import Any
@@ -30,7 +31,8 @@ def patch(module: Any) -> None:
 
 def _is_kept_for_this_command(stream: socket.socket, address: Any) -> bool:
     is_tcp = stream.family in (socket.AF_INET, socket.AF_INET6) and stream.type == socket.SOCK_STREAM
-    return is_tcp and Address(*address[:2]).is_held_by_node() and not listeners.is_private_port_taken()
+    held = map(os.environ.get, ("STARLING_RUN_OWN_PORT", "STARLING_RUN_NODE_PORT"))
+    return is_tcp and str(address[1]) in held and not listeners.is_private_port_taken()
 
 
 def _bind(original: Any, stream: socket.socket, address: Any) -> None:
