@@ -27,7 +27,9 @@ impl Delegation {
         if !has_pages {
             return site::is_engine_io_path(uri, &config.socketio.path).then(Delegation::default);
         }
-        let is_outside = site::is_for_application(uri, &config.socketio.path);
+        // Some servers find their path in an absolute target, and others do not.
+        let is_absolute = config.keeps().headers && uri.authority().is_some();
+        let is_outside = is_absolute || site::is_for_application(uri, &config.socketio.path);
         let query = Query::parse(uri.query().unwrap_or_default());
         if is_outside && (query.transport.is_none() || query.eio.is_none()) {
             return None;

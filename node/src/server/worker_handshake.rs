@@ -180,6 +180,7 @@ pub(super) fn describe<B>(
         handshake["peer"] = json!(client.peer());
     }
     if let Some(Ends { remote, local }) = client.ends() {
+        handshake["url"] = request.uri().to_string().into();
         handshake["ends"] = json!({"port": remote.port(), "local_address": local.ip(), "local_port": local.port()});
     }
     if config.keeps().options {

@@ -70,7 +70,7 @@ const server = require("http").createServer({ maxHeaderSize: 32768, keepAliveTim
   if (url === "/destroy") return socket.destroy();
   if (url === "/last") response.setHeader("Connection", "close");
   if (url === "/guard") server.on("connection", (socket) => socket.remoteAddress.endsWith(".3") && socket.destroy());
-  response.end(JSON.stringify(url === "/ends" ? { ends: ends(socket) } : { ends: ends(socket), httpVersion, rawHeaders, headersDistinct }));
+  response.end(JSON.stringify(url === "/ends" ? { ends: ends(socket) } : { ends: ends(socket), url, httpVersion, rawHeaders, headersDistinct }));
 });
 server.maxHeadersCount = 20;
 require("socket.io")(server, { serveClient: false, perMessageDeflate: true, upgradeTimeout: 3000 }).on("connection", (socket) =>
@@ -89,6 +89,7 @@ async function visitNode(app) {
     ["GET / HTTP/1.1", ...FORWARDED, "x_real_IP: 1", "Proxy-Authorization: a", "CDN-Loop: starling,starling,starling,starling"],
     ["POST / HTTP/1.1", ...FORWARDED, "Expect: 100-continue", "Content-Length: 0"],
     ["GET /ends HTTP/1.1", ...FORWARDED, ...Array.from({ length: 200 }, (_, index) => `x-${index}: 1`)],
+    [`GET http://chat.example${POLLING} HTTP/1.1`, ...FORWARDED],
     ["GET /socket.io/socket.io.js HTTP/1.1", ...FORWARDED],
   ])
     seen.requests.push(await rawRequest(app, "127.0.0.2", lines));
@@ -128,7 +129,8 @@ const PYTHON = {
 
 /** Both servers trust the first address as a proxy. @param {import("./harness.mjs").Application} app */
 async function visitPython(app) {
-  const seen = [await upgrade(app)];
+  const absolute = await rawRequest(app, "127.0.0.2", [`GET http://chat.example${POLLING} HTTP/1.1`, ...FORWARDED]);
+  const seen = [await upgrade(app), absolute.status, /"sid"/.test(absolute.seen)];
   for (const address of ["127.0.0.1", "127.0.0.2"]) {
     for (const header of ["SCRIPT_NAME: /page", "X-Forwarded-Ssl: off"])
       seen.push(await rawRequest(app, address, ["GET /page/1 HTTP/1.1", ...FORWARDED, header]));

@@ -1,7 +1,7 @@
 //! An HTTP client that streams requests and responses to and from an application.
 //!
 //! Invariants:
-//! - Of a request's URI only the path and the query are used, so no other host is ever contacted.
+//! - A host in a request's URI is never contacted.
 //! - Only a request with a safe method and no body is repeated: once, if a pooled connection breaks before the response.
 
 use std::{io, net::SocketAddr, rc::Rc, time::Duration};
@@ -83,8 +83,8 @@ pub(crate) type Unanswered = (HttpError, Option<Box<Request<Stream>>>);
 pub(crate) struct StreamingClient {
     connector: Rc<Connector>,
     pool: Rc<Pool<Destination, Stream>>,
-    /// Whether a response keeps the spelling of its headers' names.
-    keeps_case: bool,
+    /// Whether a request keeps an absolute target, and a response the spelling of its headers' names.
+    is_verbatim: bool,
 }
 
 impl StreamingClient {
@@ -101,12 +101,12 @@ impl StreamingClient {
     }
 
     fn over(connector: Connector) -> StreamingClient {
-        StreamingClient { connector: Rc::new(connector), pool: Pool::new(), keeps_case: false }
+        StreamingClient { connector: Rc::new(connector), pool: Pool::new(), is_verbatim: false }
     }
 
     /// A client that shares no connection with this one. Dropping it closes its idle connections.
-    pub(crate) fn separate(&self, keeps_case: bool) -> StreamingClient {
-        StreamingClient { connector: self.connector.clone(), pool: Pool::new(), keeps_case }
+    pub(crate) fn separate(&self, is_verbatim: bool) -> StreamingClient {
+        StreamingClient { connector: self.connector.clone(), pool: Pool::new(), is_verbatim }
     }
 
     pub(crate) fn has_idle_connection_to(&self, to: &Destination) -> bool {
@@ -126,7 +126,7 @@ impl StreamingClient {
         to: Destination,
         mut request: Request<Stream>,
     ) -> Result<Response<Incoming>, Unanswered> {
-        if request.uri().authority().is_some() {
+        if !self.is_verbatim && request.uri().authority().is_some() {
             *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
         }
         if request.version() == Version::HTTP_11 && !request.headers().contains_key(header::HOST) {
@@ -161,7 +161,7 @@ impl StreamingClient {
             Err(error) => return Err((HttpError::Unreachable(Cause::of(&*error)), Some(Box::new(request)))),
         };
         let (mut http, opened) = (http1::Builder::new(), clock::now());
-        http.preserve_header_case(self.keeps_case);
+        http.preserve_header_case(self.is_verbatim);
         let handshake = http.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX).handshake(stream);
         let (mut sender, driver) = handshake.await.map_err(|error| broken(&error))?;
         // Its errors also reach the request or the body that they concern.

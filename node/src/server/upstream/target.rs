@@ -113,8 +113,8 @@ impl Target {
     }
 
     /// None is opened before the first request, because an idle one can occupy a thread of the application.
-    pub(super) fn own_connections(&self, keeps_case: bool) -> Connections {
-        Connections { client: self.client.separate(keeps_case), is_shared: false }
+    pub(super) fn own_connections(&self, is_verbatim: bool) -> Connections {
+        Connections { client: self.client.separate(is_verbatim), is_shared: false }
     }
 
     /// Sends a request, and waits while the application is unreachable.
