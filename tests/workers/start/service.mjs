@@ -13,7 +13,7 @@ export const site = (name, options = "{}") => `
 const PRELUDE = `
   const PORT = Number(process.env.PORT), log = (...words) => console.log(">", words.join(" "));
   const greet = (io, name) => io.on("connection", (socket) =>
-    socket.emit("hello", name + (socket.conn.pingIntervalTimer ? " as stock" : " as a worker")));`;
+    socket.emit("hello", name + (socket.conn.pingIntervalTimer ? " as stock" : " as a worker"))).server;`;
 
 /** Writes a program that can use `PORT`, `log` and `greet`. */
 export function edit(app, source, name = "server.js") {

@@ -143,7 +143,7 @@ export class Binding {
   announce(): void {
     // In a child of a cluster, each attempt to listen has added a listener that notifies the primary.
     const notifiers = this.server.listeners("listening").filter((it) => String(it).includes("message.act = 'listening'"));
-    for (const notifier of notifiers.slice(1)) this.server.off("listening", notifier as () => void);
+    for (const notifier of notifiers.slice(0, -1)) this.server.off("listening", notifier as () => void);
     process.nextTick(() => {
       this.#isStarting = false;
       this.server.emit("listening");
@@ -173,12 +173,19 @@ export class Binding {
     return failure?.code === "EADDRINUSE" ? this.#bind([{ host, port: 0, signal }]) : failure;
   }
 
+  /** As `divert`, but the server listens when the call returns, and shares its port with no child of a cluster. */
+  park(host: string): Promise<Failure> {
+    this.#isDiverted = true;
+    this.reportRequested(host);
+    return this.#bind([host, 0, isIP(host)], (this.server as unknown as { _listen2: Listen })._listen2);
+  }
+
   /** `close` would emit an event, and would wait for the server's connections. */
-  #bind(args: unknown[]): Promise<Failure> {
+  #bind(args: unknown[], listen = stockListen): Promise<Failure> {
     const internals = this.server as unknown as { _handle: { close(): void } | null };
     internals._handle?.close();
     internals._handle = null;
-    stockListen.apply(this.server, args);
+    listen.apply(this.server, args);
     this.#attempt = attemptOf(this.server);
     return new Promise((resolve) => (this.#capture = resolve));
   }

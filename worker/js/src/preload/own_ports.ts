@@ -1,5 +1,6 @@
 // Intercepts `listen` under the setting `own_ports`, and passes a server's address between this process and the node.
 //
+// An HTTP server opens its port only after the code that follows `listen`, which often attaches Socket.IO.
 // A server whose port is taken listens on a private one provisionally, because the node may hold that port for it.
 //
 // Invariants:
@@ -7,14 +8,17 @@
 // - The application's errors come from a real attempt to listen, so they are those of a stock server.
 
 import cluster from "node:cluster";
+import { Server as HttpServer } from "node:http";
 import { Server } from "node:net";
 import { performance, sleep } from "../timers.js";
 import { Binding, emitSoon, type Failure, type Listen, requestsTcpPort, stockListen } from "./binding.js";
 import type { PortState, Requests } from "./requests.js";
 
 /** How long other processes of the application may keep the port before they pass it to the node too. */
-const SIBLINGS_MS = 10_000;
-const RETRY_MS = 20;
+const SIBLINGS_MS = 30_000;
+const RETRY_MS = 50;
+/** An application may give up the right to listen on a lower port directly after its call. */
+const UNPRIVILEGED = 1024;
 
 export interface OwnPortRules {
   /** Whether the node will most likely listen for the server, which then should not open its port at all. */
@@ -69,7 +73,8 @@ export class OwnPorts {
 
   /** Whether the node listens on the port of a server that has found it taken. */
   async stateOf({ requested: { port } }: Binding): Promise<PortState> {
-    const isUndecided = (state: PortState) => state === "free" && this.#hasOtherSlots && !this.#published;
+    const mayBeAtSibling = this.#hasOtherSlots && !this.#inherited;
+    const isUndecided = (state: PortState) => state === "free" && mayBeAtSibling && !this.#published;
     return repeatWhile(isUndecided, () => this.#requests.stateOf(port));
   }
 
@@ -114,14 +119,24 @@ export class OwnPorts {
     binding.request(args);
     const { host, port } = binding.requested;
     const mayDivert = port > 0 && !this.bindings.some((other) => other.requested.port === port);
-    // A child of a cluster whose attempt has failed could not share the port with its siblings later.
-    const isExpected = this.#rules.isExpected(server) || (cluster.isWorker && this.isInherited(binding));
-    const bound = mayDivert && isExpected ? binding.divert(this.host, 0) : binding.bindAsRequested();
+    const waits = (server instanceof HttpServer && port >= UNPRIVILEGED) || this.#isExpected(binding);
+    const bound = mayDivert && waits ? this.#bindAfterCaller(binding) : binding.bindAsRequested();
     // Without a host, a stock server has its address as soon as `listen` returns.
     if (mayDivert && !host && !server.listening && !cluster.isWorker) binding.reportRequested(this.host);
     this.#open.add(binding);
     this.#finish(binding, bound, mayDivert).catch((error: unknown) => this.#fail(binding, error));
     return server;
+  }
+
+  /** A child of a cluster whose attempt has failed could not share the port with its siblings later. */
+  #isExpected(binding: Binding): boolean {
+    return this.#rules.isExpected(binding.server) || (cluster.isWorker && this.isInherited(binding));
+  }
+
+  async #bindAfterCaller(binding: Binding): Promise<Failure> {
+    const failure = await binding.park(this.host);
+    if (failure || !binding.server.listening) return failure;
+    return this.#isExpected(binding) ? binding.divert(this.host, 0) : binding.bindAsRequested();
   }
 
   #bindingOf(server: Server): Binding {
@@ -135,7 +150,7 @@ export class OwnPorts {
 
   async #finish(binding: Binding, bound: Promise<Failure>, mayDivert: boolean): Promise<void> {
     let failure = await bound;
-    if (mayDivert && failure?.code === "EADDRINUSE") failure = await binding.divert(this.host, 0);
+    if (mayDivert && failure?.code === "EADDRINUSE") failure = await binding.park(this.host);
     if (failure) throw failure;
     await binding.resolve().catch(() => this.restore(binding));
     if (binding.server.listening) await this.#rules.listening(binding);

@@ -122,7 +122,7 @@ export class OwnSite {
     const { server } = binding;
     this.#decided.delete(server);
     const distributes = this.handoff.offer(binding);
-    if (!this.#placements.has(server) && binding.isDiverted) await this.#decide(() => this.#examineTaken(binding));
+    if (!this.#placements.has(server) && binding.isDiverted) await this.#examineTaken(binding);
     if (this.#placements.has(server)) return void (await this.#decide(() => this.#consider(server)));
     if (!server.listening) return;
     // When it gets the event, the application may attach Socket.IO, or close a probe.
@@ -132,8 +132,10 @@ export class OwnSite {
   /** Leaves a server whose port is taken on its private one only if the node holds that port for this process. */
   async #examineTaken(binding: Binding): Promise<void> {
     if ((await this.#ports.stateOf(binding)) === "free") return this.#ports.restore(binding);
-    const isOurs = this.#main ? this.isClosed : await this.#mayBeApplication();
-    if (!isOurs) await this.#giveBack(binding);
+    await this.#decide(async () => {
+      const isOurs = this.#main ? this.isClosed : this.#pages !== undefined || (await this.#request("guess"));
+      if (!isOurs) await this.#giveBack(binding);
+    });
   }
 
   /** Decides about a server of Socket.IO. */
@@ -269,10 +271,6 @@ export class OwnSite {
     if (this.#ports.hasPublished(port) || (await this.#requests.stateOf(port)) === "held")
       await this.#ports.release(port);
     await this.#ports.restore(binding);
-  }
-
-  async #mayBeApplication(): Promise<boolean> {
-    return this.#pages !== undefined || this.#request("guess");
   }
 
   async #request(strength: ClaimRequest["strength"], at?: Address, pages?: [string, string]): Promise<boolean> {
