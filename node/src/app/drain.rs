@@ -24,6 +24,7 @@ use super::{
 use crate::{
     api::DrainState,
     cluster::shedder::Shedder,
+    config::{NodeConfig, StoreKind},
     metrics::Transport,
     runtime::{clock, pace::Pace},
     shard::context::Context,
@@ -34,6 +35,8 @@ use crate::{
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
 /// The time that is added in worker mode, where a closed connection still receives what its client has written.
 const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
+/// Replaces both for an instance without a disk, which some platforms kill 5 s after the signal.
+const INSTANCE_GRACE: Duration = Duration::from_secs(1);
 /// Under `starling run`, the time for a polling client to fetch its last packets once no worker has a connection.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);
 /// How long the node stays up after handing over its last slot, to reply to the new owners' presence queries, which
@@ -197,7 +200,7 @@ async fn close_connections(context: &Context) {
     let mut shedder = Shedder::new(context, CloseReason::Draining).await;
     let mut pace = Pace::new(total, window, clock::now());
     let (mut ends, mut hurried) = (Instant::now() + window, false);
-    let grace = DRAIN_GRACE + if context.settings().config.workers.enabled { LAST_INPUT_MAX } else { Duration::ZERO };
+    let grace = closing_grace(&context.settings().config);
     while remaining(context) > 0 {
         let left = ends.saturating_duration_since(Instant::now());
         context.shutdown.update_report(|report| report.eta_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
@@ -210,7 +213,7 @@ async fn close_connections(context: &Context) {
             tracing::warn!(why, remaining = remaining(context), "connections are closed at once");
             (ends, hurried) = (now, true);
         }
-        let due = if now >= ends + DRAIN_GRACE / 3 || hurried { usize::MAX } else { pace.due(clock::now()) };
+        let due = if now >= ends + grace.min(DRAIN_GRACE) / 3 || hurried { usize::MAX } else { pace.due(clock::now()) };
         let closed = shedder.shed(context, due).await;
         context.shutdown.add_disconnected(closed);
         if due < usize::MAX {
@@ -222,6 +225,14 @@ async fn close_connections(context: &Context) {
         }
     }
     context.shutdown.update_report(|report| report.eta_ms = 0);
+}
+
+/// How long after the drain window the remaining connections are dropped.
+fn closing_grace(config: &NodeConfig) -> Duration {
+    if config.is_instance() && config.store.kind == StoreKind::Memory {
+        return INSTANCE_GRACE;
+    }
+    DRAIN_GRACE + if config.workers.enabled { LAST_INPUT_MAX } else { Duration::ZERO }
 }
 
 /// Returns the reason to close all connections immediately, if there is one.
