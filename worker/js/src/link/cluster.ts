@@ -276,7 +276,8 @@ export class Cluster {
       try {
         await this.#link(this.#originOf(member), node, attempt);
       } catch (error) {
-        if (attempt === 0) this.#warn(unreachable(`${member.name} at ${this.#originOf(member)}`, error));
+        if (attempt === 0 && !this.#hasRetired(member))
+          this.#warn(unreachable(`${member.name} at ${this.#originOf(member)}`, error));
         tried();
         await this.#backoff(attempt);
       }
@@ -427,7 +428,7 @@ export class Cluster {
     }
     if (members.length === 1 && (!link.responsive || reason.code === "overflow")) this.positions.lostOnlyNode();
     if (settle) settle(reason);
-    else this.#warn(reason);
+    else if (!this.#hasRetired(members.find((member) => member.node === node))) this.#warn(reason);
     this.#handler.closed(link);
     // A node delivers a resent EMIT only if an operation for all nodes follows it.
     if (link.continues && this.positions.mark.last > this.positions.shared) this.sendPark(frames.emptyPark());
@@ -435,6 +436,11 @@ export class Cluster {
     if (this.#views.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
     this.#discover();
   };
+
+  /** Whether this is another instance that has shut down, as some do in every rollout. */
+  #hasRetired(member: Member | undefined): boolean {
+    return member?.worker_port !== undefined && this.#drained.has(member.node);
+  }
 
   #originOf(member: Member): string {
     return originOf(member.worker_port && member.node === this.#home?.node ? this.#home : member, this.#options.seeds);
