@@ -101,7 +101,7 @@ export class Deployment {
   async exposed() {
     const { stdout } = await this.#network.machines[0].run(["ss", "-Hltun"]);
     const sockets = stdout.trim().split("\n").map((line) => line.split(/\s+/));
-    return sockets.map((columns) => `${columns[0]} ${columns[4]}`).filter((socket) => !/ (127\.|\[::1\])/.test(socket)).sort();
+    return sockets.map((columns) => `${columns[0]} ${columns[4]}`).filter((socket) => !/ (127\.|\[::ffff:127\.|\[::1\])/.test(socket)).sort();
   }
 
   get output() {

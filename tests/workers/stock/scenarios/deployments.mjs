@@ -37,15 +37,15 @@ async function conversation(site, room, sockets) {
 /** Rooms span both instances, also after a restart of one. nginx passes over an instance that has stopped. @param {Deployment} site */
 async function team(site) {
   const seen = { ...(await ordinary(site)), forged: await admission(site, { from: VISITORS[1], headers: FORGED }), exposed: await site.exposed() };
-  const before = await members(site, "before");
+  const before = await members(site, "room");
   assert.equal(new Set(before.map(({ instance }) => instance)).size, 2, "the members are on both instances");
-  seen.before = await conversation(site, "before", before);
+  seen.before = await conversation(site, "room", before);
   // Gunicorn waits for open connections before it stops.
   for (const socket of before) if (socket.instance === "second") socket.disconnect();
   const second = site.instances[1];
   await second.deploy("restart");
-  const after = [...before.filter(({ instance }) => instance === "first"), ...(await members(site, "before"))];
-  seen.restarted = await conversation(site, "before", after);
+  const after = [...before.filter(({ instance }) => instance === "first"), ...(await members(site, "room"))];
+  seen.restarted = await conversation(site, "room", after);
   for (const socket of after) socket.disconnect();
   second.signal("SIGTERM");
   seen.exit = await limited(second.exited);
@@ -117,7 +117,7 @@ const PYTHON_TEAM = {
   ...TEAM,
   job: ["python", "-c", 'import os, socketio, sys; socketio.RedisManager(os.environ["REDIS_URL"], write_only=True).emit("news", "from the job", room=sys.argv[1])'],
 };
-const PUBLIC_UVICORN = `${UVICORN} --host 0.0.0.0`;
+const PUBLIC_UVICORN = `${UVICORN} --host 0.0.0.0 --timeout-graceful-shutdown 5`;
 const PUBLIC_GUNICORN = `${GUNICORN.replace("127.0.0.1", "[::]")} --graceful-timeout 5`;
 
 const ADDRESS_LIST = `const listed = (address) => ["::ffff:${VISITORS[0]}", "${IPV6_VISITOR}"].includes(address);

@@ -25,6 +25,7 @@ const HEADS = {
   "its own origin with https": get("Origin: https://chat.example"),
   "HTTP/1.0": (target) => [`GET ${target} HTTP/1.0`],
   "no host": (target) => [`GET ${target} HTTP/1.1`],
+  "an IPv6 host without brackets": (target) => [`GET ${target} HTTP/1.1`, "Host: 2001:db8::1:8080"],
   "an absolute target": (target) => get()(`http://chat.example${target}`),
   HEAD: (target) => [`HEAD ${target} HTTP/1.1`, HOST],
 };
