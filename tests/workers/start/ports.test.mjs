@@ -6,14 +6,14 @@ import { once } from "node:events";
 import { Agent, createServer } from "node:http";
 import { describe, test } from "node:test";
 import { Application, inPackage } from "../run/harness.mjs";
-import { clientAt, edit, greeting, page, restart, service, site, start } from "./service.mjs";
+import { clientAt, edit, greeting, linked, page, restart, service, site, start } from "./service.mjs";
 
 const REFUSED = "ECONNREFUSED";
 const ELSEWHERE = { host: "127.0.0.2" };
 
 /** Runs `check` on the first process, for which the port is free, and on one for which the node already holds it. */
 async function beforeAndAfterRestart(app, check) {
-  await app.serving();
+  await linked(app);
   await check();
   await restart(app);
   await check();
@@ -24,7 +24,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
     const listening = (where) => `${site("page")} server.listen(${where}, () => log(server.address().address, server.address().port));`;
     const [app, { address }] = [await service(t, listening(`PORT, "localhost"`)), await lookup("localhost")];
     const pages = (...hosts) => Promise.all(hosts.map((host) => page(app.port, { host })));
-    await app.serving();
+    await linked(app);
     assert.deepEqual(await pages(address, "127.0.0.2"), ["page", REFUSED]);
     edit(app, listening("PORT"));
     await restart(app);
@@ -75,7 +75,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
       assert.equal(await page(pages, { path: "/socket.io/?EIO=4&transport=polling", headers: { host: `localhost:${sockets}` } }), "pages");
       assert.equal(await page(sockets), "first");
     };
-    await app.serving();
+    await linked(app);
     await check(app.port, app.port + 1);
     edit(app, source(1, 0));
     await restart(app);
@@ -91,7 +91,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
       log(server.address().port);`);
     const agent = new Agent({ keepAlive: true });
     await app.until(async () => (await page(app.port, { agent })) === "page");
-    await app.serving();
+    await linked(app);
     assert.equal(await greeting(app, app.port, { agent }), "late as a worker");
     await restart(app);
     assert.equal(await page(app.port), "page");
@@ -126,7 +126,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
         server.close(done);
       }).listen(PORT + 2);
       process.on("exit", (code) => log("exit", code));`);
-    await app.serving();
+    await linked(app);
     assert.equal(await page(app.port + 2, { path: "/close" }), "done");
     assert.doesNotMatch(await page(app.port, { path: "/socket.io/?EIO=4&transport=polling", signal: AbortSignal.timeout(500) }), /sid/);
     assert.equal(await page(app.port + 2, { path: "/open" }), "done");
@@ -147,7 +147,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
         return server;
       }
       create(1).listen(PORT, () => log(process.pid));`);
-    await app.serving();
+    await linked(app);
     const client = clientAt(app, app.port);
     for (const number of [1, 2, 3]) {
       await app.until(() => client.seen.hello.length === number);
@@ -161,7 +161,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
   test("several processes share a port on which each listens before it has Socket.IO", async (t) => {
     const app = await service(t, `
       const server = require("http").createServer().listen(PORT, () => greet(require("socket.io")(server), "page"));`, ["--workers", "2"]);
-    await app.serving(2);
+    await linked(app, 2);
     assert.equal(await greeting(app), "page as a worker");
   });
 

@@ -58,3 +58,8 @@ export async function greeting(app, target = app.port, options = {}) {
   client.disconnect();
   return client.seen.hello[0];
 }
+
+/** Waits until this many processes serve as workers. One that starts slowly may count as a stock server before that. */
+export function linked(app, count = 1) {
+  return app.until(() => app.output.split("the application serves pid").length > count && app.output.includes("found socket.io"));
+}
