@@ -26,11 +26,11 @@ const CODE = `
 ${KEEPS_ALIVE}
 const ballast = [];
 let tick = 0;
-setInterval(() => io.except("stalled").emit("said", tick++), 100);
-io.on("connection", (socket) => socket.handshake.auth.stalls && socket.join("stalled"));
+setInterval(() => io.to("members").emit("said", tick++), 100);
+io.on("connection", (socket) => socket.join(socket.handshake.auth.stalls ? "stalled" : "members"));
 const stalled = () => [...io.sockets.sockets.values()].filter((socket) => socket.handshake.auth.stalls);
 app.get("/room", (_, response) => response.send(io.to("stalled").emit("data", "x".repeat(1e6)) && String(stalled().length)));
-app.get("/each", (_, response) => response.send(String(stalled().map((socket) => socket.emit("data", "x".repeat(2000))).length)));
+app.get("/each", (_, response) => response.send(String(stalled().map((socket) => socket.emit("data", "x".repeat(6000))).length)));
 app.get("/grow", (_, response) => response.send(String(ballast.push(Buffer.alloc(2 ** 20, 1)))));`;
 
 /** A new cgroup: below this process's own with version 1, and beside it with version 2, which allows no other place. */
