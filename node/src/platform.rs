@@ -71,6 +71,8 @@ pub(crate) struct ProcessStats {
 #[derive(Debug, PartialEq)]
 #[cfg_attr(any(feature = "portable", not(target_os = "linux")), allow(dead_code, reason = "only Linux lists them"))]
 pub(crate) enum OpenFile {
+    /// A TCP listener whose address another socket can bind too.
+    SharedListener,
     Socket(SocketAddr, Type),
     Locked(PathBuf),
 }

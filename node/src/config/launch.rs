@@ -57,7 +57,7 @@ pub(crate) struct Keeps {
     pub(crate) visitors: bool,
     /// The application needs no edit: Python links by itself, and what cannot be a worker serves as a stock server.
     pub(crate) code: bool,
-    /// The application gets the signals that it may handle, and its exit code is that of the command.
+    /// The application gets the signals that it may handle and the time for its shutdown, and sets the exit code.
     pub(crate) signals: bool,
 }
 

@@ -60,6 +60,21 @@ describe("the process", () => {
     assert.equal(await (await service(context, "process.exit(9)")).exited, 9);
   });
 
+  test("finishes a slow response in its own shutdown", async (context) => {
+    const source = `
+      const server = require("http").createServer((_, response) => {
+        log("request");
+        process.once("SIGTERM", () => server.close() && setTimeout(() => response.end("report"), 5000));
+      });
+      greet(require("socket.io")(server), "chat");`;
+    const app = await service(context, source + LISTEN);
+    await app.serving();
+    const response = page(app.port);
+    await app.until(() => app.log.includes("request"));
+    await app.stop();
+    assert.equal(await response, "report");
+  });
+
   test("of an unknown server serves as stock, and cannot be reloaded", async (context) => {
     const app = await Application.create(context);
     edit(app, site("chat") + LISTEN);

@@ -21,6 +21,7 @@ pub(super) struct Holdings {
     fixed_ports: BTreeSet<u16>,
     assignable_ports: BTreeSet<u16>,
     locks: BTreeSet<PathBuf>,
+    has_shared_port: bool,
 }
 
 impl Holdings {
@@ -42,6 +43,7 @@ impl Holdings {
                     }
                     port => _ = holdings.fixed_ports.insert(port),
                 },
+                OpenFile::SharedListener => holdings.has_shared_port = true,
                 OpenFile::Locked(path) => {
                     // No other process opens a file that is deleted, or is named after this one.
                     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -56,7 +58,7 @@ impl Holdings {
     }
 
     pub(super) fn has_port(&self) -> bool {
-        !self.fixed_ports.is_empty() || !self.assignable_ports.is_empty()
+        self.has_shared_port || !self.fixed_ports.is_empty() || !self.assignable_ports.is_empty()
     }
 
     /// Keeps what `other` has too.

@@ -81,7 +81,10 @@ impl Group {
         let mut guard = Command::new("/bin/sh");
         guard.args(["-c", GUARD]).env_clear().stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let guard = guard.process_group(0).spawn().inspect_err(|error| {
-            warn_limited!(%error, "cannot start /bin/sh, so the application can outlive a killed starling");
+            // The end of process 1 ends all others.
+            if std::process::id() != 1 {
+                warn_limited!(%error, "cannot start /bin/sh, so the application can outlive a killed starling");
+            }
         });
         let leader = guard.as_ref().ok().and_then(pid_of);
         let child = command.process_group(Pid::as_raw(leader)).spawn()?;

@@ -32,7 +32,7 @@ use super::{
     stock,
     workers::Workers,
 };
-use crate::{shard::context::Context, state::shutdown::Urgency};
+use crate::{config::NodeConfig, shard::context::Context, state::shutdown::Urgency};
 
 /// How long the workers may take to close. In a reload, HTTP responses have as long.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,6 +44,9 @@ const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(4);
 const FAREWELL: Duration = Duration::from_secs(2);
 /// How long the processes may take to exit after their signal.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same if the application keeps its own shutdown: in a deploy, and in a stop, which a service manager cuts short.
+const OWN_DEPLOY_TIMEOUT: Duration = Duration::from_secs(60);
+const OWN_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long killed processes may take to end. One that has left the group can keep the output open for ever.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -67,6 +70,16 @@ impl Occasion {
             Occasion::Restart | Occasion::Shutdown => 1,
             Occasion::Discard => 0,
         })
+    }
+
+    /// How long HTTP responses continue after the signal, and how much longer the processes have to exit.
+    fn limits(self, config: &NodeConfig) -> (Duration, Duration) {
+        let (responses, exit) = match (config.keeps().signals, self) {
+            (false, _) => (RESPONSES_AFTER_SIGNAL, EXIT_TIMEOUT),
+            (true, Occasion::Shutdown) => (OWN_SHUTDOWN_TIMEOUT, OWN_SHUTDOWN_TIMEOUT),
+            (true, _) => (RESPONSES_AFTER_SIGNAL, OWN_DEPLOY_TIMEOUT),
+        };
+        (responses.max(config.drain.grace), exit - responses)
     }
 
     fn responses(self) -> Duration {
@@ -196,7 +209,8 @@ impl<'a> Instance<'a> {
 
     /// The rest of a stop, given the result of [`Instance::settle`].
     pub(super) async fn finish(mut self, occasion: Occasion, is_settled: bool) -> Stopped {
-        let (workers, pid, grace) = (self.workers(), self.pid, self.node.settings().config.drain.grace);
+        let (workers, pid) = (self.workers(), self.pid);
+        let (for_responses, for_exit) = occasion.limits(&self.node.settings().config);
         let links = workers.links();
         if !is_settled {
             self.drain(occasion).await;
@@ -214,9 +228,9 @@ impl<'a> Instance<'a> {
             }
         };
         let overdue = async {
-            sleep(RESPONSES_AFTER_SIGNAL.max(grace)).await;
+            sleep(for_responses).await;
             links.iter().for_each(|link| link.pages_cut().cancel());
-            sleep(EXIT_TIMEOUT - RESPONSES_AFTER_SIGNAL).await;
+            sleep(for_exit).await;
         };
         tokio::select! {
             biased;
@@ -248,7 +262,11 @@ impl<'a> Instance<'a> {
         members.until_all(|member| member.pid.is_none_or(|pid| !pids.contains(&pid))).await;
         self.group.signal(signal);
         let _ = self.group.exited().await;
-        self.output.ended().await;
+        // A daemon that the command has started can keep the output open for ever.
+        let grace = self.node.settings().config.drain.grace;
+        if timeout(EXIT_TIMEOUT + grace, self.output.ended()).await.is_err() {
+            tracing::warn!(pid = self.pid, "processes of the application have outlived its command; killing them");
+        }
     }
 
     /// Kills the processes that are left.

@@ -61,8 +61,13 @@ pub(crate) fn open_files(pids: &[u32]) -> Vec<OpenFile> {
     let udp = [net::udp(), net::udp6()].into_iter().flatten().flatten().filter(|it| it.state == UdpState::Close);
     let tcp = tcp.map(|it| (it.inode, it.local_address, Type::STREAM));
     let udp = udp.map(|it| (it.inode, it.local_address, Type::DGRAM));
-    let own = tcp.chain(udp).filter(|(inode, address, kind)| inodes.contains(inode) && !is_shared(*address, *kind));
-    files.extend(own.map(|(_, address, kind)| OpenFile::Socket(address, kind)));
+    for (_, address, kind) in tcp.chain(udp).filter(|(inode, ..)| inodes.contains(inode)) {
+        if !is_shared(address, kind) {
+            files.push(OpenFile::Socket(address, kind));
+        } else if kind == Type::STREAM {
+            files.push(OpenFile::SharedListener);
+        }
+    }
     files
 }
 
