@@ -24,6 +24,7 @@ _LAUNCH_HOOKS = {
     "eventlet.wsgi": "wsgi.patch_eventlet_wsgi",
     "flask_socketio": "libraries.patch_flask_socketio",
     "gevent.pywsgi": "wsgi.patch_gevent",
+    "granian": "libraries.patch_granian",
     "gunicorn.arbiter": "gunicorn.patch",
     "socket": "probes.patch",
     "socketio": "libraries.patch_socketio",

@@ -1,4 +1,4 @@
-"""The hooks in python-socketio and Flask-SocketIO."""
+"""The hooks in python-socketio and Flask-SocketIO, and those that name an unsupported server."""
 
 import os
 import traceback
@@ -30,6 +30,16 @@ def patch_socketio(socketio: Any) -> None:
         def connect(original: Any, /, *args: object, **named: object) -> object:
             placement.decline(UNKNOWN_SERVER)
             return original(*args, **named)
+
+
+def patch_granian(granian: Any) -> None:
+    """Reflex imports the application before it starts this server."""
+
+    @around(granian.Granian, "serve")
+    def serve(original: Any, /, *args: object, **named: object) -> object:
+        if records.servers:
+            placement.decline("Starling does not support Granian")
+        return original(*args, **named)
 
 
 def patch_flask_socketio(flask_socketio: Any) -> None:
