@@ -149,6 +149,8 @@ export class Platform {
 
   /** @param {Instance} instance */
   async #stop({ machine, program }) {
+    // A client that never polls again must not delay the stop.
+    await (await fetch(`http://${machine.address}:${PORT}/socket.io/?EIO=4&transport=polling`)).text();
     const began = performance.now();
     const exited = program.stop();
     await waitFor(`${machine.address} to exit`, () => !program.running, WAIT_MS);

@@ -11,6 +11,7 @@ import { installed } from "../support/installed.mjs";
 import { isolate } from "../support/machines.mjs";
 import { newSecret, Platform } from "./platform.mjs";
 
+const STOP_MAX_MS = 5_000;
 const COMMANDS = { node: [process.execPath, "server.mjs"], python: [process.env.WORKER_PYTHON, "server.py"] };
 const { values: options, positionals: names } = parseArgs({
   allowPositionals: true,
@@ -89,7 +90,7 @@ async function run(starling, name, language) {
     check(users.reconnects > 0, "clients had to reconnect");
     const joinedInTime = Math.max(...platform.joins) <= Number(options["join-max"]);
     check(joinedInTime, `from the application's start to a ready member: ${summary(platform.joins)}`);
-    console.log(`from SIGTERM to the exit: ${summary(platform.stops)}`);
+    check(Math.max(...platform.stops) <= STOP_MAX_MS, `from SIGTERM to the exit: ${summary(platform.stops)}`);
     await platform.healthy();
     console.log("ok: status ends healthy on every instance");
   } catch (error) {

@@ -78,7 +78,10 @@ pub(super) async fn list(caller: Caller, _: Nothing) -> Result<WorkersReport, Ap
 pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) -> Response {
     if let Err(refusal) = check(&state, &request) {
         state.metrics.api_requests.of(ApiResult::Refused).inc();
-        warn_limited!(reason = refusal.message(), "refused a worker's link");
+        // Running workers dial every node that starts or stops.
+        if check_caller(&state, &request).is_err() || check_running(&state).is_ok() {
+            warn_limited!(reason = refusal.message(), "refused a worker's link");
+        }
         return refusal.into_response();
     }
     state.metrics.api_requests.of(ApiResult::Answered).inc();

@@ -270,7 +270,8 @@ impl Handler for Peers {
             }
             Event::LinkDown { node, generation, reason } => {
                 // A node that shuts down closes its links on purpose.
-                if !self.context.health.is(Condition::Draining) {
+                let has_left = self.context.settings().config.is_instance() && reason == "closed by peer: leaving";
+                if !has_left && !self.context.health.is(Condition::Draining) {
                     tracing::warn!(%node, generation, reason, "link down");
                 }
                 self.context.workers.external().note_link_down(node, clock::now());

@@ -374,6 +374,8 @@ class Worker:
             self._seed_failures.note(link.address, failure)
             if self._seed_failures.are_final():
                 self._fail_start(self._seed_failures.summary())
+        elif link.draining and link.address.is_worker_port:
+            log.info("The instance at %s has shut down", link.address)
         elif link.node is not None:
             log.warning("The link to %s ended, and this worker lost its clients there: %s", link.address, failure)
         elif failure.code != WRONG_NODE and not self._discovery.is_failing(link.address):
