@@ -82,7 +82,7 @@ export function bindEngine(io: Server, engine: Engine, options: BindOptions, rec
     attach: unsupported("io.engine.attach"),
     handleRequest(request: IncomingMessage, response: ServerResponse) {
       if (replayer.receive(request, response)) return;
-      if (request.method === "OPTIONS" || hasRefusedTransport(request))
+      if ((request.method !== "GET" && request.method !== "POST") || hasRefusedTransport(request))
         return void decide(engine, withQuery(request), false).then((verdict) => respond(response, verdict));
       reportDirect(report);
       response.writeHead(403).end(DIRECT);

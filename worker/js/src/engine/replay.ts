@@ -52,7 +52,8 @@ export class Replayer {
     if (handshake.resumed) return undefined;
     const server = this.#parts.server();
     if (server && isBlocked(server, handshake.peer ?? handshake.address)) return CLOSED;
-    if (server && (!isPlain(server) || this.#lacksSlash(handshake) || mayBeTooLarge(server, handshake)))
+    const isIrregular = handshake.lacks_host === true || this.#lacksSlash(handshake);
+    if (server && (!isPlain(server) || isIrregular || mayBeTooLarge(server, handshake)))
       return this.#replay(server, connection, handshake);
     return handshake.other_path && !handshake.url.startsWith(this.#path) ? FOR_ANOTHER_SERVER : undefined;
   }

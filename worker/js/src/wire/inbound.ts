@@ -42,6 +42,8 @@ export interface Handshake {
   ends?: { port: number; local_address: string; local_port: number };
   /** The node has left the size of the headers to the application, and closes the connection for the status 444. */
   own_options?: boolean;
+  /** The request is of HTTP/1.1 and has no `Host`, which the server may refuse. */
+  lacks_host?: boolean;
   /** The node has not checked the origin, and sends the application's CORS headers. */
   cors?: boolean;
   /** The URL is outside the node's path, and may be for another server. */

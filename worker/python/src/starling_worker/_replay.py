@@ -121,7 +121,9 @@ class Replay:
         if not self.is_unchanged:
             headers = [header for header in headers if not _is_proxy_header(header[0])]
         given = dict(headers)
-        replaced = {TICKET_HEADER: self.ticket, "host": given.get("host", "localhost")}
+        replaced = {TICKET_HEADER: self.ticket}
+        if not self.request.get("lacks_host"):
+            replaced["host"] = given.get("host", "localhost")
         if "cookie" in given:
             replaced["cookie"] = "; ".join(value for name, value in headers if name == "cookie")
         if not isinstance(self._to, int):
