@@ -29,8 +29,8 @@ module.exports = {
   "streams with node-redis": () => streams(nodeRedis),
   cluster: () => require("@socket.io/cluster-adapter").createAdapter(),
   postgres: () => require("@socket.io/postgres-adapter").createAdapter(pool()),
-  // Version 0.5 ignores the messages of @socket.io/postgres-emitter, which name no namespace.
-  "postgres 0.4": () => require("postgres-adapter-0.4").createAdapter(pool()),
+  // Later versions ignore the messages of @socket.io/postgres-emitter, which name no namespace.
+  "postgres 0.3": () => require("postgres-adapter-0.3").createAdapter(pool()),
   async copy() {
     forgetBaseClass();
     const factory = await redis(ioredis);

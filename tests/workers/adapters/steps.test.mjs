@@ -37,7 +37,7 @@ for (const { ADAPTER, steps, hasEmitter } of [
 }
 
 test("the Postgres emitter reaches instances that keep the adapter or listen to it", async (t) => {
-  const service = await Service.create(t, { ADAPTER: "postgres 0.4" });
+  const service = await Service.create(t, { ADAPTER: "postgres 0.3" });
   const instances = [await service.add(CLUSTER), await service.add(LISTEN)];
   await checkInstances(instances);
   await checkJob(service.job, instances);
