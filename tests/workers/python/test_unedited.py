@@ -28,7 +28,9 @@ COMMANDS = {
 async def test_site_links_and_keeps_its_guard_and_address(clients: Clients, tmp_path: Path, server: str) -> None:
     with instance(tmp_path, COMMANDS[server], SITE_UNEDITED="1", SITE_PREFIX="/live") as site:
         await site.links()
-        await check_guard(clients, site.url, site.folder, "/live")
+        # As on a stock server, WSGI middleware cannot add a header to the reply to an upgrade.
+        is_async = server in ("aiohttp", "tornado") or "uvicorn" in server
+        await check_guard(clients, site.url, site.folder, "/live", upgrade_has_cookie=is_async)
         assert json.loads((await get(f"{site.url}/peer"))[2]) == [VISITOR, "http", []]
         with pytest.raises(aiohttp.ClientConnectorError):
             await get(f"http://127.0.0.2:{site.port}/peer")
@@ -40,7 +42,7 @@ async def test_site_that_calls_use_starling_restarts(clients: Clients, tmp_path:
     with instance(tmp_path, COMMANDS[server]) as site:
         await site.links()
         await site.command("restart")
-        await check_guard(clients, site.url, site.folder)
+        await check_guard(clients, site.url, site.folder, upgrade_has_cookie=False)
         assert "as a stock server" not in site.log()
 
 

@@ -69,12 +69,15 @@ async def visit(clients: Clients, url: str, query: str, transport: str = "websoc
     return client
 
 
-async def check_guard(clients: Clients, url: str, folder: Path, prefix: str = "", address: str = VISITOR) -> None:
+async def check_guard(
+    clients: Clients, url: str, folder: Path, prefix: str = "", address: str = VISITOR, upgrade_has_cookie: bool = True
+) -> None:
     for transport, accepted in (("polling", 200), ("websocket", 101)):
         status, headers, body = await handshake(url + prefix, transport)
         assert (status, headers["WWW-Authenticate"], body) == (401, "Ticket", "no ticket")
         status, headers, _ = await handshake(url + prefix, transport, ticket(folder))
-        assert (status, headers.getall("Set-Cookie")) == (accepted, ["seen=1"])
+        cookies = ["seen=1"] if upgrade_has_cookie or transport == "polling" else []
+        assert (status, headers.getall("Set-Cookie", [])) == (accepted, cookies)
         client = await visit(clients, url, ticket(folder), transport, prefix)
         seen = await client.call("who", timeout=TIMEOUT)
         assert (seen["user"], seen["leaked"]) == (["ann", address], [])
