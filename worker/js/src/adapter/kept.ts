@@ -6,14 +6,21 @@
 import type { Namespace } from "socket.io";
 import type { Adapter } from "socket.io-adapter";
 import { StarlingError } from "../errors.js";
-import { namespaceInternals, serverInternals } from "../internals.js";
+import { serverInternals } from "../internals.js";
 import { findAdapter, type Services, StarlingAdapter } from "./adapter.js";
 import type { Arrivals } from "./arrivals.js";
 import { baseOf, type Diversion, divert, hasOwnFanOut, OPERATIONS } from "./base.js";
 import type { Bypasses } from "./bypasses.js";
 
 /** The methods that involve other processes. */
-const SHARED = [...OPERATIONS, "serverSideEmit", "serverCount", "allRooms", "persistSession", "restoreSession"] as const;
+const SHARED = [
+  ...OPERATIONS,
+  "serverSideEmit",
+  "serverCount",
+  "allRooms",
+  "persistSession",
+  "restoreSession",
+] as const;
 
 type Method = (...args: unknown[]) => unknown;
 
@@ -42,7 +49,7 @@ export function keepAdapter(namespace: Namespace, keeping: Keeping): void {
   Object.assign(own, { rooms: adapter.rooms, sids: adapter.sids, emit: adapter.emit.bind(adapter) });
   divert(adapter, base, diversionTo(own, hasOwnFanOut(adapter, base), keeping));
   for (const name of OPERATIONS) precede(adapter, name, () => arrivals.noteIssued());
-  if (!counted.has(namespace)) precede(namespaceInternals(namespace), "_onServerSideEmit", () => arrivals.noteApplied());
+  if (!counted.has(namespace)) precede(namespace, "_onServerSideEmit", () => arrivals.noteApplied());
   counted.add(namespace);
   if (mode === "listen") bypass(adapter, own, services);
   else guardRecovery(namespace, keeping.bypasses);
