@@ -14,6 +14,21 @@ pub(crate) fn check<B>(request: &Request<B>) -> Result<(), &'static str> {
     transfer_encoding(request.headers())
 }
 
+/// As [`check`], for a request that the application gets unchanged. It decides about a missing or malformed host, such
+/// as the IPv6 address without brackets that the Node.js client sends.
+///
+/// # Errors
+/// The message for the client.
+pub(crate) fn check_unambiguous<B>(request: &Request<B>) -> Result<(), &'static str> {
+    let has_two_hosts = request.headers().get_all(header::HOST).iter().count() > 1;
+    if has_two_hosts { check(request) } else { transfer_encoding(request.headers()) }
+}
+
+/// Whether the request has no `Host` header, although its version requires one.
+pub(crate) fn lacks_host<B>(request: &Request<B>) -> bool {
+    request.version() == Version::HTTP_11 && !request.headers().contains_key(header::HOST)
+}
+
 /// Checks the `Host` header (RFC 9112, 3.2). HTTP/1.0, which some health checks use, needs none.
 fn host(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
     let mut hosts = headers.get_all(header::HOST).iter();

@@ -162,11 +162,13 @@ async fn handle_request(
     visit: &Visit,
     mut request: Request<Incoming>,
 ) -> Option<Response<Either<Body, Stream>>> {
-    if let Err(message) = http_syntax::check(&request) {
-        return Some(malformed(shard, message).map(Either::Left));
-    }
     let (context, remote) = (shard.context(), visit.remote);
     let settings = context.settings().clone();
+    let is_unchanged = remote.ends.is_some();
+    let checked = if is_unchanged { http_syntax::check_unambiguous(&request) } else { http_syntax::check(&request) };
+    if let Err(message) = checked {
+        return Some(malformed(shard, message).map(Either::Left));
+    }
     let origin = request.headers().get(header::ORIGIN).cloned();
     let own = |mut response: Response<Body>| {
         cors::allow(&settings.config.server.allowed_origins, origin.as_ref(), response.headers_mut());

@@ -46,6 +46,8 @@ impl Delegation {
             _ if has_only_pages(node) => None,
             Some(sid) if is_outside && !is_own(sid) => None,
             Some(_) => Some(Delegation { cors, ..Delegation::default() }),
+            // Each kind of server has its own refusal of such a method.
+            None if config.keeps().options && !matches!(request.method().as_str(), "GET" | "POST" | "OPTIONS") => None,
             None => {
                 let transport = config.keeps().options && !config.is_set_by_operator("socketio.transports");
                 Some(Delegation { cors, other_path: is_outside, transport })

@@ -23,6 +23,7 @@ use crate::{
     config::NodeConfig,
     logging::log_limit::warn_limited,
     metrics::{Label as _, WorkerHandshake},
+    net::http_syntax,
     runtime::clock,
     shard::{Shard, workers::host::Host as _},
     state::admission::NewSession,
@@ -185,6 +186,9 @@ pub(super) fn describe<B>(
     }
     if config.keeps().options {
         handshake["own_options"] = true.into();
+    }
+    if http_syntax::lacks_host(request) {
+        handshake["lacks_host"] = true.into();
     }
     if delegation.cors {
         handshake["cors"] = true.into();

@@ -7,7 +7,7 @@
 use std::{io, net::SocketAddr, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response, Uri, Version, header};
+use http::{HeaderValue, Request, Response, Uri, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::{
     body::{Body, Incoming},
@@ -129,7 +129,7 @@ impl StreamingClient {
         if !self.is_verbatim && request.uri().authority().is_some() {
             *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
         }
-        if request.version() == Version::HTTP_11 && !request.headers().contains_key(header::HOST) {
+        if !self.is_verbatim && !request.headers().contains_key(header::HOST) {
             request.headers_mut().extend(to.host().map(|host| (header::HOST, host)));
         }
         if let Some(mut connection) = self.pool.take(&to, clock::now()) {
