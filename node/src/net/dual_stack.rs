@@ -27,12 +27,13 @@ pub(crate) fn bindable(address: SocketAddr) -> SocketAddr {
 pub(crate) struct Binding {
     pub(crate) address: SocketAddr,
     pub(crate) ipv6_only: bool,
-    pub(crate) reuse_port: bool,
+    /// Other processes may listen on the same port.
+    pub(crate) is_shared: bool,
 }
 
 impl From<SocketAddr> for Binding {
     fn from(address: SocketAddr) -> Binding {
-        Binding { address, ipv6_only: false, reuse_port: false }
+        Binding { address, ipv6_only: false, is_shared: false }
     }
 }
 
@@ -41,13 +42,15 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<tokio::net::TcpListener>
 }
 
 /// Returns a non-blocking listener.
-pub(crate) fn bind(Binding { address, ipv6_only, reuse_port }: Binding) -> io::Result<std::net::TcpListener> {
+pub(crate) fn bind(Binding { address, ipv6_only, is_shared }: Binding) -> io::Result<std::net::TcpListener> {
     let address = if ipv6_only { address } else { bindable(address) };
     let socket = platform::bound_socket(address, |socket| {
         if ipv6_only && address.is_ipv6() {
             socket.set_only_v6(true)?;
         }
-        socket.set_reuse_port(reuse_port)?;
+        if is_shared {
+            platform::share_port(socket)?;
+        }
         socket.set_nonblocking(true)
     })?;
     socket.listen(BACKLOG)?;

@@ -37,13 +37,18 @@ pub(crate) fn listen(mut address: SocketAddr, count: usize) -> io::Result<Vec<Tc
     }
     let mut listeners = Vec::with_capacity(count);
     for _ in 0..count {
-        let socket = bound_socket(address, |socket| socket.set_reuse_port(true))?;
+        let socket = bound_socket(address, share_port)?;
         socket.listen(BACKLOG.into())?;
         let listener = TcpListener::from(socket);
         address = listener.local_addr()?;
         listeners.push(listener);
     }
     Ok(listeners)
+}
+
+/// Lets other sockets listen on the same port. The kernel spreads the connections over all of them.
+pub(crate) fn share_port(socket: &impl AsFd) -> io::Result<()> {
+    SockRef::from(socket).set_reuse_port(true)
 }
 
 /// A shell command that shows which process has bound a port.

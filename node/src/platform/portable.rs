@@ -125,6 +125,11 @@ pub(crate) fn open_files(_pids: &[u32]) -> Vec<OpenFile> {
     Vec::new()
 }
 
+/// Other systems would give all connections to one of the sockets, so the port stays exclusive.
+pub(crate) fn share_port(_socket: &impl AsFd) -> io::Result<()> {
+    Ok(())
+}
+
 pub(crate) fn ephemeral_ports() -> Option<RangeInclusive<u16>> {
     None
 }

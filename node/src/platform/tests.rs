@@ -24,6 +24,16 @@ macro_rules! checks {
             use crate::platform::$system as system;
 
             #[test]
+            fn two_listeners_share_a_port_on_linux() {
+                let listen = |address| {
+                    let socket = crate::platform::bound_socket(address, system::share_port)?;
+                    socket.listen(1).map(|()| TcpListener::from(socket))
+                };
+                let first = listen(([127, 0, 0, 1], 0).into()).unwrap();
+                assert_eq!(listen(first.local_addr().unwrap()).is_ok(), $is_complete);
+            }
+
+            #[test]
             fn every_listener_receives_connections() {
                 let listeners = system::listen("127.0.0.1:0".parse().unwrap(), 3).unwrap();
                 assert_eq!(listeners.len(), 3);

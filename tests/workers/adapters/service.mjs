@@ -3,6 +3,8 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { chmodSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Emitter as PostgresEmitter } from "@socket.io/postgres-emitter";
 import { Emitter as RedisEmitter } from "@socket.io/redis-emitter";
@@ -145,7 +147,7 @@ export class Service {
 
   async #startPostgres() {
     // Postgres refuses to run as root, so it needs a folder that another user can reach.
-    const folder = mkdtempSync("/tmp/starling-postgres-");
+    const folder = mkdtempSync(join(tmpdir(), "starling-postgres-"));
     chmodSync(folder, 0o777);
     this.#cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
     const machine = await this.#machine();

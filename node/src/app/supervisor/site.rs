@@ -52,13 +52,13 @@ pub(super) struct Address {
     port: NonZeroU16,
     #[serde(default)]
     ipv6_only: bool,
-    #[serde(default)]
-    reuse_port: bool,
+    #[serde(default, rename = "reuse_port")]
+    is_shared: bool,
 }
 
 impl From<Address> for Binding {
-    fn from(Address { host, port, ipv6_only, reuse_port }: Address) -> Binding {
-        Binding { address: (host.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), port.get()).into(), ipv6_only, reuse_port }
+    fn from(Address { host, port, ipv6_only, is_shared }: Address) -> Binding {
+        Binding { address: (host.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), port.get()).into(), ipv6_only, is_shared }
     }
 }
 
