@@ -84,15 +84,19 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
 
   test("a server gets pages, one of which creates its Socket.IO server", async (t) => {
     const app = await service(t, `
-      const server = require("http").createServer((_, response) => {
-        server.io ??= greet(require("socket.io")(server), "late");
+      const server = require("http").createServer({ keepAliveTimeout: 0 }, ({ url }, response) => {
+        if (url === "/") server.io ??= greet(require("socket.io")(server), "late");
         response.end("page");
       }).listen(PORT);
       log(server.address().port);`);
     const agent = new Agent({ keepAlive: true });
-    await app.until(async () => (await page(app.port, { agent })) === "page");
+    const remote = new Agent({ keepAlive: true, localAddress: "127.0.0.2" });
+    await app.until(async () => (await page(app.port, { agent: remote, path: "/other" })) === "page");
+    await page(app.port, { agent });
     await linked(app);
-    assert.equal(await greeting(app, app.port, { agent }), "late as a worker");
+    // The connections from before the node took the port are still open.
+    assert.equal(await greeting(app, app.port, { agent, reconnection: false }), "late as a worker");
+    assert.equal(await greeting(app, app.port, { agent: remote, timeout: false }), "late as a worker");
     await restart(app);
     assert.equal(await page(app.port), "page");
     assert.equal(await greeting(app), "late as a worker");

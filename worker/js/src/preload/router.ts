@@ -72,23 +72,28 @@ export class Router {
     const local = socket.localAddress?.replace(/^::ffff:/, "");
     const path = (io?.engine.opts as { path?: string } | undefined)?.path;
     const isEngines = path !== undefined && url.startsWith(path) && /[?&]transport=/.test(url);
-    if (hasSetting("own_ports") && socket.localPort === port) return endEarlyConnection(args, isEngines);
+    const nodeUrl = isEngines && LOCALHOST.test(socket.remoteAddress ?? "") ? this.#nodeUrl : undefined;
+    if (!nodeUrl && hasSetting("own_ports") && socket.localPort === port) return endEarlyConnection(args, isEngines);
     const isRestricted = isLoopback(host) || (isIP(host ?? "") > 0 && reachable(host) === host && host !== local);
     const mayBeNode = worker && worker.hasOlderNodes !== false;
     if (local && !isLoopback(local) && isRestricted && !mayBeNode) return Boolean(socket.destroy());
-    if (!isEngines || !this.#nodeUrl || !LOCALHOST.test(socket.remoteAddress ?? "")) return false;
-    relay(this.#nodeUrl, args);
+    if (!nodeUrl) return false;
+    relay(nodeUrl, args);
     return true;
   }
 }
 
 /**
  * Ends a connection that the server has accepted before the node took its port. A page gets its response first. A
- * browser or a proxy repeats a handshake on a new connection, as it does when an idle one expires.
+ * handshake gets an error, after which its client reconnects. The client for Node.js would ignore a reset.
  */
 function endEarlyConnection([request, output]: unknown[], isEngines: boolean): boolean {
-  if (isEngines) (request as IncomingMessage).socket.destroy();
-  else if (output instanceof ServerResponse) output.shouldKeepAlive = false;
+  if (output instanceof ServerResponse) {
+    output.shouldKeepAlive = false;
+    if (isEngines) output.writeHead(503).end();
+  } else if (isEngines) {
+    (request as IncomingMessage).socket.destroy();
+  }
   return isEngines;
 }
 
