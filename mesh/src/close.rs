@@ -122,6 +122,10 @@ impl From<ConnectionError> for Failure {
             ConnectionError::ConnectionClosed(close) if UNAVAILABLE.contains(&close.error_code) => {
                 Failure::new(FailureKind::Unreachable, format!("closed by peer: {close}"))
             }
+            // A late packet of an abandoned attempt cannot be decrypted. No cluster key is involved at that stage.
+            ConnectionError::TransportError(cause) if cause.reason == "authentication failed" => {
+                Failure::new(FailureKind::Unreachable, cause)
+            }
             ConnectionError::TransportError(_) | ConnectionError::ConnectionClosed(_) => {
                 Failure::new(FailureKind::Handshake, error)
             }

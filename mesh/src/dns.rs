@@ -9,7 +9,16 @@ use std::{
     time::Duration,
 };
 
-use hickory_resolver::{TokioResolver, config::ResolverConfig, net::runtime::TokioRuntimeProvider};
+use hickory_resolver::{
+    Hosts, TokioResolver,
+    config::ResolverConfig,
+    lookup_ip::LookupIp,
+    net::runtime::TokioRuntimeProvider,
+    proto::{
+        op::Query,
+        rr::{Name, RecordType},
+    },
+};
 
 /// The timeout per name server; each server is queried once.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,6 +33,9 @@ pub async fn lookup(host: &str) -> io::Result<Vec<IpAddr>> {
     }
     if host == "localhost" {
         return Ok(vec![IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)]);
+    }
+    if let Some(addresses) = from_hosts_file(host).filter(|addresses| !addresses.is_empty()) {
+        return Ok(addresses);
     }
     let found = resolver()?.lookup_ip(host).await.map_err(|error| {
         if error.is_no_records_found() {
@@ -47,6 +59,14 @@ pub async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) =
         parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the address is not HOST:PORT"))?;
     Ok(lookup(host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+}
+
+/// The resolver would also query the name servers, for the other IP version and for the search domains. That takes
+/// seconds on a machine that reaches none.
+fn from_hosts_file(host: &str) -> Option<Vec<IpAddr>> {
+    let (hosts, name) = (Hosts::from_system().ok()?, Name::from_str_relaxed(host).ok()?);
+    let find = |kind| hosts.lookup_static_host(&Query::query(name.clone(), kind)).map(LookupIp::from);
+    Some([RecordType::AAAA, RecordType::A].map(find).iter().flatten().flat_map(LookupIp::iter).collect())
 }
 
 fn host_and_port(name: &str) -> Option<(&str, u16)> {

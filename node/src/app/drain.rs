@@ -24,7 +24,7 @@ use super::{
 use crate::{
     api::DrainState,
     cluster::shedder::Shedder,
-    config::{NodeConfig, StoreKind},
+    config::NodeConfig,
     metrics::Transport,
     runtime::{clock, pace::Pace},
     shard::context::Context,
@@ -35,7 +35,7 @@ use crate::{
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
 /// The time that is added in worker mode, where a closed connection still receives what its client has written.
 const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
-/// Replaces both for an instance without a disk, which some platforms kill 5 s after the signal.
+/// Replaces both for an instance without a disk.
 const INSTANCE_GRACE: Duration = Duration::from_secs(1);
 /// Under `starling run`, the time for a polling client to fetch its last packets once no worker has a connection.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);
@@ -229,7 +229,7 @@ async fn close_connections(context: &Context) {
 
 /// How long after the drain window the remaining connections are dropped.
 fn closing_grace(config: &NodeConfig) -> Duration {
-    if config.is_instance() && config.store.kind == StoreKind::Memory {
+    if config.stops_quickly() {
         return INSTANCE_GRACE;
     }
     DRAIN_GRACE + if config.workers.enabled { LAST_INPUT_MAX } else { Duration::ZERO }

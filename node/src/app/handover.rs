@@ -15,6 +15,7 @@ use tokio::{
 };
 
 use crate::{
+    config::Drain,
     runtime::clock,
     shard::{
         context::Context,
@@ -27,12 +28,15 @@ use crate::{
 const POLL: Duration = Duration::from_millis(50);
 /// The final part of `drain.grace`, which is reserved for leaving the cluster and closing the store.
 const RESERVE: Duration = Duration::from_secs(10);
+/// How long after the drain window an instance without a disk waits for slots of which other nodes have a copy.
+const QUICK_WAIT: Duration = Duration::from_secs(2);
 
 /// Why the wait ended before all slots were handed over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unfinished {
     Stalled,
     GraceOver,
+    QuickStop,
     Abandoned,
     SuccessorsFailed,
 }
@@ -42,6 +46,7 @@ impl Unfinished {
         match self {
             Unfinished::Stalled => "the handover made no progress for drain.handover",
             Unfinished::GraceOver => "drain.grace is running out",
+            Unfinished::QuickStop => "an instance without a disk stops quickly, and other nodes have a copy",
             Unfinished::Abandoned => "an immediate stop was requested",
             Unfinished::SuccessorsFailed => "the nodes that were to take the slots have failed",
         }
@@ -54,14 +59,18 @@ pub(super) struct HandoverWait {
     successors: Vec<NodeId>,
     /// The deadline derived from `drain.grace`, if that is set.
     deadline: Option<Instant>,
+    /// From then on, the node waits only while it has the only copy of some history.
+    quick_end: Option<Instant>,
 }
 
 impl HandoverWait {
     /// Records the other cluster members and computes the deadline. Call this when the drain begins.
     pub(super) fn begin(context: &Context) -> HandoverWait {
-        let grace = context.settings().config.drain.grace;
+        let settings = context.settings();
+        let Drain { delay, window, grace, .. } = settings.config.drain;
+        let quick_end = settings.config.stops_quickly().then(|| Instant::now() + delay + window + QUICK_WAIT);
         let deadline = (!grace.is_zero()).then(|| Instant::now() + grace.saturating_sub(RESERVE));
-        HandoverWait { successors: successors(context), deadline }
+        HandoverWait { successors: successors(context), deadline, quick_end }
     }
 
     /// Waits for as long as the handover makes progress, and returns whether it finished.
@@ -89,6 +98,8 @@ impl HandoverWait {
                 Unfinished::Abandoned
             } else if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 Unfinished::GraceOver
+            } else if handover.at_risk == 0 && self.quick_end.is_some_and(|end| end <= Instant::now()) {
+                Unfinished::QuickStop
             } else if watch.has_stalled(handover, clock::now()) {
                 Unfinished::Stalled
             } else {

@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use super::{
-    ClusterSecret, Code, Flag, Launch, NodeConfig, Problem, Raw, Sources, cluster_secret::MAKE_A_SECRET,
+    ClusterSecret, Code, Flag, Launch, NodeConfig, Problem, Raw, Sources, StoreKind, cluster_secret::MAKE_A_SECRET,
     defaults::ordinal_of, environment::items_of, preflight,
 };
 
@@ -60,6 +60,11 @@ impl NodeConfig {
     /// Whether the node is an [`Instance`].
     pub(crate) fn is_instance(&self) -> bool {
         self.instance().is_some()
+    }
+
+    /// Whether the node is an [`Instance`] without a disk, which some platforms kill 5 s after the signal to stop.
+    pub(crate) fn stops_quickly(&self) -> bool {
+        self.is_instance() && self.store.kind == StoreKind::Memory
     }
 
     pub(crate) fn secret(&self) -> Option<&ClusterSecret> {

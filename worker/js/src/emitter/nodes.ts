@@ -14,7 +14,7 @@ export type NodeOptions = Pick<StarlingOptions, "url" | "key" | "tls">;
 /** The fields of a JSON response. `message` is that of an error. */
 export type Reply<Fields> = Partial<Fields> & { status: number; message?: string };
 
-/** The open connections of a sender. One in an instance uses its own node's admin port, and the others' worker ports. */
+/** Open connections. An emitter in an instance uses its own node's admin port, and the others' worker ports. */
 export interface Pool {
   admin: http.Agent;
   workerPort: WorkerPortAgent;

@@ -15,7 +15,8 @@ export function clusterUrls(): string[] {
   return hosts.map((item) => {
     const parts = /^([\w.-]+|\[[\da-f:.]+\])(?::(\d+))?$/i.exec(isIPv6(item) ? `[${item}]` : item);
     const port = Number(parts?.[2] ?? MESH_PORT);
-    if (!parts || port < 1 || port > 65534) throw invalid("STARLING_CLUSTER needs HOST or HOST:PORT, or a list of them");
+    if (!parts || port < 1 || port > 65534)
+      throw invalid("STARLING_CLUSTER needs HOST or HOST:PORT, or a list of them");
     return `${WORKER_PORT_SCHEME}//${parts[1]}:${port + 1}`;
   });
 }
