@@ -19,6 +19,8 @@ use super::ip_limits::{Client, MANY_CONNECTIONS, dominates};
 
 /// A connection that has been idle for less is probably about to send a request. It stays, unless its address has many.
 const IDLE_MIN: Duration = Duration::from_secs(1);
+/// The same before its first request, which a busy shard may not have read yet, and which a client would not repeat.
+const SILENT_MIN: Duration = Duration::from_secs(10);
 /// One step closes at most one in this many connections.
 const STEP_SHARE: usize = 8;
 /// The pause between two steps, for each connection. It bounds the share of time that goes into choosing.
@@ -64,10 +66,12 @@ impl HttpConnection {
         *self.activity() = Activity::Idle(now);
     }
 
-    fn idle_since(&self) -> Option<Instant> {
+    /// From when the connection counts as unused. `None` during a request.
+    fn unused_from(&self) -> Option<Instant> {
         let activity = *self.activity();
         match activity {
-            Activity::New(since) | Activity::Idle(since) => Some(since),
+            Activity::New(since) => Some(since + SILENT_MIN),
+            Activity::Idle(since) => Some(since + IDLE_MIN),
             Activity::Busy => None,
         }
     }
@@ -145,11 +149,11 @@ impl HttpConnections {
 }
 
 fn idle_in_order(all: &[Arc<HttpConnection>], now: Instant) -> Vec<&HttpConnection> {
-    let mut idle: Vec<_> = all.iter().filter_map(|it| Some((it.as_ref(), it.idle_since()?))).collect();
+    let mut idle: Vec<_> = all.iter().filter_map(|it| Some((it.as_ref(), it.unused_from()?))).collect();
     let counts = count_by_address(idle.iter().map(|(connection, _)| *connection));
     let count = |connection: &HttpConnection| counts[&connection.address.into()];
-    idle.retain(|(connection, since)| *since + IDLE_MIN <= now || count(connection) >= MANY_CONNECTIONS);
-    idle.sort_by_cached_key(|(connection, since)| (Reverse(count(connection)), *since));
+    idle.retain(|(connection, from)| *from <= now || count(connection) >= MANY_CONNECTIONS);
+    idle.sort_by_cached_key(|(connection, from)| (Reverse(count(connection)), *from));
     idle.into_iter().map(|(connection, _)| connection).collect()
 }
 
