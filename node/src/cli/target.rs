@@ -20,7 +20,7 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::UnixStream,
     runtime::Runtime,
-    time::timeout,
+    time::{error::Elapsed, timeout},
 };
 
 use crate::{
@@ -155,8 +155,10 @@ fn is_address_of(url: &str, admin: SocketAddr) -> bool {
 async fn connect(socket: PathBuf) -> Option<Result<Application, u32>> {
     let mut stream = BufReader::new(UnixStream::connect(socket).await.ok()?);
     let user = stream.get_ref().peer_cred().ok()?.uid();
-    let received = receive(&mut stream).await;
-    Some(received.map(|description| Application { description, user, stream }).map_err(|_| user))
+    match receive(&mut stream).await {
+        Ok(description) => Some(Ok(Application { description, user, stream })),
+        Err(error) => error.is::<Elapsed>().then_some(Err(user)),
+    }
 }
 
 async fn receive<T: DeserializeOwned>(stream: &mut BufReader<UnixStream>) -> anyhow::Result<T> {
