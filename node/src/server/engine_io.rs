@@ -261,6 +261,10 @@ pub(super) fn refusal_response(shard: &Rc<Shard>, address: IpAddr, why: Admissio
     let mut response = plain(StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE), text);
     let retry_after = if why == AdmissionError::Stopping { RETRY_ELSEWHERE } else { RETRY_AFTER };
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static(retry_after));
+    if matches!(why, AdmissionError::Descriptors | AdmissionError::Memory) {
+        // The connection would keep what is short.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
     response
 }
 
