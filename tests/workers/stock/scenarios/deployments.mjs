@@ -134,6 +134,7 @@ export default [
     nginx: "public",
     command: `${PUBLIC_UVICORN} --forwarded-allow-ips 198.51.100.0/24`,
     options: { client_manager: 'socketio.AsyncRedisManager(os.environ["REDIS_URL"])' },
+    short: true,
   }),
   wsgi("two instances of Gunicorn", { ...PYTHON_TEAM, nginx: "private", command: PUBLIC_GUNICORN, options: { client_manager: 'socketio.RedisManager(os.environ["REDIS_URL"])' } }),
   server("a loopback service behind nginx", { nginx: "loopback", visit: onlyThroughNginx }),

@@ -206,6 +206,10 @@ class LocalManager(Manager):
     def can_disconnect(self, sid: str, namespace: str) -> bool:
         return self._has(sid, namespace) and super().can_disconnect(sid, namespace)
 
+    def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
+        """Only forgets the socket, as a stock manager does. A queue's manager does not pass `ignore_queue` on."""
+        self.basic_disconnect(sid, namespace or "/")
+
 
 class AsyncLocalManager(AsyncManager):
     async def emit(self, *args: Any, **kwargs: Any) -> None:
@@ -225,3 +229,6 @@ class AsyncLocalManager(AsyncManager):
 
     async def can_disconnect(self, sid: str, namespace: str) -> bool:
         return self._has(sid, namespace) and await super().can_disconnect(sid, namespace)
+
+    async def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
+        self.basic_disconnect(sid, namespace or "/")
