@@ -125,8 +125,15 @@ export class OwnSite {
     if (!this.#placements.has(server) && binding.isDiverted) await this.#examineTaken(binding);
     if (this.#placements.has(server)) return void (await this.#decide(() => this.#consider(server)));
     if (!server.listening) return;
+    if (this.handoff.isSticky(server)) await this.#decide(() => this.#holdForChildren(binding));
     // When it gets the event, the application may attach Socket.IO, or close a probe.
     void nextTurn().then(() => this.#decide(() => this.#considerOther(binding, distributes)));
+  }
+
+  /** Passes the port of a sticky cluster to the node before any child serves, because a later handover loses visitors. */
+  async #holdForChildren(binding: Binding): Promise<void> {
+    if (binding.isDiverted || this.#main || obstacleInServer(binding.server) || !(await this.#request("guess"))) return;
+    if (await this.#ports.publish(binding)) await this.#ports.restore(binding);
   }
 
   /** Leaves a server whose port is taken on its private one only if the node holds that port for this process. */
