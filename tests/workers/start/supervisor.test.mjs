@@ -75,6 +75,17 @@ describe("the process", () => {
     assert.equal(await response, "report");
   });
 
+  test("finishes its shutdown after the shell that has started it has exited", async (context) => {
+    const app = await Application.create(context);
+    const shutdown = `process.once("SIGTERM", () => setTimeout(() => (log("saved"), process.exit()), 1000)); log("up");`;
+    edit(app, site("chat") + LISTEN + shutdown);
+    const script = "env -u NODE_OPTIONS node server.js > /dev/null 2>&1; true";
+    app.spawn([starling(), "start", "--", "sh", "-c", script], { PORT: app.port });
+    await app.until(() => app.log.includes("up") && /as a stock server/.test(app.output));
+    await app.stop();
+    assert.ok(app.log.includes("saved"));
+  });
+
   test("of an unknown server serves as stock, and cannot be reloaded", async (context) => {
     const app = await Application.create(context);
     edit(app, site("chat") + LISTEN);

@@ -9,6 +9,7 @@ use std::{
     io,
     process::{ExitStatus, Stdio},
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, WaitOptions, getpgid, kill_process, kill_process_group, waitpid};
@@ -16,11 +17,13 @@ use tokio::{
     process::{Child, Command},
     signal::unix::{SignalKind, signal},
     task::spawn_blocking,
+    time::sleep,
 };
 
 use crate::{logging::log_limit::warn_limited, platform};
 
 const GUARD: &str = "trap '' HUP INT TERM; read line; kill -KILL 0";
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The processes whose exit status a group still needs.
 static COMMANDS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
@@ -106,6 +109,14 @@ impl Group {
     /// Completes when the command's own process has exited. Cancel safe.
     pub(super) async fn exited(&mut self) -> io::Result<ExitStatus> {
         self.child.wait().await
+    }
+
+    /// Completes when no process but the leader is left, or at once on a platform that cannot list them.
+    pub(super) async fn emptied(&self) {
+        let leader = self.id.as_raw_pid().cast_unsigned();
+        while self.processes().inspect(move |pids| pids.iter().any(|pid| *pid != leader)).await {
+            sleep(CHECK_INTERVAL).await;
+        }
     }
 
     /// Signals every process. A failure means that none is left.

@@ -262,6 +262,14 @@ impl<'a> Instance<'a> {
         members.until_all(|member| member.pid.is_none_or(|pid| !pids.contains(&pid))).await;
         self.group.signal(signal);
         let _ = self.group.exited().await;
+        if self.node.settings().config.keeps().signals {
+            // A shell exits on its signal while the server that it has started still shuts down. A job in its
+            // background ignores SIGINT.
+            if signal == Signal::INT && timeout(EXIT_TIMEOUT, self.group.emptied()).await.is_err() {
+                self.group.signal(Signal::TERM);
+            }
+            self.group.emptied().await;
+        }
         // A daemon that the command has started can keep the output open for ever.
         let grace = self.node.settings().config.drain.grace;
         if timeout(EXIT_TIMEOUT + grace, self.output.ended()).await.is_err() {

@@ -28,7 +28,7 @@ fn pids_where(condition: impl Fn(&Stat) -> bool) -> Vec<u32> {
 }
 
 pub(crate) fn group_members(group: i32) -> Vec<u32> {
-    pids_where(|stat| stat.pgrp == group)
+    pids_where(|stat| stat.pgrp == group && stat.state != 'Z')
 }
 
 /// The children of this process that have ended and have not been waited for.
