@@ -31,10 +31,17 @@ async def check_commands(sender: Client, other: Client) -> None:
     await sender.do(op("emit", event="team", data=b"bytes", to="team"), op("close_room", room="team"))
     await sender.do(op("emit", event="missed", to="team"), op("emit", event="own", ignore_queue=True))
     assert await sender.do(op("call", event="question", data=7, to=other.id, timeout=TIMEOUT)) == [7]
-    await sender.do(op("emit", event="others", to="lobby", skip_sid=sender.id), op("emit", event="last"))
-    await until(lambda: all(("last",) in client.events for client in (sender, other)))
-    assert sender.events == [("own",), ("last",)]
-    assert other.events == [("team", b"bytes"), ("question", 7), ("others",), ("last",)]
+    # The broadcasts of an earlier pair can still be on their way to these clients.
+    pair = sender.id + other.id
+    others = op("emit", event="others", data=pair, to="lobby", skip_sid=sender.id)
+    await sender.do(others, op("emit", event="last", data=pair))
+    await until(lambda: all(("last", pair) in client.events for client in (sender, other)))
+
+    def of_pair(client: Client) -> list[tuple]:
+        return [event for event in client.events if event[0] not in ("others", "last") or event[1] == pair]
+
+    assert of_pair(sender) == [("own",), ("last", pair)]
+    assert of_pair(other) == [("team", b"bytes"), ("question", 7), ("others", pair), ("last", pair)]
 
 
 @pytest.mark.parametrize("variant", ["aiohttp", "flask"])
