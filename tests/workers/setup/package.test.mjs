@@ -49,7 +49,8 @@ describe("the installed package", () => {
       writeFileSync(join(project(version), "package.json"), "{}");
       for (const name of ["app.cts", "app.mts"]) writeFileSync(join(project(version), name), IMPORTS + APPLICATION);
       const flags = ["--prefer-offline", "--no-audit", "--no-fund"];
-      await run("npm", ["install", ...flags, archive, `socket.io@${version}`], { cwd: project(version) });
+      const env = { NODE_EXTRA_CA_CERTS: process.env.REGISTRY_CA, ...process.env };
+      await run("npm", ["install", ...flags, archive, `socket.io@${version}`], { cwd: project(version), env });
     };
     await Promise.all(Object.keys(versions).map(install));
     const types = ["--typeRoots", join(root, "node_modules/@types"), "--types", "node", "--skipLibCheck"];

@@ -72,6 +72,8 @@ pub(super) fn worker_py(files: &Files) -> Result<Count> {
     files.may_need(install::redis)?;
     let mut pytest = run::command(install::worker_python()?);
     pytest.args(["-B", "-m", "pytest", "-q"]).args(files.paths()).current_dir(run::root().join("worker/python"));
+    // Each process that imports aiohttp or Tornado would read all public authorities several times.
+    pytest.env("SSL_CERT_FILE", "/dev/null").env_remove("NODE_EXTRA_CA_CERTS");
     counted(&run::tee(with_binaries(&mut pytest)?)?, counts::pytest)
 }
 
@@ -79,6 +81,8 @@ fn node(files: &Files, flags: &[&str]) -> Result<Command> {
     install::npm()?;
     let mut node = run::command("node");
     node.args(["--test", "--test-reporter=spec"]).args(flags).args(files.paths()).current_dir(install::tests());
+    // Only npm needs the machine's extra authorities, and reading them can triple the time that Node.js takes to start.
+    node.env_remove("NODE_EXTRA_CA_CERTS").envs(std::env::var_os("NODE_EXTRA_CA_CERTS").map(|it| ("REGISTRY_CA", it)));
     Ok(node)
 }
 
