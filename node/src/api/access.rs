@@ -24,6 +24,7 @@ use crate::{
     config::{ApiKey, HeldKey, KeyRole, KeyRow, Role, read_api_key},
     files::file_watch,
     metrics::Metrics,
+    net::http_syntax::is_forwarding,
 };
 
 type KeyDigest = [u8; 32];
@@ -239,7 +240,6 @@ fn check_loopback(state: &Shared, request: &Request) -> Result<(), ApiError> {
 
 /// Whether the request has evidently passed a proxy. By default, nginx adds no header but uses HTTP/1.0.
 fn is_proxied(request: &Request) -> bool {
-    let is_forwarding = |name: &str| name.starts_with("x-forwarded-") || ["forwarded", "x-real-ip"].contains(&name);
     request.version() == http::Version::HTTP_10 || request.headers().keys().any(|name| is_forwarding(name.as_str()))
 }
 

@@ -5,6 +5,11 @@
 
 use http::{HeaderMap, HeaderValue, Request, Version, header, uri::Authority};
 
+/// Whether a proxy uses the header of this name to describe its caller.
+pub(crate) fn is_forwarding(name: &str) -> bool {
+    name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
+}
+
 /// Checks the `Host` and `Transfer-Encoding` headers of a request.
 ///
 /// # Errors

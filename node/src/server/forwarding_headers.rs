@@ -19,7 +19,10 @@ use super::remote_addr::{ClientInfo, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PR
 use crate::{
     config::NodeConfig,
     logging::log_limit::warn_limited,
-    net::address::{is_localhost, is_public},
+    net::{
+        address::{is_localhost, is_public},
+        http_syntax::is_forwarding,
+    },
 };
 
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
@@ -105,8 +108,4 @@ fn is_forged(name: &str, proxy: Option<IpAddr>) -> bool {
         _ if name.contains('_') => is_forwarding(&name.replace('_', "-")),
         _ => proxy.is_none() && is_forwarding(name),
     }
-}
-
-fn is_forwarding(name: &str) -> bool {
-    name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
 }
