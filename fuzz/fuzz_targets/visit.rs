@@ -39,7 +39,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let trusted =
         Networks(["10.0.0.0/8", "fd00::/8", "::ffff:0:0/120"].map(|it| it.parse().expect("a network")).into());
-    let remote = |address| RemoteAddr { address, secure: connection.contains(&b's') };
+    let remote = |address| RemoteAddr { address, secure: connection.contains(&b's'), ends: None };
     check_untrusted_peer(remote(UNTRUSTED), &headers, &trusted);
     check_trusted_proxy(remote(PROXY), &headers, &trusted);
     for client in
@@ -61,7 +61,7 @@ fn check_untrusted_peer(remote: RemoteAddr, headers: &HeaderMap, trusted: &Netwo
 
 fn check_trusted_proxy(remote: RemoteAddr, headers: &HeaderMap, trusted: &Networks) {
     let client = ClientInfo::of(remote, headers, trusted);
-    assert!(client.is_proxied());
+    assert!(client.is_proxied() && client.ends().is_none());
     let behind = |address: &'static str| {
         let mut headers = headers.clone();
         headers.append(FORWARDED_FOR, HeaderValue::from_static(address));

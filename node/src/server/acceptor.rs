@@ -37,6 +37,7 @@ use super::{
     upstream::{Upstream, suit_pages},
 };
 use crate::{
+    config::NodeConfig,
     metrics::RejectReason,
     net::proxy_protocol,
     platform,
@@ -150,8 +151,7 @@ fn handle_accepted(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, p
     let (at, acceptor) = (shard.clone(), acceptor.clone());
     let descriptor = tcp.as_raw_fd().unsigned_abs().into();
     if acceptor.reserve.is_near(descriptor) {
-        shard.context().permits.note_scarce_descriptors(clock::now());
-        shard.context().shed_http(RejectReason::Descriptors, true, clock::now());
+        shard.context().free_descriptors(clock::now());
     }
     let verdict = acceptor.reserve.verdict(descriptor);
     if verdict != Verdict::Serve {
@@ -229,7 +229,7 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
         return shard.spawn(async move {
             let served = async {
                 let waited = wait_for_request(&at, &tcp).await;
-                let ends = Ends::of(&tcp, acceptor.is_own, &at.context().settings().config);
+                let ends = ends_of(&tcp, acceptor.is_own, &at.context().settings().config);
                 let remote = RemoteAddr { address, secure: false, ends };
                 Box::pin(serve(at, acceptor.site(), tcp, remote, &permit, waited)).await;
             };
@@ -246,6 +246,16 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
         };
         until_aborted(&permit, pin!(served)).await;
     });
+}
+
+/// `None` if the node acts as a proxy, which sets forwarding headers. `is_own` is set for a listener that the
+/// application has requested: only there does an IPv4 address keep the prefix `::ffff:`.
+fn ends_of(tcp: &TcpStream, is_own: bool, config: &NodeConfig) -> Option<Ends> {
+    if !config.keeps().headers || config.upstream.is_some() || config.is_set_by_operator("server.trusted_proxies") {
+        return None;
+    }
+    let spelt = |end: SocketAddr| if is_own { end } else { SocketAddr::new(end.ip().to_canonical(), end.port()) };
+    Some(Ends { remote: spelt(tcp.peer_addr().ok()?), local: spelt(tcp.local_addr().ok()?) })
 }
 
 /// Serves a connection until it ends, or until a shortage of memory or descriptors ends it.

@@ -8,9 +8,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderName, header};
-use tokio::net::TcpStream;
 
-use crate::config::{Networks, NodeConfig};
+use crate::config::Networks;
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -31,18 +30,6 @@ pub(super) struct RemoteAddr {
 pub(super) struct Ends {
     pub(super) remote: SocketAddr,
     pub(super) local: SocketAddr,
-}
-
-impl Ends {
-    /// `None` if the node acts as a proxy, which sets forwarding headers. `is_own` is set for a listener that the
-    /// application has requested: only there does an IPv4 address keep the prefix `::ffff:`.
-    pub(super) fn of(tcp: &TcpStream, is_own: bool, config: &NodeConfig) -> Option<Ends> {
-        if !config.keeps().headers || config.upstream.is_some() || config.is_set_by_operator("server.trusted_proxies") {
-            return None;
-        }
-        let spelt = |end: SocketAddr| if is_own { end } else { SocketAddr::new(end.ip().to_canonical(), end.port()) };
-        Some(Ends { remote: spelt(tcp.peer_addr().ok()?), local: spelt(tcp.local_addr().ok()?) })
-    }
 }
 
 /// The client address, scheme and host of one request.

@@ -46,7 +46,7 @@ use crate::{
         HttpError,
         streaming::{Origin, Stream},
     },
-    runtime::pressure::Level,
+    runtime::{clock, pressure::Level},
     state::{NodeState, admission::AdmissionError},
 };
 
@@ -177,7 +177,7 @@ impl Upstream {
             AdmissionError::Full
         } else if node.pressure.level() >= Level::Newcomers {
             AdmissionError::Memory
-        } else if !connections.has_idle() && !self.has_free_descriptor() {
+        } else if !connections.has_idle() && !self.make_room_for_connection(node) {
             AdmissionError::Descriptors
         } else {
             return Ok(());
@@ -185,10 +185,15 @@ impl Upstream {
         Err((StatusCode::SERVICE_UNAVAILABLE, shortage.response().1))
     }
 
-    /// Whether a new connection would leave the node's reserve alone. A duplicate shows the lowest free descriptor.
-    fn has_free_descriptor(&self) -> bool {
-        let lowest = io::stderr().as_fd().try_clone_to_owned();
-        lowest.is_ok_and(|lowest| self.reserve.verdict(lowest.as_raw_fd().unsigned_abs().into()) == Verdict::Serve)
+    /// Sheds connections if descriptors are scarce. Returns whether a new one would leave the node's reserve alone.
+    fn make_room_for_connection(&self, node: &NodeState) -> bool {
+        // A duplicate shows the lowest free descriptor.
+        let duplicate = io::stderr().as_fd().try_clone_to_owned();
+        let lowest = duplicate.map_or(u64::MAX, |it| it.as_raw_fd().unsigned_abs().into());
+        if self.reserve.is_near(lowest) {
+            node.free_descriptors(clock::now());
+        }
+        self.reserve.verdict(lowest) == Verdict::Serve
     }
 }
 

@@ -159,7 +159,7 @@ impl Permits {
         &self.http
     }
 
-    pub(crate) fn note_scarce_descriptors(&self, now: Instant) {
+    pub(super) fn note_scarce_descriptors(&self, now: Instant) {
         *self.descriptors_scarce_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(now + SCARCE_FOR);
     }
 

@@ -121,6 +121,12 @@ impl NodeState {
         self.permits.admit(address, request, now)
     }
 
+    /// Makes room, because a socket has got one of the last descriptors.
+    pub(crate) fn free_descriptors(&self, now: Instant) {
+        self.permits.note_scarce_descriptors(now);
+        self.shed_http(RejectReason::Descriptors, true, now);
+    }
+
     /// Closes a share of the HTTP connections, idle ones first, because `resource` is short.
     pub(crate) fn shed_http(&self, resource: RejectReason, may_cut_requests: bool, now: Instant) {
         let may_cut_requests = may_cut_requests && !self.settings().config.is_set_by_operator("limits.per_ip");
@@ -129,6 +135,11 @@ impl NodeState {
             self.metrics.http_connections_shed.inc_by(closed as u64);
             warn_limited!(short_of = resource.as_str(), closed, "closing HTTP connections, idle ones first");
         }
+    }
+
+    /// The connections of the client port that carry HTTP, including idle ones.
+    pub(crate) fn open_http_connections(&self) -> usize {
+        self.permits.http().count()
     }
 
     /// Open connections of all shards.
