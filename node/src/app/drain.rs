@@ -39,6 +39,8 @@ const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
 const INSTANCE_GRACE: Duration = Duration::from_secs(1);
 /// Under `starling run`, the time for a polling client to fetch its last packets once no worker has a connection.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);
+/// How long a balancer's keep-alive connections can end with a response. Closing an idle one races with its next request.
+const LAST_REUSE_MAX: Duration = Duration::from_secs(1);
 /// How long the node stays up after handing over its last slot, to reply to the new owners' presence queries, which
 /// arrive within a second.
 const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
@@ -96,10 +98,14 @@ async fn close_with_application(context: &Context, application: &Supervisor) {
         sleep(LAST_POLL_MAX).await;
     };
     tokio::join!(port_closed.run_until_cancelled(close_port), async {
+        let reuse_ends = Instant::now() + LAST_REUSE_MAX;
         application.stop_if_plain(context).await;
         tokio::select! {
             () = close_connections(context) => {}
             () = only_leftovers => {}
+        }
+        while has_successors(context) && context.open_http_connections() > 0 && Instant::now() < reuse_ends {
+            sleep(STEP).await;
         }
         end_requests(context).await;
         port_closed.cancel();
