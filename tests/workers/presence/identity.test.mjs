@@ -173,7 +173,7 @@ describe("identity", () => {
       let tickets = 0;
       const options = { auth: (send) => send({ token: `ticket ${++tickets}` }), reconnection: true };
       const [ann, socket] = await startSession(worker, undefined, options);
-      if (state === "unrecoverable") ann._lastOffset = "invalid";
+      if (state === "unrecoverable") socket.data.tooLarge = "x".repeat(2 ** 21);
       ann.on("connect_error", assert.fail);
       await Promise.all([next(ann, "connect"), drop(ann, socket)]);
       assert.deepEqual([ann.recovered, await usersOf(worker.starling)], [false, "ann 1"]);

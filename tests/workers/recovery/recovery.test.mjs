@@ -162,7 +162,12 @@ describe("recovery", () => {
     const worker = await start();
     const clients = [];
     for (const room of ["quiet", "busy", "quiet"]) clients.push((await member(worker, room))[0]);
-    for (const each of clients) drop(each);
+    // The flood can stall the nodes, so the records must be replicated first. A recovery waits for that.
+    for (const each of clients) {
+      drop(each);
+      assert.equal(await reconnect(each, nodes[0]), true);
+      drop(each);
+    }
     await eventually(() => worker.io.sockets.sockets.size === 0);
     worker.io.to("quiet").emit("n", 0);
     for (const n of range(16)) worker.io.to("busy").emit("n", n, Buffer.alloc(512 * 1024));
@@ -171,6 +176,9 @@ describe("recovery", () => {
     for (const [at, result] of [true, "not_retained", "bad_token"].entries())
       assert.equal(await reconnect(clients[at], nodes[1]), result);
     assert.deepEqual(await Promise.all(clients.map((each) => settled(each, worker))), [[0], [], []]);
+    drop(clients[2]);
+    Object.assign(clients[2], { _pid: "A".repeat(22), _lastOffset: "forged" });
+    assert.equal(await reconnect(clients[2], nodes[1]), "bad_token");
   });
 
   test("a session with many rooms survives a crash of the only worker", async () => {

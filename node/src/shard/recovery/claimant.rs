@@ -4,8 +4,12 @@
 
 use std::{fmt, time::Duration};
 
-use super::Record;
-use crate::{metrics::Credential, policy::credentials::CredentialsHash, shard::socket_ref::SocketRef};
+use super::{Positions, Record};
+use crate::{
+    metrics::{Credential, RecoveryResult},
+    policy::credentials::CredentialsHash,
+    shard::socket_ref::SocketRef,
+};
 
 /// A client that requests a session.
 #[derive(Clone)]
@@ -29,6 +33,16 @@ pub(crate) enum Mode {
 }
 
 impl Claimant {
+    /// Fails for a worker's client whose token is malformed, so that no record is read or claimed for it.
+    pub(crate) fn check_token(&self) -> Result<(), RecoveryResult> {
+        match (&self.mode, &self.token) {
+            (Mode::Worker { .. }, Some(token)) if Positions::from_token(token).is_none() => {
+                Err(RecoveryResult::BadToken)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Fails with the credential that differs unless the session is this client's. `has_ended` returns whether the
     /// session's socket is certainly disconnected.
     ///

@@ -146,7 +146,7 @@ impl<'a> Claim<'a> {
         let (history, Position { lineage, n }) = (self.records.read(target).await?, self.position);
         // The offsets of another epoch cannot be compared with the claim's.
         if history.lineage != lineage {
-            return Err(RecoveryResult::Unknown);
+            return Err(RecoveryResult::Lineage);
         }
         let mut stored = StoredRecord::all(&history);
         // The record that the evicted socket's node writes after the claim counts as one before it.
