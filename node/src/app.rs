@@ -163,6 +163,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = api::workers::readiness::watch(&context) => Ok(()),
+        () = api::workers::machines::watch(&context) => Ok(()),
         () = api::workers::reach::watch(&context) => Ok(()),
         () = api::workers::absence::watch(&context) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),

@@ -17,6 +17,7 @@
 //! | `placement` | The shard whose thread reads and writes each link |
 //! | `reconnects` | Orders a polling client's new connection behind its old one |
 //! | `journal` | The workers' recent operations, for connection state recovery |
+//! | `reports` | The workers' reports on connected sessions, for the loss of a machine |
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `user` | The user that a worker names for a socket |
 //! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
@@ -48,6 +49,7 @@ pub(crate) mod progress;
 mod reconnects;
 pub(crate) mod registry;
 pub(crate) mod rendezvous;
+pub(crate) mod reports;
 pub(crate) mod room_index;
 pub(crate) mod rooms;
 pub(crate) mod route;

@@ -16,6 +16,7 @@
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
 //! | `reach` | Reports the instances that some workers cannot reach |
 //! | `absence` | Finds the workers that go on at other nodes without returning to this one |
+//! | `machines` | Ends the links of workers whose machine is gone |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | `POST /api/workers/emit`, for processes without clients |
 //! | `exporting` | Passes a link's commands to the Redis bridge |
@@ -29,6 +30,7 @@ mod edits;
 pub(crate) mod emitters;
 mod exporting;
 mod journaling;
+pub(crate) mod machines;
 pub(crate) mod presence_use;
 mod queries;
 pub(crate) mod reach;

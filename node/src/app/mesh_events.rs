@@ -26,7 +26,7 @@ use protocol::{sid::Sid, socketio::Args};
 use crate::{
     api::{
         trace, usage,
-        workers::{directory, presence_use::PresenceUse, vetting::Vetting},
+        workers::{directory, machines, presence_use::PresenceUse, vetting::Vetting},
         zones,
     },
     auth::Revoked,
@@ -45,7 +45,7 @@ use crate::{
         },
         room_users,
         transport::{deflate::Window, forwarded::Forwarded},
-        workers::{audit, journals},
+        workers::{audit, journals, reporting},
     },
     state::{
         health::Condition,
@@ -164,6 +164,8 @@ impl Peers {
                     Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
                     PresenceUse::KIND => replicated_set::handle(&PresenceUse(&self.context), update),
                     usage::KIND => usage::reply(&self.context, update),
+                    machines::KIND => machines::reply(&self.context),
+                    reporting::KIND => reporting::reply(&self.context, update),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     crate::state::old_peers::KIND => {

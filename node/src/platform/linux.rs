@@ -142,6 +142,11 @@ pub(crate) fn kernel_setting(name: &str) -> Option<u64> {
     fs::read_to_string(Path::new("/proc/sys").join(name.replace('.', "/"))).ok()?.trim().parse().ok()
 }
 
+/// Identifies the running kernel, and so the machine, in all of its containers.
+pub(crate) fn boot_id() -> Option<String> {
+    Some(fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned())
+}
+
 /// The command line of process 1 if it runs this executable, which is the case in a container of the node's image.
 pub(crate) fn container_arguments() -> Option<Vec<OsString>> {
     arguments_of_same_program(Path::new("/proc/1"))

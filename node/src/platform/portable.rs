@@ -101,6 +101,10 @@ pub(crate) fn kernel_setting(_name: &str) -> Option<u64> {
     None
 }
 
+pub(crate) fn boot_id() -> Option<String> {
+    None
+}
+
 pub(crate) fn container_arguments() -> Option<Vec<OsString>> {
     None
 }

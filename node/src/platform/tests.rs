@@ -132,10 +132,11 @@ macro_rules! checks {
                     system::resident_bytes().is_some(),
                     system::total_memory().is_some(),
                     system::kernel_setting("kernel.pid_max").is_some(),
+                    system::boot_id().is_some(),
                     system::udp_drops(1).is_some(),
                     system::COUNTS_UDP_DROPS,
                 ];
-                assert_eq!(available, [$is_complete; 11]);
+                assert_eq!(available, [$is_complete; 12]);
                 assert_eq!(system::container_arguments(), None, "process 1 is not this test");
             }
         }

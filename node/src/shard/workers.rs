@@ -37,6 +37,7 @@
 //! | `admit` | Handles a worker's `ADMIT` |
 //! | `restorer` | The steps of a recovery. `shard::recovery_task` runs them |
 //! | `admission` | Creates the sockets that a worker admits |
+//! | `announcer` | Keeps a session from being recovered as it was before a change |
 //! | `continuity` | Closes the connections that may have missed events |
 //! | `closing` | Ends a connection |
 //! | `cancellation` | Ends a recovery |
@@ -44,13 +45,15 @@
 //! | `membership` | Joins and leaves, with and without history |
 //! | `tracker` | Keeps the session of a connected socket up to date |
 //!
-//! `journals` has the requests between nodes about the workers' journals, and `audit` those about keys and gaps.
+//! `journals` has the requests between nodes about the workers' journals, `reporting` those about their reports on
+//! sessions, and `audit` those about keys and gaps.
 //!
 //! Invariant: the operations of one worker take effect for each client in the order in which the worker sent them.
 
 mod acks;
 mod admission;
 mod admit;
+mod announcer;
 pub(crate) mod audit;
 mod backlogs;
 mod balancer;
@@ -75,6 +78,7 @@ mod operation;
 mod order;
 mod peers;
 pub(crate) mod recovery;
+pub(crate) mod reporting;
 pub(crate) mod restorer;
 mod resume;
 mod scheduler;

@@ -62,6 +62,15 @@ impl Absences {
         self.state().peers.values().filter_map(|peer| peer.down_since).any(|since| now < since + grace)
     }
 
+    /// Whether every other absent peer went down more than `margin` before this one.
+    pub(crate) fn is_only_loss(&self, node: NodeId, margin: Duration, now: Instant) -> bool {
+        let lost_at = self.down_since(node).unwrap_or(now);
+        self.state()
+            .peers
+            .iter()
+            .all(|(id, peer)| *id == node || peer.down_since.is_none_or(|at| at + margin < lost_at))
+    }
+
     pub(crate) fn returns(&self) -> Returns {
         self.state().returns
     }

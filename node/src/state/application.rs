@@ -57,6 +57,10 @@ impl Application {
         self.workers().remove(id);
     }
 
+    pub(crate) fn worker_ids(&self) -> BTreeSet<String> {
+        self.workers().clone()
+    }
+
     /// Whether any process has announced a worker since the node started.
     pub(crate) fn has_had_worker(&self) -> bool {
         self.has_had_worker.load(Ordering::Relaxed)

@@ -42,6 +42,12 @@ pub(crate) enum WorkerMessage {
         socket: ByteString,
         claim: u64,
     },
+    /// The shard's last announcement of changed sessions has a reply, or has failed.
+    Announced {
+        is_confirmed: bool,
+    },
+    /// The socket with this id was recovered from a report that has turned out to be outdated.
+    Refuted(ByteString),
     /// A node has started. Its journal can serve only the sessions that are recorded from now on.
     RenewSessions,
     /// Requests the keys that the shard's connections have at these workers.

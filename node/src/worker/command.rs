@@ -13,6 +13,7 @@ use super::{
     journal::{self, Park},
     packet::Packet,
     profile::Profile,
+    reports::Report,
     route::RouteKey,
     timings::Timings,
     user::User,
@@ -65,6 +66,11 @@ pub(crate) enum Command {
         namespace: ByteString,
         socket: ByteString,
         park: Park,
+    },
+    Report {
+        socket: ByteString,
+        report: Report,
+        has_state: bool,
     },
     Evicted {
         request: u32,
@@ -148,6 +154,8 @@ pub(crate) struct Hello {
     /// The worker's address and this node's, as the link's connection shows them.
     #[serde(skip)]
     pub(crate) addresses: Option<(std::net::IpAddr, std::net::IpAddr)>,
+    /// The boot id of its kernel.
+    pub(crate) machine: Option<String>,
     /// The initial credit in bytes.
     pub(crate) window: u64,
     pub(crate) standby: bool,

@@ -22,6 +22,7 @@ use super::{
     fields::{FieldError, Fields},
     journal::Park,
     packet::{Kind, Packet},
+    reports::Report,
     route::RouteKey,
     user::{self, User},
 };
@@ -40,6 +41,8 @@ const VOLATILE: u8 = 1;
 const REPLAY: u8 = 1;
 const SESSION: u8 = 2;
 const LOCAL: u8 = 2;
+const QUIET: u8 = 1;
+const WITH_STATE: u8 = 2;
 const SUBMIT: u8 = 4;
 const RESUBMIT: u8 = 8;
 
@@ -130,12 +133,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         86 => Command::Ping,
         90 => Command::Ready,
         91 => Command::Position(fields.u64()?),
-        93 => {
-            let (namespace, socket) = (fields.namespace()?, fields.str()?);
-            let park =
-                Park { claim: fields.u64()?, last: fields.u64()?, changes: fields.u32()?, state: state(fields)? };
-            Command::Park { namespace, socket, park }
-        }
+        93 => Command::Park { namespace: fields.namespace()?, socket: fields.str()?, park: park(fields)? },
         94 => Command::Evicted { request: fields.u32()? },
         95..=98 => Command::Handover(handover(kind, fields)?),
         102 | 103 => {
@@ -151,6 +149,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         106 => Command::SyncConnection { request: fields.u32()?, conn: fields.conn()? },
         107 => Command::Timings(fields.json()?),
         111 => Command::Profile(fields.json()?),
+        113 => report(fields)?,
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
     }))
@@ -205,6 +204,16 @@ fn handover(kind: u8, fields: &mut Fields) -> Result<HandoverReply, FieldError> 
         97 => HandoverReply::Vacated { request: VacateId(fields.u32()?), highest: fields.u64()? },
         _ => HandoverReply::Kept { request: VacateId(fields.u32()?) },
     })
+}
+
+fn park(fields: &mut Fields) -> Result<Park, FieldError> {
+    Ok(Park { claim: fields.u64()?, last: fields.u64()?, changes: fields.u32()?, state: state(fields)? })
+}
+
+fn report(fields: &mut Fields) -> Result<Command, FieldError> {
+    let (socket, serial, flags) = (fields.str()?, fields.u64()?, fields.u8()?);
+    let report = Report { serial, is_quiet: flags & QUIET != 0, park: park(fields)? };
+    Ok(Command::Report { socket, report, has_state: flags & WITH_STATE != 0 })
 }
 
 /// Reads a socket's state. It is copied, because it outlives the link's read buffer. One that is too large is emptied.

@@ -54,6 +54,7 @@ pub(crate) struct Link {
     blocked_ms: OnceLock<AtomicU64>,
     page_requests: Gauge,
     pages_cut: CancellationToken,
+    missed_ping: AtomicBool,
     silent: AtomicBool,
     stopping: AtomicBool,
     paused: AtomicBool,
@@ -270,7 +271,17 @@ impl Link {
         self.silent.store(silent, Relaxed);
         if !silent {
             self.unconfirmed.store(0, Relaxed);
+            self.missed_ping.store(false, Relaxed);
         }
+    }
+
+    /// Records the first sign of silence, which counts until the worker sends anything.
+    pub(crate) fn note_missed_ping(&self) {
+        self.missed_ping.store(true, Relaxed);
+    }
+
+    pub(crate) fn has_missed_ping(&self) -> bool {
+        self.missed_ping.load(Relaxed)
     }
 
     pub(crate) fn is_silent(&self) -> bool {

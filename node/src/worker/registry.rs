@@ -23,6 +23,7 @@ use super::{
     placement::Placement,
     profile::Facts,
     reconnects::Reconnects,
+    reports::Reports,
     room_index::RoomIndex,
 };
 use crate::{
@@ -44,6 +45,7 @@ pub(crate) struct Registry {
     admitting: CancellationToken,
     continuity: Mutex<Continuity>,
     journal: Journal,
+    reports: Mutex<Reports>,
     room_index: Arc<RoomIndex>,
     placement: Placement,
     facts: Facts,
@@ -178,6 +180,10 @@ impl Registry {
 
     pub(crate) fn journal(&self) -> &Journal {
         &self.journal
+    }
+
+    pub(crate) fn reports(&self) -> MutexGuard<'_, Reports> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that every worker that was running when this node started has linked or ended.

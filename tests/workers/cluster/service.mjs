@@ -11,7 +11,7 @@ import { until } from "../../support/wait.mjs";
 export const WAIT_MS = 60_000;
 export const newSecret = () => randomBytes(32).toString("hex");
 const cwd = fileURLToPath(new URL(".", import.meta.url));
-const PYTHONPATH = fileURLToPath(new URL("../../../worker/python/src", import.meta.url));
+export const PYTHONPATH = fileURLToPath(new URL("../../../worker/python/src", import.meta.url));
 export const JOBS = { node: [process.execPath, "job.mjs"], python: [process.env.WORKER_PYTHON, "job.py"] };
 
 /** @type {string | undefined} */
@@ -19,12 +19,12 @@ let program;
 const starling = () => (program ??= installed());
 
 class Instance {
-  /** @param {Machine} machine @param {NodeJS.ProcessEnv} env */
-  constructor(machine, env) {
+  /** @param {Machine} machine @param {NodeJS.ProcessEnv} env @param {string[]} args those of `starling start` */
+  constructor(machine, env, args) {
     this.machine = machine;
     this.url = `http://${machine.address}:8080`;
     const settings = { STARLING_SERVER__HEALTH_PATH: "/healthz", STARLING_SERVER__SHARDS: "1", ...env };
-    this.program = machine.start([starling(), "start", "--", process.execPath, "server.mjs"], { cwd, env: settings });
+    this.program = machine.start([starling(), "start", ...args], { cwd, env: settings });
   }
 
   isReady() {
@@ -88,8 +88,8 @@ export class Service {
   }
 
   /** @param {Machine} machine @param {NodeJS.ProcessEnv} [env] */
-  start(machine, env) {
-    return new Instance(machine, { ...this.env, ...env });
+  start(machine, env, args = ["--", process.execPath, "server.mjs"]) {
+    return new Instance(machine, { ...this.env, ...env }, args);
   }
 
   /** Runs a job that broadcasts the name of its language. @param {Machine} machine @param {string} language @param {NodeJS.ProcessEnv} [env] */

@@ -19,6 +19,7 @@ import { serverInternals, socketInternals } from "./internals.js";
 import { credentialsOf, type Seeds } from "./link/address.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
+import { bootId } from "./link/machine.js";
 import { codecOf } from "./parser.js";
 import { checkedIdentity } from "./presence/identities.js";
 import { Queries } from "./presence/queries.js";
@@ -280,7 +281,7 @@ export class Worker implements Starling {
           recover: this.#recover,
           recovery_ms: this.#recovery ? Math.max(1, milliseconds(duration)) : 0,
         };
-        return { id: this.id, name, window: WINDOW, standby, ...features, ...position };
+        return { id: this.id, name, machine: bootId(), window: WINDOW, standby, ...features, ...position };
       },
       linked: (link) => {
         if (link.continues && this.#releaser && !this.#recovery)
@@ -291,6 +292,7 @@ export class Worker implements Starling {
         if (link.revised && this.#engine.started && !this.#closer.isClosing) link.send(frames.ready());
         this.#checkRevision(link);
         if (settings.timings) link.startTimings();
+        if (settings.reports) this.#sessions.held.addLink(link);
         this.#settings = settings;
         this.#broadcaster.historyRooms = settings.history;
         this.#migration.active = Boolean(settings.redis);

@@ -112,10 +112,11 @@ impl<'a> Dispatcher<'a> {
         let (journal, hello) = (self.context.workers.journal(), self.link.hello());
         journaling::record(journal, hello.source(), position, &mut command);
         // The worker sends a `PARK` when it loses a link, so any later event is for another node.
-        if let Command::Connection(_, Action::Emit { socket, packet, .. }) = command
+        if let Command::Connection(_, Action::Emit { socket, previous, packet, .. }) = command
             && hello.start.is_late(position)
         {
             journal.advance(hello.source(), position);
+            self.context.workers.reports().note_resent(hello.source(), &socket, previous, position);
             let target =
                 Target { namespace: packet.namespace().clone(), rooms: vec![socket], except: Vec::new(), local: false };
             let broadcast = Broadcast { target, volatile: false, position, seq: 0, packet };
@@ -127,6 +128,7 @@ impl<'a> Dispatcher<'a> {
     async fn route(&mut self, position: u64, mut command: Command, bytes: usize) -> Result<(), ProtocolError> {
         let (context, link, batches) = (self.context, &self.link, &mut self.batches);
         journaling::record(context.workers.journal(), link.hello().source(), position, &mut command);
+        journaling::record_report(context, link.hello().source(), &command);
         exporting::export(context, &link.hello().id, &command);
         match command {
             Command::Position(next) | Command::Resent(next) => {
@@ -145,7 +147,7 @@ impl<'a> Dispatcher<'a> {
             }
             Command::Evicted { request } => link.confirm_eviction(request),
             Command::Hello(_) => return Err(ProtocolError::Hello),
-            Command::Ping => {}
+            Command::Ping | Command::Report { .. } => {}
             Command::Timings(timings) => link.add_blocked_ms(timings.add_to(&context.metrics)),
             Command::Credit(bytes) => link.add_credit(bytes),
             Command::Relay { receiver, message } => {

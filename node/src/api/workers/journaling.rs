@@ -4,9 +4,14 @@ use std::slice::from_ref;
 
 use bytes::Bytes;
 
-use crate::worker::{
-    command::{Action, Broadcast, Bulk, BulkAction, Change, Command, Publish},
-    journal::{self, Effect, Entry, Journal},
+use crate::{
+    runtime::clock,
+    shard::context::Context,
+    worker::{
+        batch::WorkerMessage,
+        command::{Action, Broadcast, Bulk, BulkAction, Change, Command, Publish},
+        journal::{self, Effect, Entry, Journal},
+    },
 };
 
 /// Gives a command its `position`, which may be 0 for none, and journals it.
@@ -25,6 +30,20 @@ pub(super) fn record(journal: &Journal, source: u64, position: u64, command: &mu
     }
     if position > 0 && !matches!(command, Command::Connection(..) | Command::BroadcastAck { .. }) {
         journal.advance(source, position);
+    }
+}
+
+/// Passes a `REPORT` or a `PARK` to the node's reports, and ends a session whose recovery it refutes.
+pub(super) fn record_report(context: &Context, source: u64, command: &Command) {
+    let (socket, refutes) = if let Command::Report { socket, report, has_state } = command {
+        (socket, context.workers.reports().note(source, socket, report.clone(), *has_state, clock::wall_us()))
+    } else if let Command::Park { socket, park, .. } = command {
+        (socket, context.workers.reports().note_park(source, socket, park, clock::wall_us()))
+    } else {
+        return;
+    };
+    if refutes {
+        context.send_to_shards(|| WorkerMessage::Refuted(socket.clone()));
     }
 }
 

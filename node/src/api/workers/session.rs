@@ -149,6 +149,7 @@ fn begin_journal(context: &Context, hello: &Hello) {
     let (journal, settings) = (context.workers.journal(), context.settings());
     if hello.recovery_ms > 0 {
         journal.retain_for(settings.worker_retention(hello.recovery_ms), clock::wall_us());
+        context.workers.reports().note_link(hello.source(), clock::wall_us());
     }
     if hello.is_revised() {
         journal.link(hello.source(), hello.position);
@@ -175,6 +176,7 @@ fn welcome(context: &Context) -> Value {
             "recovery_window_ms": settings.config.workers.recovery_window.as_millis(),
             "redis": context.outbound.is_some(),
             "timings": true,
+            "reports": true,
             "history": settings.config.workers.history,
         },
     })

@@ -32,6 +32,8 @@ use crate::{
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A worker with revision 2 avoids a node that has missed a few of these pings.
 const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
+/// A worker sends `PING` every 2 s.
+const PING_MISSED_AFTER: Duration = Duration::from_secs(3);
 /// A worker that has been silent for this long gets new connections only if no other is responsive.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
 /// How long a worker may be silent while an inspector is open.
@@ -63,7 +65,7 @@ impl Transport {
         loop {
             match decode_hello(&mut self.reader.buffer)? {
                 Some(hello) => return Ok(hello),
-                None => _ = self.reader.read(context, &mut self.stream, |_| {}).await?,
+                None => _ = self.reader.read(context, &mut self.stream, None).await?,
             }
         }
     }
@@ -170,7 +172,7 @@ impl Reader {
                 since_yield = 0;
                 yield_now().await;
             }
-            match self.read(context, input, |silent| note_silence(context, link, silent)).await {
+            match self.read(context, input, Some(link)).await {
                 Ok(bytes) => since_yield += bytes,
                 Err(end) => return end,
             }
@@ -185,13 +187,14 @@ impl Reader {
         }
     }
 
-    /// Reads more bytes, and reports through `set_silent` whether the worker has missed its pings.
+    /// Reads more bytes, and records on the link whether the worker has missed its pings.
     async fn read(
         &mut self,
         context: &Context,
         input: &mut (impl AsyncRead + Unpin),
-        set_silent: impl Fn(bool),
+        link: Option<&Link>,
     ) -> Result<usize, End> {
+        let set_silent = |silent| link.into_iter().for_each(|link| note_silence(context, link, silent));
         if self.buffer.is_empty() && self.buffer.capacity() > 4 * READ_BYTES {
             self.buffer = BytesMut::new();
         }
@@ -200,7 +203,12 @@ impl Reader {
         }
         let mut limit = context.settings().config.workers.timeout;
         let mut input = input.take(READ_BYTES as u64);
-        let mut read = timeout(limit.min(UNRESPONSIVE_AFTER), input.read_buf(&mut self.buffer)).await;
+        let mut read = timeout(limit.min(PING_MISSED_AFTER), input.read_buf(&mut self.buffer)).await;
+        if read.is_err() {
+            link.into_iter().for_each(Link::note_missed_ping);
+            let rest = limit.min(UNRESPONSIVE_AFTER).saturating_sub(PING_MISSED_AFTER);
+            read = timeout(rest, input.read_buf(&mut self.buffer)).await;
+        }
         if read.is_err() {
             set_silent(true);
             if context.application.has_inspector() {

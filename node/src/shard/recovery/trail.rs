@@ -9,9 +9,13 @@ use mesh::room::RoomKey;
 use serde::{Deserialize, Serialize};
 
 use super::record::Fence;
-use crate::formats::{
-    base64_bytes,
-    positions::{Positions, room_hash},
+use crate::{
+    formats::{
+        base64_bytes,
+        positions::{Positions, room_hash},
+    },
+    policy::recovery::RECORD_TTL,
+    runtime::clock,
 };
 
 /// The most checkpoints of a trail. A client that lacks events from before the oldest does not recover.
@@ -23,6 +27,8 @@ const SHARE_US: u64 = 10_000;
 
 /// The key that shows that a token was issued after the cluster had adopted its session.
 const ADOPTED: u64 = 1;
+/// The key in a token for the time of a change that the session's node could not announce to any other.
+pub(crate) const CHANGED: u64 = 2;
 
 /// The key in a token for a worker's messages to a history room that reached the client outside the worker's order.
 pub(crate) fn unordered_key(room: &RoomKey, source: u64) -> u64 {
@@ -103,6 +109,9 @@ pub(crate) struct Trail {
     /// When the cluster took the session over from the workers, while its client may lack events from before that.
     #[serde(skip_serializing_if = "Option::is_none")]
     adopted_us: Option<u64>,
+    /// When the session last changed after its worker had reported it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changed_us: Option<u64>,
     /// When the session was last recovered. Its client may not have received the replay yet.
     #[serde(skip)]
     recovered_us: u64,
@@ -164,6 +173,21 @@ impl Trail {
 
     pub(crate) fn count_change(&mut self) {
         self.changes = self.changes.wrapping_add(1);
+    }
+
+    pub(crate) fn changed_us(&self) -> Option<u64> {
+        self.changed_us
+    }
+
+    /// Returns the time of the change, which is later than that of every earlier record.
+    pub(crate) fn note_change(&mut self, now_us: u64) -> u64 {
+        let changed_us = now_us.max(self.recorded_us() + 1);
+        *self.changed_us.insert(changed_us)
+    }
+
+    /// The time up to which the trail has every change.
+    pub(super) fn recorded_us(&self) -> u64 {
+        self.checkpoints.last().map(|last| last.time_us).max(self.changed_us).unwrap_or(0)
     }
 
     pub(crate) fn void(&mut self) {
@@ -243,6 +267,7 @@ impl Trail {
     /// Whether a checkpoint names this worker, or requires a position under this key.
     pub(crate) fn names(&self, key: u64) -> bool {
         (key == ADOPTED && self.adopted_us.is_some())
+            || (key == CHANGED && self.changed_us.is_some_and(|at| self.recorded_us() - at < clock::micros(RECORD_TTL)))
             || self.checkpoints.iter().any(|Checkpoint { required, applied, departures, .. }| {
                 required.at(key).or(applied.at(key)).is_some() || departures.iter().any(|it| it.key == key)
             })

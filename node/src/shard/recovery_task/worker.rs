@@ -1,6 +1,7 @@
 //! The steps of a recovery for a worker's socket.
 //!
 //! 1. The previous socket is ended, at its worker and at its node. One of them has to report the final state.
+//!    If both are lost, the worker's last report on the connected socket stands in for that.
 //! 2. The missed operations come from this node's journal and, if that is not enough, from the others.
 //! 3. The missed messages of the session's rooms come from their owners.
 //!
@@ -30,13 +31,21 @@ use crate::{
             self, CANCELLED, Claimant, Fence, MISSED_MAX, Positions, Record,
             missed::{ClaimedSession, Entries, Replay},
         },
-        workers::{journals, recovery::Taken, restorer::Restorer},
+        workers::{
+            journals,
+            recovery::Taken,
+            reporting::{self, Search},
+            restorer::Restorer,
+        },
     },
-    worker::journal::Excerpt,
+    worker::journal::{Excerpt, Park},
 };
 
 /// How long the socket's old worker, and then its old node, may take to report its final state.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it may take until every node counts a silent worker as lost, and how often they are queried for that.
+const LOSS_TIMEOUT: Duration = Duration::from_secs(8);
+const LOSS_RETRY: Duration = Duration::from_millis(500);
 
 /// One attempt.
 pub(super) struct Worker<'a> {
@@ -61,19 +70,8 @@ impl Target for Worker<'_> {
         let socket = &self.claimant.socket;
         let mut claimed = self.session(claim.read(self).await?)?;
         self.evict(&claimed, claim.offset()).await?;
-        let deadline = clock::now() + REPORT_TIMEOUT;
-        let (entries, remote) = loop {
-            match self.collect(&claimed).await {
-                // The socket's node may be about to write a newer record.
-                Err(why) if why != RecoveryResult::Ended && claimed.live_at().is_some() && clock::now() < deadline => {
-                    sleep(RETRY).await;
-                }
-                result => break result?,
-            }
-            claimed = self.session(claim.read(self).await?)?;
-        };
-        let expired_us = clock::wall_us().saturating_sub(clock::micros(self.claimant.window));
-        if claimed.park(entries.values()).is_some_and(|(entry, _)| entry.time_us < expired_us) {
+        let (entries, remote) = self.await_end(claim, &mut claimed).await?;
+        if claimed.park(entries.values()).is_some_and(|(entry, _)| entry.time_us < self.expired_us()) {
             return Err(RecoveryResult::Expired);
         }
         let visited = Replay::of(&claimed, &entries, &[], &Positions::default())?.visited;
@@ -127,6 +125,52 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
+    /// A session that disconnected before this time is not recovered.
+    fn expired_us(&self) -> u64 {
+        clock::wall_us().saturating_sub(clock::micros(self.claimant.window))
+    }
+
+    /// Waits until the final state of the previous socket is known, and returns the result of [`Worker::collect`].
+    async fn await_end(&self, claim: &Claim<'_>, claimed: &mut ClaimedSession) -> Result<(Entries, Vec<Excerpt>)> {
+        let (context, began) = (self.shard.context(), clock::now());
+        loop {
+            let (why, node) = match (self.collect(claimed).await, claimed.live_at()) {
+                (Err(why), Some(node)) if why != RecoveryResult::Ended => (why, NodeId(node)),
+                (result, _) => return result,
+            };
+            let is_overdue = clock::now() >= began + REPORT_TIMEOUT;
+            let may_be_lost =
+                why == RecoveryResult::Unreachable && (is_overdue || context.absences.down_since(node).is_some());
+            let search = if may_be_lost { reporting::find(context, claimed, node).await } else { Search::Failed };
+            match search {
+                Search::Found(park) => return self.collect_after_loss(claimed, park, node).await,
+                Search::Undecided if clock::now() < began + LOSS_TIMEOUT => sleep(LOSS_RETRY).await,
+                Search::Undecided | Search::Failed if is_overdue => return Err(why),
+                // The socket's node may be about to write a newer record.
+                Search::Undecided | Search::Failed => sleep(if may_be_lost { LOSS_RETRY } else { RETRY }).await,
+            }
+            *claimed = self.session(claim.read(self).await?)?;
+        }
+    }
+
+    /// As [`Worker::collect`], for a session whose worker was lost with its node. Any other may have its last frames.
+    async fn collect_after_loss(
+        &self,
+        claimed: &mut ClaimedSession,
+        park: Park,
+        lost: NodeId,
+    ) -> Result<(Entries, Vec<Excerpt>)> {
+        let context = self.shard.context();
+        context.workers.reports().note_used(claimed.trail().owner(), &claimed.query().socket, &park, clock::wall_us());
+        let replies: Vec<_> = journals::excerpts(context, claimed.query(), Some(lost)).collect().await;
+        let mut excerpts: Vec<_> = replies.into_iter().flatten().chain([self.local(claimed)?]).collect();
+        claimed.end_with(park, &excerpts, self.expired_us())?;
+        let entries = claimed.prove(excerpts.iter())?;
+        // The replay reads this node's journal again.
+        excerpts.pop();
+        Ok((entries, excerpts))
+    }
+
     fn local(&self, claimed: &ClaimedSession) -> Result<Excerpt> {
         self.shard.context().workers.journal().excerpt(claimed.query()).ok_or(RecoveryResult::TooMuch)
     }
@@ -136,7 +180,7 @@ impl<'a> Worker<'a> {
         let (local, mut remote) = (self.local(claimed)?, Vec::new());
         let mut proof = claimed.prove([&local].into_iter());
         if proof.is_err() || claimed.lacks_link(&local) {
-            let mut replies = journals::excerpts(self.shard.context(), claimed.query());
+            let mut replies = journals::excerpts(self.shard.context(), claimed.query(), None);
             while let Some(reply) = replies.next().await {
                 remote.extend(reply);
                 proof = claimed.prove([&local].into_iter().chain(&remote));

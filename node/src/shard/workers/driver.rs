@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Instant};
 use protocol::engine::session::CloseReason;
 
 use super::{
+    announcer,
     balancer::Balancer,
     closing::close,
     continuity,
@@ -58,6 +59,8 @@ impl<'a, G: Host> Driver<'a, G> {
                     self.schedule(&link, Step::Shared(Shared::Stop(self.now + window)), None);
                 }
             }
+            WorkerMessage::Announced { is_confirmed } => announcer::end_round(self.gateway, is_confirmed, self.now),
+            WorkerMessage::Refuted(socket) => announcer::handle_refuted(self.gateway, &socket, self.now),
             WorkerMessage::Reviewed => self.review_workers(),
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::ListKeys(links, to) => _ = to.send(handover::list_keys(self.gateway.workers(), &links)),
@@ -205,6 +208,7 @@ impl<'a, G: Host> Driver<'a, G> {
             }
             return;
         };
+        announcer::before_action(self.gateway, key, &action, self.now);
         let wait = match (&action, &share) {
             (Action::JoinHistory { namespace, room, .. }, Some(share)) => {
                 Some(Step::AwaitJoin { key, room: room_key(namespace, room), join: Arc::downgrade(share) })
@@ -247,6 +251,7 @@ impl<'a, G: Host> Driver<'a, G> {
         // A connection whose key another worker keeps is held again.
         Mover::new(self.gateway, self.now).place_held();
         Tracker::new(self.gateway, self.now).write_records();
+        announcer::begin_round(self.gateway);
         self.gateway.delivery().check_backlogs();
     }
 

@@ -40,13 +40,15 @@ pub(crate) fn reply(context: &Context, body: &[u8]) -> Option<Vec<u8>> {
     Some(Vec::new())
 }
 
-/// Requests an excerpt from every other node.
+/// Requests an excerpt from every other node, except one that is `lost`.
 pub(crate) fn excerpts<'a>(
     context: &'a Context,
     query: &Query,
+    lost: Option<NodeId>,
 ) -> FuturesUnordered<impl Future<Output = Option<Excerpt>> + use<'a>> {
     let body = encode(&Request::Excerpt(Box::new(query.clone())));
-    let replies = context.live_peers().into_iter().map(|node| send(context, node, body.clone()));
+    let peers = context.live_peers().into_iter().filter(|node| Some(*node) != lost);
+    let replies = peers.map(|node| send(context, node, body.clone()));
     replies.map(|reply| async { serde_json::from_slice(&reply.await?).ok() }).collect()
 }
 
@@ -65,12 +67,14 @@ pub(crate) async fn announce_start(context: &Context) {
     requests.collect::<FuturesUnordered<_>>().count().await;
 }
 
-/// Drops the journal's old entries. Never returns.
+/// Drops the journal's old entries, and old reports. Never returns.
 pub(crate) async fn expire(context: &Context) {
     loop {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
         let journal = context.workers.journal();
         journal.expire(clock::wall_us());
+        let linked = context.workers.links().into_iter().map(|link| link.hello().source());
+        context.workers.reports().expire(linked, journal.retention(), clock::wall_us());
         context.metrics.worker_journal_bytes.set(i64::try_from(journal.bytes()).unwrap_or(i64::MAX));
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     connections::Connections,
-    recovery::{Attempts, Sessions},
+    recovery::Sessions,
     scheduler::{Footprint, World},
     selection::{self, Selector, room_key, room_keys},
     sequencer::Sequencer,
@@ -54,7 +54,7 @@ pub(super) enum Step {
 pub(crate) struct Recipients<'a> {
     env: &'a Env,
     selector: Selector<'a>,
-    attempts: &'a Attempts,
+    sessions: &'a Sessions,
 }
 
 impl<'a> Recipients<'a> {
@@ -65,11 +65,11 @@ impl<'a> Recipients<'a> {
         connections: &'a Connections,
         sessions: &'a Sessions,
     ) -> Recipients<'a> {
-        Recipients { env, selector: Selector { clients, rooms, connections }, attempts: &sessions.attempts }
+        Recipients { env, selector: Selector { clients, rooms, connections }, sessions }
     }
 
     fn of(self, room: &RoomKey) -> impl Iterator<Item = ConnKey> + use<'a> {
-        self.selector.members(room).chain(self.attempts.watchers(room))
+        self.selector.members(room).chain(self.sessions.attempts.watchers(room))
     }
 
     /// Whether a marker's frame can reach this shard: the message is stored, and the room has recipients here.
@@ -122,6 +122,11 @@ impl World<Operation> for Snapshot<'_> {
 
     fn is_ready(&self, operation: &Operation) -> bool {
         match &operation.step {
+            Step::Connection(key, Action::Write { .. }, _) | Step::Sync { key, .. }
+                if self.recipients.sessions.announcements.holds(*key) =>
+            {
+                false
+            }
             Step::AwaitJoin { join, .. } => join.strong_count() == 0,
             Step::Shared(Shared::Marker(publish)) => self.is_marker_ready(publish),
             Step::Connection(..) | Step::Sync { .. } | Step::Shared(_) => true,

@@ -167,6 +167,11 @@ impl Order {
         self.is_stale = true;
     }
 
+    /// Notes that any operation may no longer have to wait.
+    pub(super) fn note_wait_ended(&mut self) {
+        self.is_stale = true;
+    }
+
     pub(super) fn take_unsettled(&mut self) -> HashSet<RoomKey> {
         std::mem::take(&mut self.unsettled)
     }

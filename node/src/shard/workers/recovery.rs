@@ -9,9 +9,11 @@
 //! | `connects` | The CONNECTs that await their worker's reply |
 //! | `attempt`, `attempts` | One recovery, and those that are in progress |
 //! | `tracked` | The checkpoints of a connected socket |
+//! | `announcements` | The changes that no other node has confirmed yet |
 //!
 //! These types make the decisions, and `restorer` and `tracker` carry them out.
 
+mod announcements;
 mod attempt;
 mod attempts;
 mod connects;
@@ -26,13 +28,12 @@ use protocol::socketio::Encoded;
 use tokio::sync::oneshot;
 
 pub(crate) use self::attempt::Taken;
+use self::{announcements::Announcements, attempts::Attempts, connects::Connects, progress::Received};
 pub(super) use self::{
     attempt::{Admitted, Attempt},
-    attempts::Attempts,
     progress::Missing,
     tracked::{RoomState, Tracked},
 };
-use self::{connects::Connects, progress::Received};
 use crate::{
     formats::{conn_key::ConnKey, positions::Positions},
     metrics::RecoveryResult,
@@ -76,6 +77,7 @@ pub(crate) struct Sessions {
     pub(super) received: Received,
     pub(super) attempts: Attempts,
     pub(super) connects: Connects,
+    pub(super) announcements: Announcements,
     /// The sockets whose records have changed in this turn.
     unwritten: Vec<SocketRef>,
     waiters: Vec<Waiter>,
@@ -152,6 +154,6 @@ impl Sessions {
     }
 
     pub(super) fn has_unwritten(&self) -> bool {
-        !self.unwritten.is_empty()
+        !self.unwritten.is_empty() || self.announcements.is_due()
     }
 }

@@ -188,6 +188,9 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// What the session has missed up to this moment on this shard.
     fn replay(&self, attempt: &Attempt) -> Result<Replay> {
         let (Workers { order, sessions, .. }, context) = (self.gateway.workers(), &self.gateway.env().context);
+        if attempt.session_socket().is_some_and(|id| context.workers.reports().is_refuted(id)) {
+            return Err(RecoveryResult::Ended);
+        }
         let first_live = |room: &RoomKey| order.sequencer().oldest_offset(room);
         let applied = order.applied(&sessions.received.all(), |room| attempt.watches(room));
         attempt.replay(context.workers.journal(), &applied, first_live)

@@ -25,6 +25,7 @@ use crate::{
         room::RoomId,
         socket_ref::SocketRef,
     },
+    worker::reports::SocketHash,
 };
 
 /// The time between two sessions of a shard that are all renewed at once.
@@ -54,6 +55,7 @@ impl<'a, G: Host> Tracker<'a, G> {
     /// Records that a worker has admitted the socket.
     pub(crate) fn note_owner(&mut self, socket: &SocketRef, source: u64) {
         let position = self.gateway.workers().sessions.received.of(source);
+        self.outdate_records(socket);
         if let Some(trail) = self.trail(socket) {
             trail.set_owner(source, position);
             self.checkpoint(socket, Checkpoint::default());
@@ -63,6 +65,8 @@ impl<'a, G: Host> Tracker<'a, G> {
     pub(crate) fn note_state(&mut self, socket: &SocketRef, state: Bytes) {
         if let Some(trail) = self.trail(socket) {
             trail.save(state);
+            // A worker saves some time after a change, when its ack has already left.
+            self.announce(socket, false);
         }
     }
 
@@ -203,8 +207,28 @@ impl<'a, G: Host> Tracker<'a, G> {
             && let Some(room) = self.room(id)
             && let Some(next) = self.tracked(socket).and_then(|mut session| apply(&mut session, &room))
         {
+            self.outdate_records(socket);
             self.checkpoint(socket, next);
         }
+    }
+
+    /// Keeps the session's earlier records from being used with a report of its worker.
+    fn outdate_records(&mut self, socket: &SocketRef) {
+        if self.announce(socket, true)
+            && let Some(trail) = self.trail(socket)
+        {
+            trail.note_change(clock::wall_us());
+        }
+    }
+
+    /// Queues a change for the `announcer` if the socket's worker has reported the session, and returns whether it has.
+    pub(super) fn announce(&mut self, socket: &SocketRef, holds_acks: bool) -> bool {
+        let Some(owner) = self.trail(socket).map(|trail| trail.owner()) else { return false };
+        let is_reported = self.gateway.env().context.workers.reports().may_have(owner, SocketHash::of(&socket.socket));
+        if is_reported {
+            self.gateway.workers_mut().sessions.announcements.push(socket.key, holds_acks);
+        }
+        is_reported
     }
 
     /// Adds a checkpoint with the joins, leaves and requirements of `next`.

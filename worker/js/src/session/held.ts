@@ -6,18 +6,17 @@
 import type { Socket } from "socket.io";
 import { connectionOf } from "../engine/connection.js";
 import type { Cluster } from "../link/cluster.js";
-import { frames, type SessionReport } from "../wire/outbound.js";
+import type { Link } from "../link/link.js";
+import { frames } from "../wire/outbound.js";
 import { copyOf, type Packet, sizeOf } from "../wire/packet.js";
+import { Reports, type Session } from "./reports.js";
 
 /** Above this total, each session keeps only its equal share of it. */
 const KEPT_BYTES = 16 * 1024 * 1024;
 /** The most that a client may miss. */
 const SESSION_BYTES_MAX = 4 * 1024 * 1024;
 
-interface Held extends SessionReport {
-  /** The id under which the nodes know the socket. It differs if the workers have once recovered the session. */
-  id: string;
-  emits: { position: number; previous: number; packet: Packet }[];
+interface Held extends Session {
   bytes: number;
   /** `last` at the client's previous pong. */
   lastAtPong: number;
@@ -25,17 +24,25 @@ interface Held extends SessionReport {
 
 export class HeldSessions {
   readonly #cluster: Cluster;
+  readonly #reports: Reports;
   readonly #sessions = new Map<Socket, Held>();
   readonly #byId = new Map<string, Socket>();
   #bytes = 0;
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
+    this.#reports = new Reports(cluster);
+  }
+
+  /** Takes a new link whose node accepts reports. */
+  addLink(link: Link): void {
+    this.#reports.addLink(link);
   }
 
   open(socket: Socket, claim: number): void {
     const id = connectionOf(socket).entry(socket.nsp.name)?.id ?? socket.id;
-    this.#sessions.set(socket, { id, claim, last: 0, changes: 0, emits: [], bytes: 0, lastAtPong: 0 });
+    const { link } = connectionOf(socket);
+    this.#sessions.set(socket, { id, link, claim, last: 0, changes: 0, emits: [], bytes: 0, lastAtPong: 0 });
     this.#byId.set(id, socket);
   }
 
@@ -61,7 +68,14 @@ export class HeldSessions {
   /** Counts a join or a leave that was sent to the socket's node. */
   countChange(socket: Socket): void {
     const held = this.#sessions.get(socket);
-    if (held) held.changes++;
+    if (!held) return;
+    held.changes++;
+    this.#reports.noteChange(held, false);
+  }
+
+  noteSaved(socket: Socket, state: string): void {
+    const held = this.#sessions.get(socket);
+    if (held) this.#reports.save(held, state);
   }
 
   emit(socket: Socket, packet: Packet): void {
@@ -71,6 +85,7 @@ export class HeldSessions {
     const position = this.#cluster.sendEmit(link, frames.emit(conn, held.id, held.last, packet));
     held.emits.push({ position, previous: held.last, packet: copyOf(packet) });
     held.last = position;
+    this.#reports.noteChange(held, true);
     connectionOf(socket).noteOutput();
     this.#count(held, sizeOf(packet));
     const most = Math.min(SESSION_BYTES_MAX, this.#bytes > KEPT_BYTES ? KEPT_BYTES / this.#sessions.size : Infinity);
@@ -89,6 +104,7 @@ export class HeldSessions {
   park(socket: Socket, state: string): void {
     const held = this.#sessions.get(socket);
     if (!held) return;
+    this.#reports.forget(held, true);
     const others = this.#cluster.preferred.filter((link) => link.revised && link !== connectionOf(socket).link);
     const staying = others.filter((link) => !link.draining);
     const candidates = staying.length > 0 ? staying : others;
@@ -108,6 +124,7 @@ export class HeldSessions {
   forget(socket: Socket): void {
     const held = this.#sessions.get(socket);
     if (!held) return;
+    this.#reports.forget(held, false);
     this.#bytes -= held.bytes;
     if (this.#byId.get(held.id) === socket) this.#byId.delete(held.id);
     this.#sessions.delete(socket);

@@ -52,6 +52,7 @@ export class Saver {
     if (state === last?.state) return;
     this.#timer ??= setInterval(() => this.#step(), STEP_MS).unref();
     connection.link.send(frames.save(connection.conn, socket.nsp.name, Buffer.from(state)));
+    this.#held.noteSaved(socket, state);
   }
 
   /** Saves a socket that is about to move. */

@@ -16,6 +16,8 @@ export interface NodeSettings {
   recovery_window_ms?: number;
   /** Whether the node takes TIMINGS. */
   timings?: boolean;
+  /** Whether the node takes REPORT. */
+  reports?: boolean;
 }
 
 export interface Member {

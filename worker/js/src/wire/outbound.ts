@@ -10,6 +10,9 @@ export const RESUBMIT = 8;
 /** The flags of `admit`, for a session that the workers have restored and for one that the cluster holds. */
 export const REPLAY = 1;
 export const SESSION = 2;
+/** The flags of `report`. */
+const QUIET = 1;
+const WITH_STATE = 2;
 const REVISION = 5;
 /** The size of the POSITION frame that `frames.at` prepends. */
 export const POSITION_BYTES = 13;
@@ -23,6 +26,7 @@ export interface Target {
 export interface Hello {
   id: string;
   name: string;
+  machine: string | undefined;
   window: number;
   standby: boolean;
   pongs: boolean;
@@ -161,6 +165,12 @@ export const frames = {
       .u32(changes >>> 0)
       .bytes(state)
       .finish(),
+  /** Without `state`, the node keeps the previous one. */
+  report({ id, claim, last, changes }: SessionReport & { id: string }, serial: number, quiet: boolean, state?: string) {
+    const flags = (quiet ? QUIET : 0) | (state === undefined ? 0 : WITH_STATE);
+    w.begin(113).str(id).u64(serial).u8(flags).u64(claim).u64(last).u32(changes);
+    return w.str(state ?? "").finish();
+  },
   /** It names no socket, and only takes up a position. */
   emptyPark: (): Buffer => frames.park("/", "", { claim: 0, last: 0, changes: 0 }, Buffer.alloc(0)),
   adopt: (conn: number, namespace: string, pid: string) => w.begin(110).u64(conn).str(namespace).str(pid).finish(),

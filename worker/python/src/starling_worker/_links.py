@@ -22,6 +22,7 @@ from ._history import unsupported
 from ._incoming import Reply
 from ._interest import bucket_of
 from ._link import Link
+from ._machine import BOOT_ID
 from ._options import Address, Options
 from ._receipts import issue_receipt
 from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
@@ -82,6 +83,7 @@ class Links:
         hello = {
             "id": self.id,
             "name": self._options.name,
+            "machine": BOOT_ID,
             "standby": self._options.standby or closing,
             "pongs": self._options.recover,
             "interest": True,

@@ -26,11 +26,14 @@ OWN_SOCKETS = 2
 RECOVERABLE = 2
 SUBMIT = 4
 RESUBMIT = 8
+_QUIET = 1
+_WITH_STATE = 2
 
 PING = frame(86)
 READY = frame(90)
 # A whole frame with one `u64`. Every broadcast needs two.
 _NUMBER = struct.Struct(">IBQ")
+_REPORT = struct.Struct(">QBQQI")
 
 FIRST_KIND_OF_REVISION_2 = 87
 
@@ -153,6 +156,13 @@ def emit(conn: int, sid: str, previous: int, message: Packet) -> bytes:
 
 def park(namespace: str, sid: str, claim: int, last: int, changes: int, state: bytes) -> bytes:
     return frame(93, text(namespace), text(sid), u64(claim), u64(last), u32(changes % 2**32), blob(state))
+
+
+def report(sid: str, serial: int, quiet: bool, counts: tuple[int, int, int], state: bytes | None) -> bytes:
+    """`counts` are the three numbers of `park`. Without `state`, the node keeps the previous one."""
+    claim, last, changes = counts
+    flags = (_QUIET if quiet else 0) | (0 if state is None else _WITH_STATE)
+    return frame(113, text(sid), _REPORT.pack(serial, flags, claim, last, changes % 2**32), blob(state or b""))
 
 
 def evicted(request: int) -> bytes:

@@ -15,6 +15,7 @@ from ._connection import Admission, Connection, Emitted, Recoverable, Socket
 from ._incoming import Restore
 from ._links import Links
 from ._notices import Notices
+from ._reports import Reports
 from ._wire import Packet, Target
 
 # Above this total, each session keeps only its equal share of it.
@@ -27,8 +28,9 @@ _EARLY_BYTES = 64 << 20
 class Recovery:
     """The caller holds the worker's lock. A socket that can neither recover nor resume gets plain writes."""
 
-    def __init__(self, links: Links) -> None:
+    def __init__(self, links: Links, reports: Reports) -> None:
         self._links = links
+        self._reports = reports
         self._open: set[Recoverable] = set()
         self._size = 0
         self._notices = Notices()
@@ -51,6 +53,7 @@ class Recovery:
             frame = _outgoing.emit(connection.conn, socket.sid, session.last, packet)
             previous, session.last = session.last, self._links.send_one(connection.link, frame)
             self._keep(session, Emitted(session.last, previous, packet))
+            self._reports.note_change(socket, lazy=True)
 
     def change_room(self, socket: Socket, room: str, joins: bool) -> None:
         session, connection = socket.recoverable, socket.connection
@@ -67,6 +70,7 @@ class Recovery:
         socket.connection.link.changes += 1
         if socket.recoverable:
             socket.recoverable.changes += 1
+            self._reports.note_change(socket, lazy=False)
 
     def admitted(self, socket: Socket) -> None:
         if session := socket.recoverable:
@@ -109,8 +113,8 @@ class Recovery:
             self._links.send_park(_outgoing.park(socket.namespace, socket.sid, *report))
             # After a graceful close the node keeps the socket until this frame.
             socket.connection.link.changes += 1
-        self.forget(socket)
         session.parked = True
+        self.forget(socket)
 
     def discard(self, frame: Restore) -> None:
         """Ends a session that this worker cannot restore, so that its client gets a new one."""
@@ -120,6 +124,7 @@ class Recovery:
         if session := socket.recoverable:
             self._drop(session, len(session.unconfirmed))
             self._open.discard(session)
+            self._reports.forget(socket, session.parked)
 
     def _delay(self, connection: Connection, session: Recoverable, packet: Packet, has_ack: bool) -> None:
         if session.size <= _EARLY_BYTES:

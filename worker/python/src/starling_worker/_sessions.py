@@ -8,6 +8,7 @@ from ._connection import Admission, Connection, Socket
 from ._identity import Identity
 from ._incoming import Restore
 from ._notices import Notices
+from ._reports import Reports
 
 # A task can keep a session and change it at any time, so each tick also compares this many idle connections.
 _SWEEP = 250
@@ -29,8 +30,9 @@ def saved_additions(frame: Restore) -> str | None:
 class Sessions:
     """The caller holds the worker's lock, except for `touch`: waiting for the lock would reorder handler threads."""
 
-    def __init__(self, server: Any) -> None:
+    def __init__(self, server: Any, reports: Reports) -> None:
         self._server = server
+        self._reports = reports
         self._touched: set[Connection] = set()
         self._sweep: list[Connection] = []
         self._reported: set[str] = set()
@@ -49,6 +51,7 @@ class Sessions:
         self._touched.update([each for each in touched if each.handlers or each.running])
         for connection in due:
             self.save(connection)
+        self._reports.tick()
 
     def save(self, connection: Connection) -> None:
         """Sends each state that has changed. What a disconnect handler does to a session is not saved."""
@@ -62,6 +65,7 @@ class Sessions:
                 if state != socket.state:
                     socket.state = state
                     connection.link.send(_outgoing.save(connection.conn, socket.namespace, state))
+                    self._reports.note_saved(socket)
 
     def encode(self, socket: Socket) -> bytes:
         """The state has no private id, because the nodes write it to disk. It is empty if it cannot be saved."""

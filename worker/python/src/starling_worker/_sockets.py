@@ -26,6 +26,7 @@ from ._incoming import Membership, Reply
 from ._links import Links
 from ._lock import Lock
 from ._recovery import Recovery
+from ._reports import Reports
 from ._requests import LINK_LOST, Until, new_future
 from ._sessions import Sessions
 from ._wire import Json, Target
@@ -38,8 +39,9 @@ class Sockets:
         self.connections: dict[str, Connection] = {}
         self.lock = lock
         self.gate = Gate(lock)
-        self.sessions = Sessions(server)
-        self.recovery = Recovery(links)
+        self.reports = Reports(links)
+        self.sessions = Sessions(server, self.reports)
+        self.recovery = Recovery(links, self.reports)
         self._server = server
         self._links = links
         self._by_sid: dict[Hashable, Socket] = {}

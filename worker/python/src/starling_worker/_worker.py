@@ -433,5 +433,7 @@ class Worker:
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
         if details["settings"].get("timings"):
             self.timings.add_link(link)
+        if link.recovers and details["settings"].get("reports"):
+            self.sockets.reports.add_link(link)
         log.info("Linked to node %s at %s", details["name"], link.address)
         self.profiler.note_settings(details["settings"])

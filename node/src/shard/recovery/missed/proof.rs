@@ -9,8 +9,13 @@ use mesh::{room::RoomKey, wire::message::Frame};
 
 use crate::{
     metrics::RecoveryResult,
-    shard::recovery::{Checkpoint, Departure, Fence, Kind, Positions, Record, Trail, room_hash, unordered_key},
-    worker::journal::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED},
+    shard::recovery::{
+        CHANGED, Checkpoint, Departure, Fence, Kind, Positions, Record, Trail, room_hash, unordered_key,
+    },
+    worker::{
+        journal::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED},
+        reports::Evidence,
+    },
 };
 
 /// An unnumbered operation from this long before a checkpoint may not be part of it. That covers a command's wait for
@@ -104,6 +109,32 @@ impl ClaimedSession {
             (park.claim == self.record.claim && self.trail.is_by_owner(entry.source, entry.position))
                 .then_some((&**entry, park))
         })
+    }
+
+    /// The worker's report on the connected socket, if neither the nodes nor the client have anything later.
+    pub(crate) fn matching_report(&self, evidence: Evidence) -> Option<Park> {
+        let recorded_us = self.trail.recorded_us();
+        let park = evidence.into_park(recorded_us)?;
+        let is_same = (park.claim, park.changes) == (self.record.claim, self.trail.changes());
+        (is_same && self.token.of(CHANGED) <= recorded_us).then_some(park)
+    }
+
+    /// Treats the session as one that has disconnected with this report. `excerpts` are those of all nodes, and the
+    /// worker must not have been lost before `expired_us`.
+    pub(crate) fn end_with(&mut self, park: Park, excerpts: &[Excerpt], expired_us: u64) -> Result<(), RecoveryResult> {
+        let owner = self.trail.owner();
+        let spans = || excerpts.iter().flat_map(|excerpt| &excerpt.spans).filter(|span| span.source == owner);
+        if spans().all(|span| span.ended_us.is_some_and(|ended_us| ended_us < expired_us)) {
+            return Err(RecoveryResult::Expired);
+        }
+        // The worker went on after its last frame to another node, so a withdrawal may be missing.
+        if self.token.of(owner) > spans().map(|span| span.upto).fold(park.last, u64::max) {
+            return Err(RecoveryResult::Unreachable);
+        }
+        self.trail.note_emit(owner, 0, park.last);
+        self.trail.save(park.state);
+        self.record.kind = Kind::Away;
+        Ok(())
     }
 
     /// Whether other nodes may have more than an excerpt, because its node has lacked a link to a worker or to them.

@@ -112,6 +112,11 @@ impl Attempt {
         self.taken.is_some()
     }
 
+    /// The socket id of the session that it holds.
+    pub(crate) fn session_socket(&self) -> Option<&str> {
+        self.taken.as_ref().map(|taken| &*taken.session.query().socket)
+    }
+
     /// Whether it holds the session of this socket under a claim before `claim`.
     pub(super) fn holds(&self, socket: &str, claim: u64) -> bool {
         self.taken.as_ref().is_some_and(|it| it.session.query().socket == socket && it.session.claim() < claim)

@@ -1,0 +1,153 @@
+//! Ends the links of workers whose machine is gone, long before `workers.timeout`.
+//!
+//! A machine that loses power closes no connection, and silence alone may be a blocked event loop. So a link ends when
+//! its worker has missed a ping and the node on the same machine is down.
+//!
+//! Invariant: a worker that still sends anything keeps its link.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    net::IpAddr,
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use mesh::{NodeId, RequestError, wire::request::Request};
+use serde::{Deserialize, Serialize};
+
+use super::directory::{self, Peer};
+use crate::{
+    metrics::WorkerLinkEnd,
+    platform,
+    runtime::{clock, time::sleep},
+    state::NodeState,
+    worker::command::Hello,
+};
+
+/// The kind of the mesh request.
+pub(crate) const KIND: &str = "worker-machine";
+const INTERVAL: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// A worker that falls silent later than this after a node went down has outlived that node.
+const SAME_FAULT: Duration = Duration::from_secs(5);
+
+/// What identifies the workers on one node's machine.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Machine {
+    /// The processes that the node supervises.
+    workers: BTreeSet<String>,
+    /// The same in all containers of a machine.
+    boot_id: Option<String>,
+    #[serde(skip)]
+    address: Option<IpAddr>,
+}
+
+impl Machine {
+    fn of(node: &NodeState) -> Machine {
+        Machine { workers: node.application.worker_ids(), boot_id: platform::boot_id(), address: None }
+    }
+
+    /// How closely a worker belongs to this node: as its own process, by its address, by its kernel, or with 0 not.
+    fn closeness(&self, worker: &Hello) -> u8 {
+        if self.workers.contains(&worker.id) {
+            3
+        } else if worker.addresses.is_some_and(|(remote, _)| Some(remote.to_canonical()) == self.address) {
+            2
+        } else {
+            u8::from(worker.machine.is_some() && worker.machine == self.boot_id)
+        }
+    }
+}
+
+/// The reply to a peer's request.
+pub(crate) fn reply(node: &NodeState) -> Option<Vec<u8>> {
+    serde_json::to_vec(&Machine::of(node)).ok()
+}
+
+/// Keeps the peers' machines known, and ends the links of those that are lost. Never returns.
+pub(crate) async fn watch(node: &NodeState) {
+    if node.mesh.is_none() || !node.settings().config.workers.enabled {
+        return pending().await;
+    }
+    let (mut machines, mut current) = (BTreeMap::<NodeId, Machine>::new(), BTreeSet::<Peer>::new());
+    let mut links = node.workers.subscribe();
+    loop {
+        sleep(INTERVAL).await;
+        let (running, now) = (directory::peers(node), clock::now());
+        // A new link may be that of any peer's new process.
+        if links.borrow_and_update().has_changed() {
+            current.clear();
+            machines.retain(|id, _| running.iter().any(|peer| peer.0 == *id) || is_lost(node, *id));
+        }
+        if node.absences.has_recent(SAME_FAULT, now) {
+            end_lost_links(node, &machines, &running);
+        }
+        let unknown = running.into_iter().filter(|peer| !current.contains(peer));
+        for (peer, machine) in join_all(unknown.map(|peer| request(node, peer))).await.into_iter().flatten() {
+            current.insert(peer);
+            machines.insert(peer.0, machine);
+        }
+    }
+}
+
+fn is_lost(node: &NodeState, peer: NodeId) -> bool {
+    node.absences.down_since(peer).is_some_and(|since| clock::now() < since + SAME_FAULT)
+}
+
+fn end_lost_links(node: &NodeState, machines: &BTreeMap<NodeId, Machine>, running: &[Peer]) {
+    for link in node.workers.links().into_iter().filter(|link| link.has_missed_ping()) {
+        let worker = link.hello();
+        let own = Machine { address: worker.addresses.map(|(_, local)| local.to_canonical()), ..Machine::of(node) };
+        let lost = machines.iter().filter(|(id, _)| is_lost(node, **id)).map(|(_, machine)| machine);
+        if is_closer(worker, lost, running.iter().filter_map(|peer| machines.get(&peer.0)).chain([&own])) {
+            link.end(WorkerLinkEnd::Timeout, "the worker is silent, and the node on its machine is down");
+        }
+    }
+}
+
+/// Whether a worker is closer to a lost node than to any that runs. Several nodes can share a machine.
+fn is_closer<'a>(
+    worker: &Hello,
+    lost: impl Iterator<Item = &'a Machine>,
+    running: impl Iterator<Item = &'a Machine>,
+) -> bool {
+    lost.map(|it| it.closeness(worker)).max() > running.map(|it| it.closeness(worker)).max()
+}
+
+async fn request(node: &NodeState, peer: Peer) -> Option<(Peer, Machine)> {
+    let body = Request::Facts { kind: KIND, said: &[] }.encode();
+    let machine = match node.mesh.as_ref()?.request(peer.0, body, REQUEST_TIMEOUT).await {
+        Ok(reply) => serde_json::from_slice(&reply).unwrap_or_default(),
+        // A node of an earlier release is known by its address alone.
+        Err(RequestError::Refused) => Machine::default(),
+        Err(_) => return None,
+    };
+    Some((peer, Machine { address: Some(peer.2.to_canonical()), ..machine }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(worker: &str, host: u8, boot_id: &str) -> Machine {
+        Machine {
+            workers: [worker.into()].into(),
+            boot_id: Some(boot_id.into()),
+            address: Some([10, 0, 0, host].into()),
+        }
+    }
+
+    #[test]
+    fn a_worker_is_lost_with_the_node_that_is_closest_to_it() {
+        let addresses = Some(([10, 0, 0, 1].into(), [10, 0, 0, 9].into()));
+        let worker = Hello { id: "own".into(), machine: Some("a".into()), addresses, ..Hello::default() };
+        let rising = [machine("", 2, "b"), machine("", 2, "a"), machine("", 1, "a"), machine("own", 1, "a")];
+        for (lost_rank, lost) in rising.iter().enumerate() {
+            for (rank, running) in rising.iter().enumerate() {
+                assert_eq!(is_closer(&worker, [lost].into_iter(), [running].into_iter()), lost_rank > rank);
+            }
+        }
+    }
+}

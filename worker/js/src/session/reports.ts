@@ -1,0 +1,170 @@
+// Reports each quiet session to a second node, its backup, so that it survives the loss of this worker with its node.
+//
+// Invariant: after a join, a leave or an emit, every link carries the withdrawal before any later frame. A busy session
+// has no report, and so costs no frames.
+
+import type { Cluster } from "../link/cluster.js";
+import { type Link, TICK_MS } from "../link/link.js";
+import { clearInterval, setInterval } from "../timers.js";
+import { frames, type SessionReport } from "../wire/outbound.js";
+import { type Packet, sizeOf } from "../wire/packet.js";
+
+/** A session is reported at this tick after its last change. */
+const QUIET_TICKS = 3;
+/** The most bytes of events that are copied with one report. A client that lacks earlier ones gets a new session. */
+const COPY_BYTES_MAX = 64 * 1024;
+
+export interface Session extends SessionReport {
+  /** The id under which the nodes know the socket. It differs if the workers have once recovered the session. */
+  readonly id: string;
+  readonly link: Link;
+  /** The events that the client may not have received. */
+  emits: { position: number; previous: number; packet: Packet }[];
+}
+
+interface Status {
+  readonly session: Session;
+  state: string;
+  /** That of the last report or withdrawal, or 0. */
+  serial: number;
+  isReported: boolean;
+  dueTick: number;
+  backup: Link | undefined;
+  backupHasState: boolean;
+  /** The position of the last event that was considered for the backup. */
+  copied: number;
+}
+
+export class Reports {
+  readonly #cluster: Cluster;
+  readonly #statuses = new Map<Session, Status>();
+  readonly #pending = new Set<Status>();
+  /** Spreads the workers over the nodes. One worker has few backups, so that its frames share writes. */
+  readonly #choice = Math.random();
+  /** The links whose nodes take reports, and those of them that were fit to be backups at the last tick. */
+  #links: Link[] = [];
+  #fit: Link[] = [];
+  #timer: NodeJS.Timeout | undefined;
+  #ticks = 0;
+  #serial = 0;
+
+  constructor(cluster: Cluster) {
+    this.#cluster = cluster;
+  }
+
+  /** The node may have missed withdrawals, and may even have recovered some of these sessions. */
+  addLink(link: Link): void {
+    this.#dropEndedLinks();
+    this.#links.push(link);
+    for (const { session, serial } of this.#statuses.values())
+      if (serial > 0) link.send(frames.report(session, serial, false));
+  }
+
+  /** Takes a session's new state. It is reported from the first one on. */
+  save(session: Session, state: string): void {
+    const status = this.#statuses.get(session) ?? this.#open(session);
+    if (!status) return;
+    status.state = state;
+    status.backupHasState = false;
+    if (status.isReported && status.backup) this.#report(status, status.backup);
+  }
+
+  /** Must directly follow a join, a leave or an emit. With `lazy`, only the backup gets the withdrawal at once. */
+  noteChange(session: Session, lazy: boolean): void {
+    const status = this.#statuses.get(session);
+    if (!status) return;
+    status.dueTick = this.#ticks + QUIET_TICKS;
+    if (!status.isReported) return;
+    status.isReported = false;
+    status.serial = ++this.#serial;
+    this.#pending.add(status);
+    const frame = frames.report(session, status.serial, false);
+    for (const link of this.#links) link.send(frame, false, lazy && link !== status.backup);
+  }
+
+  /** A session that is not parked has moved to another worker. */
+  forget(session: Session, isParked: boolean): void {
+    const status = this.#statuses.get(session);
+    if (!status) return;
+    this.#statuses.delete(session);
+    this.#pending.delete(status);
+    if (status.serial > 0 && !isParked) {
+      const frame = frames.report(session, ++this.#serial, false, "");
+      for (const link of this.#links) link.send(frame);
+    }
+    if (this.#statuses.size > 0) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
+  }
+
+  #open(session: Session): Status | undefined {
+    if (!this.#links.includes(session.link)) return undefined;
+    const status: Status = {
+      session,
+      state: "",
+      serial: 0,
+      isReported: false,
+      dueTick: this.#ticks + QUIET_TICKS,
+      backup: undefined,
+      backupHasState: false,
+      copied: 0,
+    };
+    this.#statuses.set(session, status);
+    this.#pending.add(status);
+    this.#timer ??= setInterval(() => this.#tick(), TICK_MS).unref();
+    return status;
+  }
+
+  #dropEndedLinks(): void {
+    const open = this.#cluster.links;
+    this.#links = this.#links.filter((link) => open.includes(link));
+  }
+
+  #tick(): void {
+    this.#ticks++;
+    this.#dropEndedLinks();
+    const fit = this.#links.filter((link) => link.responsive && !link.draining);
+    for (const unfit of this.#fit.filter((link) => !fit.includes(link)))
+      for (const status of this.#statuses.values()) if (status.backup === unfit) this.#pending.add(status);
+    this.#fit = fit;
+    if (this.#links.length < 2) return;
+    for (const status of this.#pending) {
+      const backup = status.dueTick <= this.#ticks && this.#backupFor(status);
+      if (!backup) continue;
+      this.#pending.delete(status);
+      this.#report(status, backup);
+    }
+  }
+
+  #backupFor({ session, backup }: Status): Link | undefined {
+    if (backup && this.#fit.includes(backup)) return backup;
+    const others = this.#fit.filter((link) => link !== session.link);
+    return others[Math.floor(this.#choice * others.length)];
+  }
+
+  #report(status: Status, backup: Link): void {
+    const { session } = status;
+    const isSame = backup === status.backup;
+    copyEmits(session, backup, isSame ? status.copied : 0);
+    status.serial = ++this.#serial;
+    const frame = frames.report(session, status.serial, true);
+    // The socket's own node announces every change from now on.
+    session.link.send(frame);
+    backup.send(isSame && status.backupHasState ? frame : frames.report(session, status.serial, true, status.state));
+    status.backup = backup;
+    status.copied = session.last;
+    status.isReported = status.backupHasState = true;
+  }
+}
+
+/** Copies the newest events after a position. */
+function copyEmits({ id, emits }: Session, backup: Link, after: number): void {
+  let first = emits.length;
+  for (let bytes = 0; first > 0; first--) {
+    const { position, packet } = emits[first - 1]!;
+    bytes += sizeOf(packet);
+    if (position <= after || bytes > COPY_BYTES_MAX) break;
+  }
+  for (const { position, previous, packet } of emits.slice(first))
+    backup.sendNumbered(frames.at(position, frames.emit(0, id, previous, packet)));
+}
