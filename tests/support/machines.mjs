@@ -12,7 +12,7 @@
 import { execFile, spawn } from "node:child_process";
 import { Resolver } from "node:dns/promises";
 import { once } from "node:events";
-import { mkdirSync, readlinkSync, renameSync } from "node:fs";
+import { existsSync, mkdirSync, readlinkSync, renameSync } from "node:fs";
 import { isIPv6 } from "node:net";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -225,6 +225,48 @@ export class Machine {
   /** Ends every `block` of this machine. */
   unblock() {
     return configure(["nft", `add table bridge ${this.#id}; delete table bridge ${this.#id}`]);
+  }
+
+  /** Drops all its packets, while its processes run on. */
+  unplug() {
+    return ip([`link set ${this.#id} nomaster`]);
+  }
+
+  /** Ends `unplug`. */
+  plug() {
+    return ip([`link set ${this.#id} master hub`]);
+  }
+
+  /**
+   * Delays its packets in each direction, also on a kernel without netem. It needs `install::delay_line` of xtask.
+   * @param {number} ms @returns {Promise<() => Promise<void>>} the function that ends the delay
+   */
+  async delay(ms) {
+    const [near, far, bridge] = ["near", "far", "slow"].map((name) => `${this.#id}${name}`);
+    const socket = join(freshFolder(), "switch");
+    await ip([
+      `link add ${bridge} up type bridge`,
+      ...[near, far].map((tap) => `tuntap add ${tap} mode tap`),
+      `link set ${near} master ${bridge} up`,
+      `link set ${far} master hub up`,
+    ]);
+    // Both programs run until their input ends.
+    const line = [new Program(spawn("vde_switch", ["--hub", "--tap", near, "--sock", socket]))];
+    await until(() => existsSync(join(socket, "ctl")), WAIT_MS, () => `vde_switch: ${line[0].output}`);
+    line.push(new Program(spawn("wirefilter", ["-v", `${socket}:tap://${far}`, "-d", String(ms)])));
+    const isUp = async (tap) => (await promisify(execFile)("ip", ["link", "show", tap])).stdout.includes("state UP");
+    for (const tap of [near, far]) await until(() => isUp(tap), WAIT_MS, () => `wirefilter: ${line[1].output}`);
+    await ip([`link set ${this.#id} master ${bridge}`]);
+    return async () => {
+      await this.plug();
+      await Promise.all(line.map((program) => program.stop("SIGKILL")));
+      await ip([near, far, bridge].map((device) => `link delete ${device}`));
+    };
+  }
+
+  /** Suspends or continues all its processes. @param {"STOP" | "CONT"} signal */
+  signal(signal) {
+    return configure(["sh", "-c", `ip netns pids ${this.#id} | xargs -r kill -${signal}`]);
   }
 
   /** Disconnects the machine and then kills its processes, like a power failure. Its address becomes silent. */

@@ -188,6 +188,11 @@ pub(crate) fn machines() -> Result<()> {
     programs(&[("ip", "iproute2"), ("nft", "nftables"), ("dnsmasq", "dnsmasq-base")])
 }
 
+/// Installs the programs that delay the packets of a test machine.
+pub(crate) fn delay_line() -> Result<()> {
+    programs(&[("vde_switch", "vde-switch"), ("wirefilter", "vde-wirefilter")])
+}
+
 /// Installs `make`, which is needed to build the memory allocator.
 pub(crate) fn make() -> Result<()> {
     programs(&[("make", "make")])

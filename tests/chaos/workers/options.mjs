@@ -23,6 +23,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --upgrade             First replace the nodes of RELEASED_BIN and the workers of RELEASED_WORKERS, a built worker/ folder
   --from COMMIT         The release that those are: ${Object.keys(RELEASES).join(" or ")}. Without it, cargo xtask builds and runs each
   --order ORDER         Upgrade only nodes-first, or only workers-first
+  --machines            Run the trial with faults of whole machines instead. It has its own --help
   --dir DIR             Where a failed trial leaves its folder of logs and records
   --check FILE          Check a record.json again instead of running a trial
   --examples N          Examples for each kind of violation in a step (2)

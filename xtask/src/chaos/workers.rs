@@ -1,4 +1,5 @@
 //! `cargo xtask chaos workers`: prepares the programs for the trial in `tests/chaos/workers`, and runs it.
+//! With `--machines` it runs the one in `tests/chaos/machines`.
 //!
 //! Invariant: a program that an option or an environment variable names is used as it is, and not built.
 
@@ -33,7 +34,7 @@ fn is_unset(variable: &str) -> bool {
 
 fn run_trial(options: &Options, arguments: &[String]) -> Result<bool> {
     let has = |word: &str| has(arguments, word);
-    let mut trial = script();
+    let mut trial = script(if has("--machines") { "machines" } else { "workers" });
     if let Some(dir) = &options.dir {
         trial.arg("--dir").arg(dir);
     }
@@ -46,7 +47,13 @@ fn run_trial(options: &Options, arguments: &[String]) -> Result<bool> {
         None if options.debug => binaries::with_binaries(&mut trial)?,
         None => trial.env("STARLING_BIN", run::build_dist()?.join("starling")),
     };
-    if has("python") && is_unset("PYTHON") {
+    if has("--machines") {
+        install::npm()?;
+        install::machines()?;
+        install::delay_line()?;
+        install::redis()?;
+    }
+    if (has("python") || has("--machines")) && is_unset("PYTHON") {
         trial.env("PYTHON", install::worker_python()?);
     }
     if !has("python") && is_unset("WORKER_PACKAGES") {
@@ -73,15 +80,15 @@ pub(crate) fn short(arguments: &[&str]) -> Result<Count> {
     install::worker_js()?;
     let mut sum = Count::default();
     for language in ["js", "python"] {
-        let mut trial = script();
+        let mut trial = script("workers");
         trial.args(["--short", "--language", language]).args(arguments).env("PYTHON", install::worker_python()?);
         sum += count_rounds(binaries::with_binaries(&mut trial)?, "workers")?;
     }
     Ok(sum)
 }
 
-fn script() -> Command {
+fn script(trial: &str) -> Command {
     let mut node = run::command("node");
-    node.arg(install::tests().join("chaos/workers/main.mjs")).arg("--dir").arg(run::target().join("chaos"));
+    node.arg(install::tests().join(format!("chaos/{trial}/main.mjs"))).arg("--dir").arg(run::target().join("chaos"));
     node
 }

@@ -1,0 +1,59 @@
+// What happens to one machine. Each function returns when the machine is back, or has been replaced.
+
+import { check, seconds } from "../../k8s/report.mjs";
+import { pause } from "../../support/wait.mjs";
+
+/**
+ * @typedef {object} Scene
+ * @property {import("./fleet.mjs").Fleet} fleet
+ * @property {import("./fleet.mjs").Instance} faulty
+ * @property {import("./load.mjs").Load} load
+ */
+
+const DELAY_MS = 150;
+/** Long enough for the others to declare a silent machine down. */
+const FAULT_MS = 10_000;
+/** Longer than a worker keeps its events for a node without a link. */
+const AWAY_MS = 45_000;
+/** Longer than the nodes take to notice that a worker is silent. */
+const STUCK_MS = 6_000;
+const READY_MAX_MS = 5_000;
+const NEWCOMERS = 6;
+
+/** Adds a machine, whose users are bystanders too. @param {Scene} scene */
+async function grow({ fleet, load }) {
+  const instance = await fleet.add();
+  check(instance.readyMs <= READY_MAX_MS, `a new machine admits clients ${seconds(instance.readyMs)} after its application's start`);
+  await load.connect([instance], NEWCOMERS);
+}
+
+/** @type {Record<string, (scene: Scene) => Promise<void>>} */
+export const FAULTS = {
+  async slow({ faulty }) {
+    const restore = await faulty.machine.delay(DELAY_MS);
+    await pause(2 * FAULT_MS);
+    await restore();
+  },
+  async freeze({ faulty }) {
+    await faulty.machine.signal("STOP");
+    await pause(FAULT_MS);
+    await faulty.machine.signal("CONT");
+  },
+  async away({ faulty }) {
+    await faulty.machine.unplug();
+    await pause(AWAY_MS);
+    await faulty.machine.plug();
+    await pause(FAULT_MS);
+  },
+  async stuck(scene) {
+    process.kill(scene.faulty.pid, "SIGSTOP");
+    await pause(STUCK_MS);
+    await grow(scene);
+    process.kill(scene.faulty.pid, "SIGCONT");
+  },
+  async die(scene) {
+    await scene.fleet.powerOff(scene.faulty);
+    await pause(FAULT_MS);
+    await grow(scene);
+  },
+};
