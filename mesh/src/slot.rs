@@ -179,6 +179,12 @@ impl Slots {
         self.cx.stores.set_admission(takes);
     }
 
+    /// Sets whether this node is so far from the others that its slots should move to them, as those of a failed store
+    /// do. It accepts publishes meanwhile.
+    pub fn set_distant(&mut self, is_distant: bool) {
+        self.cx.stores.set_distant(is_distant);
+    }
+
     /// Reports the bytes that wait to become durable. The store must accept every append: backfill slows down as
     /// `queued` grows, and at `limit` replicas stop acknowledging, which stops their owners.
     pub fn set_store_queue(&mut self, queued: usize, limit: usize) {

@@ -61,7 +61,7 @@ use tokio::sync::Semaphore;
 use crate::{
     metrics::{Format, Metrics},
     shard::handler::Node,
-    state::peers::Census,
+    state::{distance, peers::Census},
 };
 
 pub use self::deprecated::*;
@@ -149,7 +149,8 @@ fn api() -> Router<Shared> {
         };
         router = router.route(call.path, on(method, answer));
     }
-    let emit = move |Extract(state): Extract<Shared>, request| workers::emitters::emit(state, bodies, request);
+    let peers = workers::directory::KnownPeers::default();
+    let emit = move |Extract(state): Extract<Shared>, request| workers::emitters::emit(state, bodies, peers, request);
     router.route(workers::emitters::PATH, post(emit))
 }
 
@@ -166,6 +167,7 @@ async fn ready(Extract(state): Extract<Shared>) -> Response {
     let mut report = state.health.ready();
     // Missing nodes are reported but do not affect `ok`, so that a partition cannot take every node out of service.
     let problems = Census::of(state.node.context()).shortfall().into_iter().chain(state.health.unlinked_workers());
+    let problems = problems.chain(state.health.is_distant().then(|| distance::DESCRIPTION.to_owned()));
     if let Some(why) =
         problems.reduce(|all, next| format!("{all}; {next}")).filter(|_| state.health.is(Condition::Joined))
     {

@@ -61,7 +61,7 @@ use crate::{
         handler::{self, Handler, NoHandler},
         workers::{audit, journals},
     },
-    state::{anti_entropy, memory, repair, shutdown::Urgency},
+    state::{anti_entropy, distance, memory, repair, shutdown::Urgency},
 };
 use start::{Node, Services, Serving, Started};
 #[cfg(test)]
@@ -153,6 +153,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = heartbeat(&context) => Ok(()),
         () = repair::run(&context) => Ok(()),
         () = join::watch(&context) => Ok(()),
+        () = distance::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),
         () = tls::watch([services.port.tls.as_ref(), services.admin_tls.as_ref()], &context.metrics) => Ok(()),
@@ -309,7 +310,7 @@ async fn stop(
     last_statuses::send(context).await;
     let (stop_began, started) = (Instant::now(), application.stop().await);
     drain::finish_pages(context, stop_began).await;
-    context.workers.close().await;
+    tokio::join!(context.workers.close(), api::workers::emitters::flush(context));
     end.shards.cancel();
     let saved = join_shards(shards);
     end.bridge.cancel();

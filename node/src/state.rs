@@ -4,7 +4,7 @@
 //! - Admission of clients: `admission` and `ip_limits` (connection limits), `http_connections` (shedding).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling run`: `application`.
-//! - Other nodes: `view`, `peers`, `absences`, `old_peers`.
+//! - Other nodes: `view`, `peers`, `absences`, `distance`, `old_peers`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
@@ -13,6 +13,7 @@ pub(crate) mod admission;
 pub(crate) mod anti_entropy;
 pub(crate) mod application;
 pub(crate) mod client_limits;
+pub(crate) mod distance;
 pub(crate) mod epoch_marks;
 pub(crate) mod forwarding;
 pub(crate) mod health;

@@ -26,7 +26,7 @@ use protocol::{sid::Sid, socketio::Args};
 use crate::{
     api::{
         trace, usage,
-        workers::{directory, machines, presence_use::PresenceUse, vetting::Vetting},
+        workers::{directory, machines, presence_use::PresenceUse, readiness::baseline, vetting::Vetting},
         zones,
     },
     auth::Revoked,
@@ -48,6 +48,7 @@ use crate::{
         workers::{audit, journals, reporting},
     },
     state::{
+        distance,
         health::Condition,
         repair,
         replicated_set::{self, ReplicatedSet as _},
@@ -166,6 +167,8 @@ impl Peers {
                     usage::KIND => usage::reply(&self.context, update),
                     machines::KIND => machines::reply(&self.context),
                     reporting::KIND => reporting::reply(&self.context, update),
+                    baseline::KIND => baseline::reply(&self.context),
+                    distance::KIND => distance::reply(&self.context),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     crate::state::old_peers::KIND => {

@@ -58,6 +58,7 @@ pub struct Health {
     stuck_slots: AtomicUsize,
     /// Whether a peer that serves clients has been linked.
     serving_peer: AtomicBool,
+    distant: AtomicBool,
     listening: AtomicBool,
     joined: AtomicBool,
     draining: AtomicBool,
@@ -107,6 +108,7 @@ impl Health {
             unlinked_workers: ArcSwapOption::empty(),
             stuck_slots: AtomicUsize::new(0),
             serving_peer: AtomicBool::new(false),
+            distant: AtomicBool::new(false),
             listening: AtomicBool::new(false),
             joined: AtomicBool::new(false),
             draining: AtomicBool::new(false),
@@ -127,6 +129,15 @@ impl Health {
     /// Sets or clears a condition.
     pub fn set(&self, fact: Condition, value: bool) {
         self.cell(fact).store(value, Ordering::Release);
+    }
+
+    pub(crate) fn set_distant(&self, is_distant: bool) {
+        self.distant.store(is_distant, Ordering::Relaxed);
+    }
+
+    /// Whether this node is much farther from the others than those are from each other.
+    pub(crate) fn is_distant(&self) -> bool {
+        self.distant.load(Ordering::Relaxed)
     }
 
     /// Records why the store rejects writes, or `None` if it is open and writable.

@@ -75,6 +75,13 @@ impl Continuity {
         }
     }
 
+    /// The `count` workers whose links have ended last.
+    pub(crate) fn latest_absent(&self, count: usize) -> Vec<(String, Reached)> {
+        let mut workers: Vec<_> = self.absent.iter().collect();
+        workers.sort_by_key(|(_, absent)| absent.since);
+        workers.into_iter().rev().take(count).map(|(worker, absent)| (worker.clone(), absent.reached)).collect()
+    }
+
     /// Whether [`Continuity::review`] has anything to decide.
     pub(crate) fn needs_review(&self) -> bool {
         self.absent.values().any(|absent| absent.elsewhere.is_some())

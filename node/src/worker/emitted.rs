@@ -48,6 +48,8 @@ pub(crate) enum Input {
     Peer(Bytes, Responder),
     /// How far the feeds are on other nodes. The sender is dropped when the shards have been sent that.
     Heads(Vec<Place>, oneshot::Sender<()>),
+    /// The sender is dropped when every responsive node has the batches so far.
+    Flush(oneshot::Sender<()>),
 }
 
 /// The commands of a batch, each with the size of its frame.

@@ -50,14 +50,17 @@ export function next(emitter, event) {
   });
 }
 
-/** Starts a cluster for the tests of the enclosing suite. The returned array holds its nodes while they run. */
-export function sharedNodes(size, settings = "", apiKey = undefined, environment = {}) {
+/**
+ * Starts a cluster for the tests of the enclosing suite. The returned array holds its nodes while they run. With a
+ * `seed`, the other nodes reach each one through its `line`.
+ */
+export function sharedNodes(size, settings = "", apiKey = undefined, environment = {}, seed = undefined) {
   const nodes = [];
   let cluster;
   before(async () => {
     const flags = ["--config", saved(SETTINGS + settings)];
-    cluster = await startCluster(size, flags, environment, undefined, undefined, apiKey);
-    nodes.push(...cluster.nodes);
+    cluster = await startCluster(size, flags, environment, undefined, seed, apiKey);
+    nodes.push(...cluster.nodes.map((node, index) => Object.assign(node, { line: cluster.lines[index] })));
   });
   afterEach(cleanUp);
   after(async () => {

@@ -11,6 +11,7 @@ const io = new Server(JSON.parse(options).server);
 io.on("connection", (socket) => {
   socket.on("worker", (reply) => reply(name));
   socket.on("echo", (number, _padding, reply) => reply(number));
+  socket.on("broadcast", (value, reply) => reply(io.emit("n", value)));
   socket.on("keep", (room, data, reply) => {
     socket.join(room);
     socket.data = data;

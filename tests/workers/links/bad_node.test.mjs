@@ -1,16 +1,23 @@
 // A node that is frozen, or that a worker has not reached, harms only its own clients.
 
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
-import { describe, test } from "node:test";
+import { execFile } from "node:child_process";
+import { before, describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
+import { LinkRelay } from "../../support/link_relay.mjs";
 import { freePort } from "../../support/ports.mjs";
 import * as harness from "../../support/workers/harness.mjs";
 
 const { connectTo, eventually, next, range, received, startTwoWorkers } = harness;
 
 describe("one bad node", () => {
-  const nodes = harness.sharedNodes(3);
+  const environments = [{}, {}, {}];
+  let relay;
+  before(async () => {
+    relay = await LinkRelay.start(() => nodes[2].admin);
+    environments[2].STARLING_SERVER__ADMIN_URL = relay.url;
+  });
+  const nodes = harness.sharedNodes(3, "", undefined, environments);
 
   test("calls go on through the other nodes, and nothing is repeated when it returns", async () => {
     await harness.healed(nodes);
@@ -73,18 +80,33 @@ describe("one bad node", () => {
   });
 
   test("a restarted node is not ready until every running worker has linked", async () => {
-    const late = await harness.startProcess(nodes, "late");
+    await harness.startWorker(nodes, undefined, { name: "late" });
     await harness.startWorker(nodes);
     await nodes[2].stop("SIGKILL");
-    late.kill("SIGSTOP");
+    relay.cut("late");
     const started = nodes[2].start();
-    const status = () => spawnSync(starling(), ["status", "--admin", nodes[0].admin], { encoding: "utf8" });
-    await eventually(() => /DEGRADED.*admits no clients.*: late\n/.test(status().stdout));
+    const status = () => new Promise((done) => execFile(starling(), ["status", "--admin", nodes[0].admin], (_, text) => done(text)));
+    await eventually(async () => /DEGRADED.*admits no clients.*: late\n/.test(await status()));
     assert.equal((await fetch(`${nodes[2].admin}/readyz`)).status, 503);
     assert.equal((await fetch(`${nodes[2].url}/socket.io/?EIO=4&transport=polling`)).status, 503);
-    late.kill("SIGCONT");
+    relay.restore("late");
     await started;
     await harness.connect(nodes[2]);
+  });
+
+  test("a restarted node does not wait for a stuck worker, whose later link closes no client", async () => {
+    const stuck = await harness.startProcess(nodes, "stuck");
+    const ann = await harness.connect(nodes[0]);
+    await harness.startWorker(nodes);
+    await nodes[2].stop("SIGKILL");
+    await ann.emitWithAck("broadcast", "before");
+    stuck.kill("SIGSTOP");
+    await nodes[2].start();
+    const bob = await harness.connect(nodes[2]);
+    stuck.kill("SIGCONT");
+    await ann.emitWithAck("broadcast", "after");
+    await eventually(() => received(bob, "n").includes("after"));
+    assert.deepEqual([bob.connected, received(bob, "n")], [true, ["after"]]);
   });
 
   test("the readiness port follows the worker's state", async () => {

@@ -49,7 +49,7 @@ export class Emitter<Events extends EventMap<Events> = DefaultEvents> extends Br
     return (await this.#queue.query(selectPage(room, options, this.nsp))) as PresencePage<Info>;
   }
 
-  /** Resolves when the earlier operations have reached all nodes. Rejects if one has failed since the last call. */
+  /** Resolves when the nodes that keep up have the earlier operations. Rejects if one has failed since the last call. */
   flush(): Promise<void> {
     return this.#queue.flush();
   }

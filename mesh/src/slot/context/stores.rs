@@ -24,6 +24,8 @@ pub(crate) struct Stores {
     attached: bool,
     /// Whether the store takes new publishes, or the refusal for them.
     admission: Result<(), Refusal>,
+    /// The other nodes reach this store so slowly that it counts as failed.
+    is_distant: bool,
     /// Bytes that wait to become durable.
     queued: usize,
     queue_limit: usize,
@@ -42,6 +44,7 @@ impl Default for Stores {
         Stores {
             attached: false,
             admission: Ok(()),
+            is_distant: false,
             queued: 0,
             queue_limit: usize::MAX,
             failing_ticks: 0,
@@ -63,6 +66,10 @@ impl Stores {
 
     pub(crate) fn set_admission(&mut self, admission: Result<(), Refusal>) {
         self.admission = admission;
+    }
+
+    pub(crate) fn set_distant(&mut self, is_distant: bool) {
+        self.is_distant = is_distant;
     }
 
     pub(crate) fn set_queue(&mut self, queued: usize, limit: usize) {
@@ -151,8 +158,8 @@ impl Stores {
     pub(crate) fn tick(&mut self) -> bool {
         self.peers.values_mut().for_each(|ticks| *ticks = ticks.saturating_sub(1));
         let had_failed = self.has_failed();
-        self.failing_ticks =
-            if self.admission == Err(Refusal::StorageFull) { self.failing_ticks.saturating_add(1) } else { 0 };
+        let is_failing = self.is_distant || self.admission == Err(Refusal::StorageFull);
+        self.failing_ticks = if is_failing { self.failing_ticks.saturating_add(1) } else { 0 };
         had_failed != self.has_failed() || (had_failed && self.failing_ticks.is_multiple_of(REPEAT_TICKS))
     }
 

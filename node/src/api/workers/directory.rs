@@ -6,6 +6,7 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -237,7 +238,7 @@ pub(super) struct Address {
 }
 
 impl Address {
-    pub(super) fn of(entry: &NodeWorkers, port: Port) -> Address {
+    fn of(entry: &NodeWorkers, port: Port) -> Address {
         let worker_port = entry.worker_port.filter(|_| port == Port::Worker);
         Address {
             node: entry.ordinal,
@@ -249,18 +250,34 @@ impl Address {
     }
 }
 
-/// The admin addresses for one link. Each process of a peer is requested until it has replied once.
+/// The entries of the other nodes. Each process of a peer is requested until it has replied once.
+#[derive(Clone, Default)]
+pub(crate) struct KnownPeers(Arc<Mutex<BTreeMap<Peer, NodeWorkers>>>);
+
+impl KnownPeers {
+    pub(super) async fn addresses(&self, node: &NodeState, port: Port) -> Vec<Address> {
+        let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = peers(node);
+        known().retain(|peer, _| peers.contains(peer));
+        peers.retain(|peer| !known().contains_key(peer));
+        let entries = request(node, peers.into_iter()).await;
+        known().extend(entries);
+        known().values().map(|entry| Address::of(entry, port)).collect()
+    }
+}
+
+/// The admin addresses for one link.
 pub(super) struct Directory {
     /// The address at which the worker has reached this node.
     local: SocketAddr,
     port: Port,
-    known: BTreeMap<Peer, NodeWorkers>,
+    known: KnownPeers,
     nodes: Vec<Address>,
 }
 
 impl Directory {
     pub(super) fn new(local: SocketAddr, port: Port) -> Directory {
-        Directory { local, port, known: BTreeMap::new(), nodes: Vec::new() }
+        Directory { local, port, known: KnownPeers::default(), nodes: Vec::new() }
     }
 
     /// All nodes by number. Empty before the first refresh.
@@ -269,14 +286,11 @@ impl Directory {
     }
 
     pub(super) async fn refresh(&mut self, node: &NodeState) {
-        let mut peers = peers(node);
-        self.known.retain(|peer, _| peers.contains(peer));
-        peers.retain(|peer| !self.known.contains_key(peer));
-        self.known.extend(request(node, peers.into_iter()).await);
+        self.nodes = self.known.addresses(node, self.port).await;
         let mut own = own(node, Some(self.local.ip()));
         // A process of this instance stays on the admin port.
         own.worker_port.take_if(|address| *address != self.local);
-        self.nodes = self.known.values().chain([&own]).map(|entry| Address::of(entry, self.port)).collect();
+        self.nodes.push(Address::of(&own, self.port));
         self.nodes.sort_by_key(|address| address.node);
     }
 }

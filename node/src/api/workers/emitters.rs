@@ -9,15 +9,19 @@
 //! | `hub` | Numbers and routes the batches |
 //! | `recent` | Recognizes a batch that an emitter sends again |
 //! | `wire` | The requests between nodes |
-//! | `outbox` | Sends batches to one other node |
+//! | `outbox` | Queues batches for one other node, and waits for its confirmations |
+//! | `lag` | Decides whether emitters wait for that node |
+//! | `stream` | Sends an outbox's bytes in chunks |
 //! | `feed` | Applies one feed on this node |
 //! | `storing` | Submits a feed's messages to their history rooms |
 
 mod feed;
 pub(crate) mod hub;
+mod lag;
 mod outbox;
 mod recent;
 mod storing;
+mod stream;
 mod wire;
 
 use std::time::Duration;
@@ -31,7 +35,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::{sync::oneshot, time::timeout};
 
-use super::directory;
+use super::directory::{self, KnownPeers};
 use crate::{
     api::{Shared, body::BodyReader, refusal::ApiError},
     logging::log_limit::warn_limited,
@@ -46,6 +50,7 @@ use crate::{
 
 pub(in crate::api) const PATH: &str = "/api/workers/emit";
 const TIMEOUT: Duration = Duration::from_secs(30);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 struct Parameters {
@@ -65,8 +70,8 @@ struct Receipt {
 }
 
 /// `POST /api/workers/emit`
-pub(in crate::api) async fn emit(state: Shared, bodies: BodyReader, request: Request) -> Response {
-    let result = accept(&state, &bodies, request).await;
+pub(in crate::api) async fn emit(state: Shared, bodies: BodyReader, peers: KnownPeers, request: Request) -> Response {
+    let result = accept(&state, &bodies, &peers, request).await;
     if let Err(refusal) = &result {
         warn_limited!(reason = refusal.message(), "refused an emitter's batch");
     }
@@ -74,7 +79,12 @@ pub(in crate::api) async fn emit(state: Shared, bodies: BodyReader, request: Req
     result.map(Json).into_response()
 }
 
-async fn accept(state: &Shared, bodies: &BodyReader, request: Request) -> Result<Receipt, ApiError> {
+async fn accept(
+    state: &Shared,
+    bodies: &BodyReader,
+    peers: &KnownPeers,
+    request: Request,
+) -> Result<Receipt, ApiError> {
     super::check_caller(state, &request)?;
     super::check_running(state)?;
     let context = state.node.context();
@@ -88,17 +98,16 @@ async fn accept(state: &Shared, bodies: &BodyReader, request: Request) -> Result
         return Err(Refused::new(Code::Overloaded, why).into());
     }
     let id = BatchId { emitter, number: batch };
-    let place = if retry { wire::query(context, wire::Request::Find(id)).await.pop() } else { None };
+    let place = if retry { wire::find(context, id, usize::MAX).await } else { None };
     let (done, outcome) = oneshot::channel();
     context.workers.emitted().send(Input::Emitter(Submission { id, place, frames, operations, done }));
     let problems =
-        timeout(TIMEOUT, outcome)
-            .await
-            .map_err(|_| ApiError::timeout("timed out; send the batch again"))?
-            .map_err(|_| Refused::new(Code::Overloaded, "this node is busy or shutting down; send the batch again"))?;
+        timeout(TIMEOUT, outcome).await.map_err(|_| ApiError::timeout("timed out; send the batch again"))?.map_err(
+            |_| Refused::new(Code::Overloaded, "this node is busy, distant or shutting down; send the batch again"),
+        )?;
     let mut nodes = None;
     if retry || batch == 1 {
-        nodes = Some(directory::of_peers(context).await.map(|node| directory::Address::of(&node, port)).collect());
+        nodes = Some(peers.addresses(context, port).await);
     }
     Ok(Receipt { problems, nodes })
 }
@@ -112,6 +121,13 @@ pub(super) async fn learn_positions(node: &NodeState) {
         node.workers.emitted().send(Input::Heads(heads, done));
         let _ = applied.await;
     }
+}
+
+/// Waits briefly until the lagging nodes have the batches of this node, which is shutting down.
+pub(crate) async fn flush(node: &NodeState) {
+    let (done, flushed) = oneshot::channel();
+    node.workers.emitted().send(Input::Flush(done));
+    let _ = timeout(FLUSH_TIMEOUT, flushed).await;
 }
 
 /// The OpenAPI operation. `refusal` is the schema of an error.

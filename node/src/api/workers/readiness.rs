@@ -3,17 +3,23 @@
 //! Invariants:
 //! - A node admits its first client only when it has a link to every worker that its peers have, and has passed
 //!   on what they resend. Those operations are for sessions that recover, and not for new clients.
-//! - A node is not ready while it waits for that, or while only its peers have workers.
+//! - It does not wait for a worker that is silent at all its peers, unless keys route its clients. See `baseline`.
+//! - A node is not ready while it waits, or while only its peers have workers.
 //! - A cluster without any worker is ready, so that the first worker can reach it through a balancer.
 //! - An instance of `starling start` waits for a limited time, so that it halts no rollout. `reach` then reports it.
 
+pub(crate) mod baseline;
+
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use super::{directory, vetting::Vetting};
+use super::{
+    directory::{self, WorkerReport},
+    vetting::Vetting,
+};
 use crate::{
     logging::log_limit::warn_limited,
     runtime::{
@@ -30,7 +36,9 @@ const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A running worker links within this time, because it dials at least once a second.
 const LINK_TIME: Duration = Duration::from_secs(3);
 /// How long an instance waits for the workers of the others.
-const INSTANCE_WAIT: Duration = Duration::from_secs(10);
+const INSTANCE_WAIT: Duration = Duration::from_secs(2);
+/// The same with `workers.route_by`, because a worker without a link may have keys open.
+const ROUTING_INSTANCE_WAIT: Duration = Duration::from_secs(10);
 
 /// Updates the node's readiness. Never returns.
 pub(crate) async fn watch(context: &Context) {
@@ -43,16 +51,21 @@ pub(crate) async fn watch(context: &Context) {
         sleep(STARTUP_POLL_INTERVAL).await;
     }
     let mut last_ready = clock::now();
-    let wait_ends = context.settings().config.is_instance().then(|| last_ready + INSTANCE_WAIT);
+    let has_keys = context.settings().config.workers.route_by.is_some();
+    let instance_wait = if has_keys { ROUTING_INSTANCE_WAIT } else { INSTANCE_WAIT };
+    let wait_ends = context.settings().config.is_instance().then(|| last_ready + instance_wait);
     loop {
         let is_complete = context.workers.is_complete();
-        let mut expected = BTreeMap::new();
+        let mut elsewhere = Vec::new();
         let may_wait = wait_ends.is_none_or(|end| clock::now() < end);
-        if may_wait && (!is_complete || context.workers.links().is_empty()) {
-            let elsewhere = directory::of_peers(context).await.flat_map(|node| node.workers);
-            expected.extend(elsewhere.filter(|it| !is_complete || it.state != "stopping").map(|it| (it.id, it.name)));
+        if !is_complete || (may_wait && context.workers.links().is_empty()) {
+            elsewhere.extend(directory::of_peers(context).await.flat_map(|node| node.workers));
         }
         let (links, now) = (changes.borrow_and_update().clone(), clock::now());
+        let listed: BTreeSet<String> = elsewhere.iter().map(|it| it.id.clone()).collect();
+        elsewhere.retain(|it| may_wait && (!is_complete || it.state != "stopping"));
+        elsewhere.retain(|it| has_keys || links.is_empty() || !is_silent(it));
+        let mut expected: BTreeMap<_, _> = elsewhere.into_iter().map(|it| (it.id, it.name)).collect();
         expected.retain(|id, _| !is_linked(&links, id));
         let names: Vec<String> = expected.into_values().collect();
         let missing =
@@ -73,19 +86,33 @@ pub(crate) async fn watch(context: &Context) {
         if !is_complete && !links.is_empty() {
             // If all nodes have restarted, only the workers know of each other. One may have ended since.
             let has_waited = now >= *first_link.get_or_insert(now) + LINK_TIME;
-            let has_peers = links.iter().flat_map(|link| &link.hello().peers).all(|id| is_linked(&links, id));
+            let is_accounted_for = |id: &String| is_linked(&links, id) || listed.contains(id);
+            let has_peers = links.iter().flat_map(|link| &link.hello().peers).all(is_accounted_for);
             if names.is_empty() && ((has_peers && !is_behind) || has_waited) {
-                // A node with an empty disk must not give clients to a job that its peers know to be one.
-                if !context.workers.facts().is_guarded() && links.iter().any(|link| link.profile().is_some()) {
-                    anti_entropy::sync_with_all(context, &Vetting(context)).await;
-                }
-                super::emitters::learn_positions(context).await;
-                context.workers.set_complete();
-                journals::announce_start(context).await;
+                admit_clients(context, &links).await;
             }
         }
         let _ = timeout(if is_behind { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }, changes.changed()).await;
     }
+}
+
+async fn admit_clients(context: &Context, links: &[Arc<Link>]) {
+    let vetting = async {
+        // A node with an empty disk must not give clients to a job that its peers know to be one.
+        if !context.workers.facts().is_guarded() && links.iter().any(|link| link.profile().is_some()) {
+            anti_entropy::sync_with_all(context, &Vetting(context)).await;
+        }
+    };
+    let (workers, (), ()) =
+        tokio::join!(baseline::request(context), vetting, super::emitters::learn_positions(context));
+    baseline::adopt(context, workers);
+    context.workers.set_complete();
+    journals::announce_start(context).await;
+}
+
+/// Whether a worker has missed its pings. An early release reports no position for any worker.
+fn is_silent(worker: &WorkerReport) -> bool {
+    worker.position.is_none() && worker.state != "active"
 }
 
 fn is_linked(links: &[Arc<Link>], worker: &str) -> bool {

@@ -34,7 +34,7 @@ pub(crate) enum ElectionMessage {
     Claims,
     /// The heartbeat: the sender is still the leader.
     Leads,
-    /// The sender is shutting down, and leads only until another node claims.
+    /// The sender is shutting down or distant, and leads only until another node claims.
     Leaves,
     /// The sender was replaced, and all messages that it published are acknowledged.
     Rests,
@@ -103,6 +103,8 @@ pub(crate) struct Election {
     /// those.
     awaited: Option<Peer>,
     leaving: bool,
+    /// This node is far from the others, so it leads only while none of them does.
+    is_distant: bool,
     outputs: VecDeque<Output>,
 }
 
@@ -192,11 +194,11 @@ impl Election {
             // Either a partition left two leaders, or the other node has not read this node's claim yet. The node with
             // the lower name claims again.
             (State::Leader(_), ElectionMessage::Leads | ElectionMessage::Leaves) => {
-                if self.name.as_str() < sender && !self.leaving {
+                if self.name.as_str() < sender && !self.wants_successor() {
                     self.outputs.push_back(Output::Publish(ElectionMessage::Claims));
                 }
             }
-            (State::Follower(_), ElectionMessage::Leaves) if !self.leaving => self.prepare(),
+            (State::Follower(_), ElectionMessage::Leaves) if !self.wants_successor() => self.prepare(),
             (State::Subscribing, ElectionMessage::Leaves) => {}
             (State::Follower(_), _) => self.state = State::Follower(now + LEADER_TIMEOUT),
             (State::Subscribing | State::Leader(_), _) => {
@@ -227,6 +229,14 @@ impl Election {
         }
     }
 
+    pub(crate) fn set_distant(&mut self, is_distant: bool) {
+        self.is_distant = is_distant;
+    }
+
+    fn wants_successor(&self) -> bool {
+        self.leaving || self.is_distant
+    }
+
     fn prepare(&mut self) {
         self.state = State::Subscribing;
         self.outputs.push_back(Output::Listen);
@@ -239,7 +249,7 @@ impl Election {
 
     fn heartbeat(&mut self, now: Instant) {
         self.state = State::Leader(now + HEARTBEAT_INTERVAL);
-        let message = if self.leaving { ElectionMessage::Leaves } else { ElectionMessage::Leads };
+        let message = if self.wants_successor() { ElectionMessage::Leaves } else { ElectionMessage::Leads };
         self.outputs.push_back(Output::Publish(message));
     }
 }

@@ -88,6 +88,7 @@ impl Subscriber<'_, '_> {
         let mut surveys = self.bridge.surveyed.subscribe();
         let mut leaving = pin!(self.bridge.context.shutdown.reaches(Urgency::Paced));
         loop {
+            self.election.set_distant(self.bridge.context.health.is_distant());
             self.election.handle_timeout(clock::now());
             self.perform().await?;
             if !self.election.awaits_predecessor() {

@@ -9,6 +9,8 @@ import { type Nodes, type Pool, type Reply, replyTo } from "./nodes.js";
 const CONNECT_MS = 2000;
 /** Longer than a node waits for a silent peer and for a room's owner together. */
 const RESPONSE_MS = 8000;
+/** The first attempt ends sooner if there is another address, because the node's machine may have failed. */
+const FIRST_RESPONSE_MS = 3000;
 const BACKOFF_MS = { first: 25, max: 1000 };
 /** A node may refuse a larger body before it is sent. */
 const LARGE_BYTES = 8 * 1024 * 1024;
@@ -42,7 +44,8 @@ export class Sender {
       const [origin, round] = [origins[0]!, Math.floor(attempt / origins.length)];
       try {
         const url = `${origin}${path}&retry=${attempt > 0}`;
-        const { status, problems, nodes, message } = await this.#post(url, batch, round);
+        const limit = attempt === 0 && origins.length > 1 ? FIRST_RESPONSE_MS : RESPONSE_MS;
+        const { status, problems, nodes, message } = await this.#post(url, batch, round, limit);
         if (status === 200 && problems) {
           if (nodes) this.#nodes.learn(origin, nodes);
           return problems.length > 0 ? new StarlingError("publish_failed", problems.join("; ")) : undefined;
@@ -72,12 +75,12 @@ export class Sender {
     this.#pool.destroy();
   }
 
-  #post(url: string, batch: Buffer, round: number): Promise<Reply<Confirmation>> {
+  #post(url: string, batch: Buffer, round: number, limit: number): Promise<Reply<Confirmation>> {
     const isLarge = batch.length > LARGE_BYTES;
     const headers = { "content-length": batch.length, ...(isLarge && { expect: "100-continue" }) };
     const options = { method: "POST", headers, timeout: CONNECT_MS };
     const request = this.#nodes.request(url, round, this.#pool, options);
-    request.setTimeout(RESPONSE_MS, () => request.destroy(new Error("no response in time")));
+    request.setTimeout(limit, () => request.destroy(new Error("no response in time")));
     if (isLarge) request.on("continue", () => request.end(batch));
     else request.end(batch);
     return replyTo(request);

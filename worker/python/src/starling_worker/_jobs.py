@@ -23,7 +23,7 @@ from ._wire import Target
 
 
 class Operations:
-    """The methods of a server that reach the clients of all workers. Each returns when all nodes have the operation."""
+    """The methods of a server that reach the clients of all workers. Each returns when the nodes have the operation."""
 
     def __init__(self, sender: Sender, packet_class: Any) -> None:
         self._sender = sender

@@ -29,6 +29,8 @@ TIMEOUT_SECONDS = 30
 _CONNECT_SECONDS = 2
 # Longer than a node waits for a silent peer and for a room's owner together.
 _RESPONSE_SECONDS = 8
+# The first attempt ends sooner if there is another address, because the node's machine may have failed.
+_FIRST_RESPONSE_SECONDS = 3
 # A query goes to the next address after `_QUERY_SECONDS`. That node waits `_PEER_MS` for the silent one.
 _QUERY_SECONDS = 0.9
 _PEER_MS = 600
@@ -104,7 +106,7 @@ class Sender:
         self._notices = Notices()
 
     def send(self, frames: bytes) -> None:
-        """Returns when the frames have reached all nodes."""
+        """Returns when the frames have reached the nodes that keep up."""
         process = self._process()
         deadline = time.monotonic() + self._timeout
         with process.lock:
@@ -113,7 +115,10 @@ class Sender:
             refusal: StarlingError | None = None
             for attempt in itertools.count():
                 address, was_open = self._addresses[0], process.batches.connection is not None
-                cause = self._attempt(process.batches, address, path + ("&retry=true" if attempt else ""), frames)
+                can_move_on = attempt == 0 and len(self._addresses) > 1 and self._timeout > _RESPONSE_SECONDS
+                seconds = _FIRST_RESPONSE_SECONDS if can_move_on else _RESPONSE_SECONDS
+                target = path + ("&retry=true" if attempt else "")
+                cause = self._attempt(process.batches, address, target, frames, seconds)
                 if cause is None:
                     return
                 causes[address] = f"{address}: {cause}"
@@ -167,9 +172,11 @@ class Sender:
     def _process(self) -> _Process:
         return self._processes.get(os.getpid()) or self._processes.setdefault(os.getpid(), _Process())
 
-    def _attempt(self, channel: _Channel, address: Address, path: str, frames: bytes) -> Exception | None:
+    def _attempt(
+        self, channel: _Channel, address: Address, path: str, frames: bytes, seconds: float
+    ) -> Exception | None:
         """Returns an error after which another address can succeed, and raises any other."""
-        outcome = self._request(channel, address, path, frames, _RESPONSE_SECONDS)
+        outcome = self._request(channel, address, path, frames, seconds)
         if isinstance(outcome, Exception):
             return outcome
         status, reply = outcome

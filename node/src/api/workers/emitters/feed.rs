@@ -46,6 +46,11 @@ const PREDECESSOR_POLL: Duration = Duration::from_millis(1);
 pub(super) struct Progress(Arc<OnceLock<Vec<Weak<OwnedSemaphorePermit>>>>);
 
 impl Progress {
+    /// Ends the wait for a batch that will not arrive.
+    pub(super) fn abandon(&self) {
+        let _ = self.0.set(Vec::new());
+    }
+
     async fn applied(&self) {
         while self.0.get().is_none_or(|shares| shares.iter().any(|share| share.strong_count() > 0)) {
             sleep(PREDECESSOR_POLL).await;

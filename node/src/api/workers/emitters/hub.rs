@@ -3,10 +3,11 @@
 //! Invariants:
 //! - The hub never waits, so a feed and an outbox receive batches in the order of their positions.
 //! - A batch that is sent again keeps its place, also through another node.
+//! - A confirmed batch is on at least half of the nodes, unless they are silent. One that changes rooms is on all.
 //! - A node that has had no emitter sends nothing.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -20,11 +21,11 @@ use tokio::{
 };
 
 use super::{
-    feed::{Batch, Feed, UNLINK_AFTER},
-    outbox::{Outbox, Outcome},
+    feed::{Batch, Feed, Progress, UNLINK_AFTER},
+    outbox::{self, Delivery, Outbox, Outcome},
     recent::Recent,
     storing::{self, Job},
-    wire::{self, ChunkReply, Header, Request},
+    wire::{self, ChunkReply, Header, Request, WINDOW_MAX},
 };
 use crate::{
     api::workers::directory::{self, Peer},
@@ -35,7 +36,10 @@ use crate::{
         time::{MissedTickBehavior, interval},
     },
     shard::context::Context,
-    worker::emitted::{self, Input, Operations, Place, Submission},
+    worker::{
+        command::Command,
+        emitted::{self, BatchId, Input, Operations, Place, Submission},
+    },
 };
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -57,6 +61,7 @@ pub(crate) async fn run(context: &Arc<Context>) {
                 Input::Emitter(submission) => hub.accept(submission),
                 Input::Peer(request, responder) => hub.serve(&request, responder),
                 Input::Heads(heads, done) => hub.skip_to(heads, done),
+                Input::Flush(done) => hub.flush(done),
             },
             Some(_) = hub.tasks.join_next() => {}
             _ = ticks.tick() => hub.tick(),
@@ -65,12 +70,14 @@ pub(crate) async fn run(context: &Arc<Context>) {
 }
 
 /// The batches that another node is sending.
-struct Stream {
+struct Incoming {
     /// The number of the last chunk.
     number: u64,
     /// The reply to that chunk, once its batches are dispatched.
     reply: watch::Receiver<ChunkReply>,
     incomplete: BytesMut,
+    /// The chunks that have overtaken an earlier one, by their numbers.
+    early: BTreeMap<u64, (Bytes, Responder)>,
     used_at: Instant,
 }
 
@@ -86,7 +93,7 @@ struct Hub {
     /// The place after each feed's last batch, and when the feed was last active.
     heads: HashMap<u64, (Place, Instant)>,
     outboxes: HashMap<Peer, Outbox>,
-    streams: HashMap<u64, Stream>,
+    streams: HashMap<u64, Incoming>,
     tasks: JoinSet<()>,
 }
 
@@ -104,6 +111,10 @@ impl Hub {
         let weight = u32::try_from(frames.len() + OVERHEAD_BYTES * (1 + operations.len())).unwrap_or(u32::MAX);
         let Ok(share) = self.open.clone().try_acquire_many_owned(weight.min(OPEN_BYTES)) else { return };
         let earlier = self.recent.place_of(id).or(place);
+        // After a refusal the emitter tries another node. It knows those from the reply to its first batch.
+        if self.context.health.is_distant() && id.number > 1 && self.recent.redirect(id.emitter, clock::now()) {
+            return;
+        }
         let place = earlier.unwrap_or(self.next);
         if earlier.is_none() && !operations.is_empty() {
             self.next = Place { after: place.after + operations.len() as u64, after_us: clock::wall_us(), ..place };
@@ -114,6 +125,9 @@ impl Hub {
         let (stored, messages): (Vec<_>, Vec<_>) = to_store.unzip();
         let (count, header) = (stored.len(), Header { id: Some(id), place, stored });
         let at_peers = self.forward(&header, &frames);
+        // After a join or a leave, the job may cause another sender's event, which must find the rooms changed.
+        let changes_rooms = operations.iter().any(|(command, _)| matches!(command, Command::Bulk(_)));
+        let enough = if changes_rooms { at_peers.len() } else { at_peers.len() / 2 };
         let here = self.apply(header, operations, earlier.is_none());
         let ((submit, start), (outcomes, mut replies)) = (oneshot::channel(), mpsc::unbounded_channel());
         if count > 0 {
@@ -121,7 +135,7 @@ impl Hub {
         }
         // Returning early drops `done`, and the emitter sends the batch again.
         self.tasks.spawn(async move {
-            let (Ok(()), at_peers) = tokio::join!(here, join_all(at_peers)) else { return };
+            let (Ok(()), at_peers) = tokio::join!(here, outbox::outcomes(at_peers, enough)) else { return };
             let mut problems: BTreeSet<String> = at_peers.iter().filter_map(problem_of).collect();
             if earlier.is_some() || !at_peers.contains(&Outcome::Duplicate) {
                 let _ = submit.send(());
@@ -143,17 +157,32 @@ impl Hub {
             Request::Heads => {
                 responder.answer(wire::json(&self.heads.values().map(|(place, _)| place).collect::<Vec<_>>()));
             }
-            Request::Chunk { stream, number } => {
-                let Some(mut reply) = self.receive(stream, number, &bytes) else {
-                    return responder.answer(wire::json(&ChunkReply::None));
-                };
-                self.tasks.spawn(async move {
-                    let body = reply.wait_for(Option::is_some).await.map(|reply| wire::json(&*reply));
-                    if let Ok(body) = body {
-                        responder.answer(body);
-                    }
-                });
+            Request::Chunk { stream, number } | Request::Ahead { stream, number } => {
+                self.reorder(stream, number, bytes, responder);
             }
+        }
+    }
+
+    /// Keeps a chunk that has overtaken another. Handles any other, and then those that have waited for it.
+    fn reorder(&mut self, stream: u64, number: u64, chunk: Bytes, responder: Responder) {
+        if let Some(known) = self.streams.get_mut(&stream)
+            && (2..=WINDOW_MAX as u64).contains(&number.saturating_sub(known.number))
+        {
+            known.early.insert(number, (chunk, responder));
+            return;
+        }
+        let mut next = Some((number, (chunk, responder)));
+        while let Some((number, (chunk, responder))) = next {
+            let Some(mut reply) = self.receive(stream, number, &chunk) else {
+                return responder.answer(wire::json(&ChunkReply::None));
+            };
+            self.tasks.spawn(async move {
+                let body = reply.wait_for(Option::is_some).await.map(|reply| wire::json(&*reply));
+                if let Ok(body) = body {
+                    responder.answer(body);
+                }
+            });
+            next = self.streams.get_mut(&stream).and_then(|known| known.early.remove_entry(&(known.number + 1)));
         }
     }
 
@@ -184,7 +213,9 @@ impl Hub {
             set_reply.send_replace(Some(duplicates));
         });
         let incomplete = if buffer.is_empty() { BytesMut::new() } else { buffer };
-        self.streams.insert(stream, Stream { number, reply: reply.clone(), incomplete, used_at: clock::now() });
+        let early = self.streams.remove(&stream).map(|known| known.early).unwrap_or_default();
+        self.streams
+            .insert(stream, Incoming { number, reply: reply.clone(), incomplete, early, used_at: clock::now() });
         Some(reply)
     }
 
@@ -211,11 +242,21 @@ impl Hub {
         });
     }
 
-    fn forward(&mut self, header: &Header, frames: &[u8]) -> Vec<impl Future<Output = Outcome> + use<>> {
+    fn flush(&mut self, done: oneshot::Sender<()>) {
+        let heartbeat = wire::encode(&Header { id: None, place: self.next, stored: Vec::new() }, &[]);
+        let behind = self.outboxes.values().filter(|outbox| outbox.is_behind());
+        let deliveries = behind.map(|outbox| outbox.send(None, heartbeat.clone())).collect();
+        self.tasks.spawn(async move {
+            outbox::outcomes(deliveries, usize::MAX).await;
+            drop(done);
+        });
+    }
+
+    fn forward(&mut self, header: &Header, frames: &[u8]) -> Vec<Delivery> {
         let peers = directory::peers(&self.context);
         self.outboxes.retain(|peer, outbox| peers.contains(peer) && !outbox.has_ended());
         for peer in peers {
-            let open = || Outbox::open(self.context.clone(), peer.0, random::unique(), &mut self.tasks);
+            let open = || Outbox::open(self.context.clone(), peer.0, &mut self.tasks);
             self.outboxes.entry(peer).or_insert_with(open);
         }
         let bytes = wire::encode(header, frames);
@@ -226,7 +267,7 @@ impl Hub {
         let ((dispatched, done), place) = (oneshot::channel(), header.place);
         let (head, active_at) = self.heads.entry(place.feed).or_insert((place, clock::now()));
         (head.after, *active_at) = (head.after.max(place.after + operations.len() as u64), clock::now());
-        let predecessor = header.id.and_then(|id| self.recent.predecessor(id, place.feed));
+        let predecessor = header.id.and_then(|id| self.predecessor(id, place.feed));
         let progress = header.id.and_then(|id| self.recent.insert(id, place, clock::now()));
         let had_clients = self.admitting_us.is_some_and(|since| since < place.after_us);
         self.feed(place.feed).apply(Batch {
@@ -239,6 +280,24 @@ impl Hub {
             dispatched,
         });
         done
+    }
+
+    /// The emitter's previous batch, if one in this feed could overtake it. That happens when an emitter changes nodes.
+    fn predecessor(&mut self, id: BatchId, feed: u64) -> Option<Progress> {
+        let previous = BatchId { number: id.number.checked_sub(1).filter(|number| *number > 0)?, ..id };
+        if self.recent.place_of(previous).is_some() {
+            return self.recent.progress_outside(previous, feed);
+        }
+        // Either this node lags, or that batch is old or was refused. Of half of the peers, one has a confirmed batch.
+        let progress = self.recent.expect(previous, clock::now());
+        let (context, heads, awaited) = (self.context.clone(), self.heads.clone(), progress.clone());
+        self.tasks.spawn(async move {
+            let place = wire::find(&context, previous, directory::peers(&context).len().div_ceil(2)).await;
+            if place.is_none_or(|place| heads.get(&place.feed).is_some_and(|(head, _)| head.after > place.after)) {
+                awaited.abandon();
+            }
+        });
+        Some(progress)
     }
 
     fn feed(&mut self, key: u64) -> &Feed {

@@ -1,35 +1,37 @@
-//! Sends batches to one other node, in order, and again until it confirms them.
+//! The batches that one other node has not confirmed, and an emitter's wait for the confirmations.
 //!
 //! Invariants:
-//! - Emitters wait for a node that is slow, but not for one that is silent.
+//! - Emitters do not wait for a silent node, nor for a lagging one once enough others have the batch.
 //! - The queue is bounded. A node that misses a batch detects the gap, and makes its clients recover.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
-use mesh::{NodeId, RequestError};
+use futures_util::future::join_all;
+use mesh::NodeId;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     task::{AbortHandle, JoinSet},
 };
 
-use super::wire::{ChunkReply, Request};
+use super::{
+    lag::{Lag, Pace},
+    stream::{Confirmed, End, Stream},
+};
 use crate::{
     logging::log_limit::warn_limited,
-    runtime::time::{sleep, timeout},
+    runtime::{clock, random, time::sleep},
     shard::context::Context,
     worker::emitted::BatchId,
 };
 
 const QUEUE_BYTES: u32 = 64 << 20;
-/// A node does not decode a much larger request.
-const CHUNK_BYTES: usize = 60 << 10;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same as for a worker's link.
-const SILENT_AFTER: Duration = Duration::from_millis(1_500);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A stream is given up after this many refusals of one chunk.
-const REFUSALS_MAX: usize = 100;
+/// How often the pace is updated while no confirmation arrives.
+const PACE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What became of a batch at a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,15 +39,45 @@ pub(super) enum Outcome {
     Received,
     /// The node already had it from another feed.
     Duplicate,
-    /// The node is silent or gone.
+    /// The node lags, is silent or is gone.
     Unknown,
     /// The node is of an earlier release.
     Unsupported(NodeId),
 }
 
+/// A batch on its way to one node. Dropping this does not cancel it.
+pub(super) struct Delivery {
+    outcome: oneshot::Receiver<Outcome>,
+    pace: watch::Receiver<Pace>,
+}
+
+/// Waits for the outcomes of a batch. Once `enough` nodes have it, that of a lagging one is [`Outcome::Unknown`].
+pub(super) async fn outcomes(deliveries: Vec<Delivery>, enough: usize) -> Vec<Outcome> {
+    let holders = &watch::Sender::new(0);
+    let waits = deliveries.into_iter().map(|Delivery { outcome, mut pace }| async move {
+        let (mut held_by, mut later_pace) = (holders.subscribe(), pace.clone());
+        let dispensable = async {
+            let _ = held_by.wait_for(|nodes| *nodes >= enough).await;
+            let _ = later_pace.wait_for(|pace| *pace == Pace::Lagging).await;
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = outcome => outcome.unwrap_or(Outcome::Unknown),
+            _ = pace.wait_for(|pace| *pace == Pace::Silent) => Outcome::Unknown,
+            () = dispensable => Outcome::Unknown,
+        };
+        if matches!(outcome, Outcome::Received | Outcome::Duplicate) {
+            holders.send_modify(|nodes| *nodes += 1);
+        }
+        outcome
+    });
+    join_all(waits).await
+}
+
 struct Item {
     id: Option<BatchId>,
     bytes: Bytes,
+    queued_at: Instant,
     done: oneshot::Sender<Outcome>,
     _share: OwnedSemaphorePermit,
 }
@@ -54,36 +86,44 @@ struct Item {
 pub(super) struct Outbox {
     items: mpsc::UnboundedSender<Item>,
     free: Arc<Semaphore>,
-    silent: watch::Receiver<bool>,
+    pace: watch::Receiver<Pace>,
     task: AbortHandle,
 }
 
 impl Outbox {
-    pub(super) fn open(context: Arc<Context>, node: NodeId, stream: u64, tasks: &mut JoinSet<()>) -> Outbox {
-        let ((items, queue), (set_silent, silent)) = (mpsc::unbounded_channel(), watch::channel(false));
-        let task = tasks.spawn(Sender { context, node, stream, number: 0, silent: set_silent }.run(queue));
-        Outbox { items, free: Arc::new(Semaphore::new(QUEUE_BYTES as usize)), silent, task }
+    pub(super) fn open(context: Arc<Context>, node: NodeId, tasks: &mut JoinSet<()>) -> Outbox {
+        let ((items, queue), (set_pace, pace)) = (mpsc::unbounded_channel(), watch::channel(Pace::Awaited));
+        let sender = Sender {
+            node,
+            stream: Stream::new(context, node),
+            items: VecDeque::new(),
+            queued_bytes: 0,
+            confirmed_bytes: 0,
+            lag: Lag::new(clock::now()),
+            pace: set_pace,
+        };
+        let task = tasks.spawn(sender.run(queue));
+        Outbox { items, free: Arc::new(Semaphore::new(QUEUE_BYTES as usize)), pace, task }
     }
 
     pub(super) fn has_ended(&self) -> bool {
         self.items.is_closed()
     }
 
-    /// Queues an encoded batch, whether or not the result is awaited.
-    pub(super) fn send(&self, id: Option<BatchId>, bytes: Bytes) -> impl Future<Output = Outcome> + use<> {
-        let ((done, outcome), mut silent) = (oneshot::channel(), self.silent.clone());
+    /// Whether the node may lack batches for which their emitters have not waited.
+    pub(super) fn is_behind(&self) -> bool {
+        *self.pace.borrow() != Pace::Silent && self.free.available_permits() < QUEUE_BYTES as usize
+    }
+
+    /// Queues an encoded batch.
+    pub(super) fn send(&self, id: Option<BatchId>, bytes: Bytes) -> Delivery {
+        let (done, outcome) = oneshot::channel();
         let weight = u32::try_from(size_of::<Item>() + bytes.len()).unwrap_or(u32::MAX).min(QUEUE_BYTES / 2);
         match self.free.clone().try_acquire_many_owned(weight) {
-            Ok(share) => drop(self.items.send(Item { id, bytes, done, _share: share })),
+            Ok(share) => drop(self.items.send(Item { id, bytes, queued_at: clock::now(), done, _share: share })),
             Err(_) => warn_limited!("a node is 64 MiB behind the emitters; it will close its clients' transports"),
         }
-        async move {
-            tokio::select! {
-                biased;
-                outcome = outcome => outcome.unwrap_or(Outcome::Unknown),
-                _ = silent.wait_for(|silent| *silent) => Outcome::Unknown,
-            }
-        }
+        Delivery { outcome, pace: self.pace.clone() }
     }
 }
 
@@ -94,73 +134,61 @@ impl Drop for Outbox {
 }
 
 struct Sender {
-    context: Arc<Context>,
     node: NodeId,
-    stream: u64,
-    /// The number of the next chunk.
-    number: u64,
-    silent: watch::Sender<bool>,
+    stream: Stream,
+    /// The unconfirmed batches, oldest first.
+    items: VecDeque<Item>,
+    queued_bytes: usize,
+    /// The confirmed part of the oldest batch.
+    confirmed_bytes: usize,
+    lag: Lag,
+    pace: watch::Sender<Pace>,
 }
 
 impl Sender {
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Item>) {
-        while let Some(first) = queue.recv().await {
-            let (mut bytes, mut items) = (first.bytes.to_vec(), vec![first]);
-            while bytes.len() < CHUNK_BYTES
-                && let Ok(item) = queue.try_recv()
-            {
-                bytes.extend_from_slice(&item.bytes);
-                items.push(item);
+        let end = loop {
+            random::select! {
+                Some(item) = queue.recv() => self.push(item),
+                result = self.stream.next() => match result {
+                    Ok(confirmed) => self.confirm(&confirmed),
+                    Err(end) => break end,
+                },
+                () = sleep(PACE_INTERVAL), if !self.items.is_empty() => {}
             }
-            let result = self.send_all(&bytes).await;
-            for Item { id, done, .. } in items {
-                let _ = done.send(match &result {
-                    Ok(duplicates) if id.is_some_and(|id| duplicates.contains(&id)) => Outcome::Duplicate,
-                    Ok(_) => Outcome::Received,
-                    Err(outcome) => *outcome,
-                });
+            // Batches that arrive together share a chunk.
+            while let Ok(item) = queue.try_recv() {
+                self.push(item);
             }
-            if result == Err(Outcome::Unknown) {
-                return;
+            self.update_pace();
+        };
+        if let End::Unsupported = end {
+            for item in self.items.drain(..).chain(std::iter::from_fn(|| queue.try_recv().ok())) {
+                let _ = item.done.send(Outcome::Unsupported(self.node));
             }
         }
     }
 
-    async fn send_all(&mut self, bytes: &[u8]) -> Result<Vec<BatchId>, Outcome> {
-        let mut duplicates = Vec::new();
-        for chunk in bytes.chunks(CHUNK_BYTES) {
-            duplicates.extend(self.send_watched(chunk).await?);
-            self.number += 1;
-        }
-        Ok(duplicates)
+    fn push(&mut self, item: Item) {
+        self.stream.push(item.bytes.clone());
+        self.queued_bytes += item.bytes.len();
+        self.items.push_back(item);
     }
 
-    async fn send_watched(&self, chunk: &[u8]) -> Result<Vec<BatchId>, Outcome> {
-        let mut sending = std::pin::pin!(self.send(chunk));
-        if let Ok(result) = timeout(SILENT_AFTER, &mut sending).await {
-            return result;
+    fn confirm(&mut self, Confirmed { bytes, duplicates }: &Confirmed) {
+        self.lag.note_reply(clock::now());
+        self.update_pace();
+        self.queued_bytes -= bytes;
+        self.confirmed_bytes += bytes;
+        while let Some(item) = self.items.pop_front_if(|item| item.bytes.len() <= self.confirmed_bytes) {
+            self.confirmed_bytes -= item.bytes.len();
+            let is_duplicate = item.id.is_some_and(|id| duplicates.contains(&id));
+            let _ = item.done.send(if is_duplicate { Outcome::Duplicate } else { Outcome::Received });
         }
-        self.silent.send_replace(true);
-        let result = sending.await;
-        self.silent.send_replace(false);
-        result
     }
 
-    async fn send(&self, chunk: &[u8]) -> Result<Vec<BatchId>, Outcome> {
-        let mesh = self.context.mesh.as_ref().ok_or(Outcome::Unknown)?;
-        let body = Request::Chunk { stream: self.stream, number: self.number }.encode(chunk);
-        let mut refusals = 0;
-        while refusals < REFUSALS_MAX {
-            match mesh.request(self.node, body.clone(), REQUEST_TIMEOUT).await {
-                Ok(reply) => {
-                    return serde_json::from_slice::<ChunkReply>(&reply).ok().flatten().ok_or(Outcome::Unknown);
-                }
-                Err(RequestError::Refused) if self.number == 0 => return Err(Outcome::Unsupported(self.node)),
-                Err(error) => refusals += usize::from(error == RequestError::Refused),
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-        warn_limited!(node = self.node.0, "a node refuses the emitters' events; it will close its clients' transports");
-        Err(Outcome::Unknown)
+    fn update_pace(&mut self) {
+        let pace = self.lag.update(self.items.front().map(|item| item.queued_at), self.queued_bytes, clock::now());
+        self.pace.send_if_modified(|current| std::mem::replace(current, pace) != pace);
     }
 }

@@ -10,6 +10,8 @@ use crate::worker::emitted::{BatchId, Place};
 
 /// Equals the deduplication window of rooms.
 const WINDOW: Duration = Duration::from_secs(120);
+/// Longer than a batch waits for its predecessor.
+const EXPECTED_FOR: Duration = Duration::from_secs(10);
 const BATCHES_MAX: usize = 200_000;
 
 #[derive(Default)]
@@ -17,6 +19,10 @@ pub(super) struct Recent {
     batches: HashMap<BatchId, (Place, Progress)>,
     /// Oldest first.
     arrivals: VecDeque<(BatchId, Instant)>,
+    /// The batches whose successors have arrived first, each with that time.
+    expected: HashMap<BatchId, (Progress, Instant)>,
+    /// The emitters that were sent on to another node, each with that time.
+    redirected: HashMap<u64, Instant>,
 }
 
 impl Recent {
@@ -24,10 +30,22 @@ impl Recent {
         self.batches.get(&id).map(|(place, _)| *place)
     }
 
-    /// The emitter's previous batch, if it is in another feed and could therefore be overtaken.
-    pub(super) fn predecessor(&self, id: BatchId, feed: u64) -> Option<Progress> {
-        let (place, progress) = self.batches.get(&BatchId { number: id.number.checked_sub(1)?, ..id })?;
+    /// The progress of a batch, if it is in another feed and could therefore be overtaken.
+    pub(super) fn progress_outside(&self, id: BatchId, feed: u64) -> Option<Progress> {
+        let (place, progress) = self.batches.get(&id)?;
         (place.feed != feed).then(|| progress.clone())
+    }
+
+    /// The progress of a batch that has not arrived.
+    pub(super) fn expect(&mut self, id: BatchId, now: Instant) -> Progress {
+        self.expected.entry(id).or_insert_with(|| (Progress::default(), now)).0.clone()
+    }
+
+    /// Records that an emitter is sent on to another node. Returns false if it has come back from that.
+    pub(super) fn redirect(&mut self, emitter: u64, now: Instant) -> bool {
+        let is_first = !self.redirected.contains_key(&emitter);
+        self.redirected.entry(emitter).or_insert(now);
+        is_first
     }
 
     /// Records a batch. Returns `None` if it is not new.
@@ -35,14 +53,20 @@ impl Recent {
         if self.batches.contains_key(&id) {
             return None;
         }
-        let progress = Progress::default();
+        let progress = self.expected.remove(&id).map(|(progress, _)| progress).unwrap_or_default();
         self.batches.insert(id, (place, progress.clone()));
         self.arrivals.push_back((id, now));
-        self.expire(now);
+        self.expire_batches(now);
         Some(progress)
     }
 
     pub(super) fn expire(&mut self, now: Instant) {
+        self.expected.retain(|_, (_, since)| now < *since + EXPECTED_FOR);
+        self.redirected.retain(|_, at| now < *at + WINDOW);
+        self.expire_batches(now);
+    }
+
+    fn expire_batches(&mut self, now: Instant) {
         while let Some((id, _)) =
             self.arrivals.pop_front_if(|(_, at)| *at + WINDOW < now || self.batches.len() > BATCHES_MAX)
         {

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Messages are submitted in the order of their positions.
-//! - A batch is submitted after the nodes have received it. If this node then fails, the emitter's retry finds the
+//! - A batch is submitted after the nodes that keep up have received it. If this node then fails, the emitter's retry finds the
 //!   batch's place on another, so its messages have the same ids and the owners drop them as duplicates.
 
 use std::{

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use mesh::wire::request;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -17,12 +17,16 @@ use crate::{
 };
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The most chunks of a stream in flight. They take half of the mesh's budget for requests to one node.
+pub(super) const WINDOW_MAX: usize = 32;
 const LENGTHS_BYTES: usize = 8;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     /// Precedes the next bytes of a stream. The reply is a [`ChunkReply`].
     Chunk { stream: u64, number: u64 },
+    /// As `Chunk`, but it may overtake earlier chunks. A node of 0.4.0 or earlier refuses it.
+    Ahead { stream: u64, number: u64 },
     /// The reply is the batch's [`Place`], or null.
     Find(BatchId),
     /// The reply lists the [`Place`] after the last batch of each feed that may still have a link.
@@ -77,7 +81,21 @@ pub(super) fn decode<T: DeserializeOwned>(buffer: &mut BytesMut) -> Option<(serd
 
 /// Sends a request to all other nodes, and returns the replies that are a `T`.
 pub(super) async fn query<T: DeserializeOwned>(node: &NodeState, request: Request) -> Vec<T> {
-    let (Some(mesh), body) = (&node.mesh, request.encode(&[])) else { return Vec::new() };
-    let requests = directory::peers(node).into_iter().map(|peer| mesh.request(peer.0, body.clone(), QUERY_TIMEOUT));
-    join_all(requests).await.into_iter().filter_map(|reply| serde_json::from_slice(&reply.ok()?).ok()).collect()
+    replies(node, &request).filter_map(std::future::ready).collect().await
+}
+
+/// Requests the place of a batch from the other nodes, until one has it or `denials` of them do not.
+pub(super) async fn find(node: &NodeState, id: BatchId, denials: usize) -> Option<Place> {
+    let places = replies::<Option<Place>>(node, &Request::Find(id)).filter_map(std::future::ready);
+    places.take(denials).filter_map(std::future::ready).next().await
+}
+
+fn replies<T: DeserializeOwned>(
+    node: &NodeState,
+    request: &Request,
+) -> FuturesUnordered<impl Future<Output = Option<T>> + use<T>> {
+    let body = request.encode(&[]);
+    let send = |peer: directory::Peer| Some(node.mesh.as_ref()?.request(peer.0, body.clone(), QUERY_TIMEOUT));
+    let requests = directory::peers(node).into_iter().filter_map(send);
+    requests.map(|reply| async move { serde_json::from_slice(&reply.await.ok()?).ok() }).collect()
 }

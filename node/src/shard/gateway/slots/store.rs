@@ -90,6 +90,7 @@ impl StoreClient {
         let store = &self.context.store;
         let (queued, losses) = (store.queued_bytes(), store.losses());
         slots.set_store_queue(queued, STORE_QUEUE_BYTES);
+        slots.set_distant(self.context.health.is_distant());
         slots.set_storage(if store.status() != Status::Ok {
             Err(Refusal::StorageFull)
         } else if queued + received > STORE_QUEUE_BYTES / 2 {
