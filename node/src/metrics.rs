@@ -44,6 +44,7 @@ pub use label::{
 
 pub(crate) use histogram::Durations;
 pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
+pub(crate) use label::CauseClass;
 
 /// A gauge of seconds.
 pub type SecondsGauge = Gauge<f64, AtomicU64>;
@@ -89,6 +90,7 @@ macro_rules! metrics {
             pub history_replication_lag_seconds: Highest,
             pub(crate) events: Arc<events::EventNames>,
             pub(crate) recent: recent::Recent,
+            pub(crate) disconnects: By<CauseClass, Counter>,
             /// Filled before each scrape, so that it has only the linked workers.
             pub(crate) worker_blocked_seconds: ByWorker,
             /// The blocked time of all workers, including former ones. It is not exported.
@@ -123,8 +125,11 @@ macro_rules! metrics {
                 let worker_blocked_seconds = ByWorker::default();
                 let help = "How long each linked worker's event loop has been blocked";
                 starling.register("worker_blocked_seconds", help, worker_blocked_seconds.clone());
+                let disconnects = By::<CauseClass, Counter>::default();
+                starling.register("disconnects", "Connections closed, by the cause in the trace", disconnects.clone());
                 Metrics {
                     registry,
+                    disconnects,
                     events,
                     recent: recent::Recent::default(),
                     worker_blocked_seconds,
@@ -146,6 +151,7 @@ metrics! {
     ping_seconds: Times = "Time from a ping to its pong, over WebSockets";
     old_connections: Gauge = "Open connections of Socket.IO 1 and 2 clients";
     connections_closed: By<CloseReason, Counter> = "Connections closed";
+    worker_crashes: Counter = "Workers that crashed, hung or became unreachable";
     handshake_errors: By<HandshakeError, Counter> = "Requests refused at the handshake, by Engine.IO code";
     handshake_duration_seconds: Times = "Time from a connection's first request until its client is connected to a namespace";
     config_reloads: By<ReloadResult, Counter> = "Configuration reloads, by result";

@@ -6,19 +6,20 @@
 //! - A note holds no payload, credential or session id.
 //! - A shard holds a lock only to append. It never waits for a search or a viewer.
 
+mod cause;
 mod entry;
 mod record;
+mod since;
 mod viewers;
 
-use std::{
-    net::IpAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use self::record::Record;
 pub(crate) use self::{
-    entry::{Actor, Cause, ConnectionId, Entry, Filter, Kind, Note, Subject, cut},
+    cause::{Actor, Cause},
+    entry::{ConnectionId, Entry, Filter, Kind, Note, Subject, cut},
     record::{Excerpt, Search},
+    since::Since,
     viewers::{Subscription, Viewer, Viewers},
 };
 use crate::runtime::clock;
@@ -45,8 +46,14 @@ impl Trace {
     }
 
     /// Records the refusal of a client that has no session.
-    pub(crate) fn add_refusal(&self, address: IpAddr, cause: &Cause) {
-        self.add(Note::caused(Kind::Refuse, Subject { address: Some(address), ..Subject::default() }, cause));
+    pub(crate) fn add_refusal(&self, subject: Subject<'_>, cause: &Cause) {
+        self.add(Note::caused(Kind::Refuse, subject, cause));
+    }
+
+    /// Records a join or a leave, for searches by room. A live trace gets it from the connection's probe.
+    pub(crate) fn add_membership(&self, note: Note<'_>) {
+        let (note, time_us) = (note.shortened(), clock::wall_us());
+        lock(&self.record).append(time_us, &note);
     }
 
     /// Reads the whole record, which takes milliseconds.

@@ -36,6 +36,7 @@ pub(crate) mod continuity;
 pub(crate) mod decode;
 pub(crate) mod emitted;
 pub(crate) mod event;
+pub(crate) mod exception;
 pub(crate) mod external;
 mod fields;
 pub(crate) mod journal;

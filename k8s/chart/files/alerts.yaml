@@ -284,6 +284,14 @@ spec:
             summary: "{{ $labels.instance }} ended a worker link: {{ $labels.reason }}"
             runbook: docs/how-to/runbook.md#starlingworkerlinksfail
 
+        - alert: StarlingWorkerCrashes
+          # This also counts a crash that disconnects no client. Every node counts the same worker.
+          expr: max by (namespace, starling_cluster) (increase(starling_worker_crashes_total[15m])) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: "a worker in {{ $labels.namespace }} has crashed, hangs or is unreachable"
+            runbook: docs/how-to/runbook.md#starlingworkercrashes
+
         - alert: StarlingResumeFails
           # Middleware that refuses expired credentials is no fault.
           expr: increase(starling_worker_moves_total{result=~"timeout|unsaved"}[15m]) > 0

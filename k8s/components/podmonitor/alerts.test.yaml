@@ -344,6 +344,21 @@ tests:
       - {series: 'starling_worker_links_ended_total{namespace="chat",instance="a",reason="closed"}', values: '0x5 3x20'}
     promql_expr_test: *none_at_10m
 
+  - name: "StarlingWorkerCrashes fires: two nodes have lost the same worker"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_crashes_total{namespace="chat",instance="a"}', values: '0x5 1x20'}
+      - {series: 'starling_worker_crashes_total{namespace="chat",instance="b"}', values: '0x5 1x20'}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingWorkerCrashes"}', value: 1}]}
+
+  - name: "StarlingWorkerCrashes is quiet: a deploy has disconnected the clients, long after a crash"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_crashes_total{namespace="chat",instance="a"}', values: '1x25'}
+      - {series: 'starling_disconnects_total{namespace="chat",instance="a",cause="deploy"}', values: '0x5 900x20'}
+    promql_expr_test: *none_at_10m
+
   - name: "StarlingResumeFails fires: no worker came in time"
     interval: 1m
     input_series:

@@ -15,6 +15,9 @@ const KINDS = {
   recovery_failed: ["Not recovered", "warn"],
   refuse: ["Refused", "bad"],
   stall: ["Worker stalled", "bad"],
+  exception: ["Handler failed", "bad"],
+  join: ["Joined", "good"],
+  leave: ["Left", ""],
   disconnect: ["Disconnected", "warn"],
   close: ["Closed", "warn"],
 };
@@ -29,7 +32,7 @@ function kindOf({ kind, by }) {
 const table = new Table("matches", [
   { title: "Time", isText: true, cell: (it) => element("span", "quiet", moment(it.time)) },
   { title: "Client", isText: true, cell: (it) => it.link },
-  { title: "Address", isText: true, cell: (it) => it.address ?? NONE },
+  { title: "Address", isText: true, cell: (it) => (it.forwarded_for ? `${it.forwarded_for} via ${it.address}` : (it.address ?? NONE)) },
   { title: "Latest", isText: true, cell: kindOf },
   { title: "Details", isText: true, cell: (it) => it.text },
 ]);
@@ -43,6 +46,8 @@ export function latestOfEach(entries) {
   const latest = new Map();
   for (const entry of entries.filter(({ connection, address }) => connection ?? address)) {
     const key = entry.connection ?? entry;
+    // A connection leaves its rooms after its close, which must stay visible.
+    if (entry.kind === "leave" && latest.has(key)) continue;
     const { user, socket } = latest.get(key) ?? {};
     latest.delete(key);
     latest.set(key, { user, socket, ...entry });
@@ -62,7 +67,7 @@ export function showMatches({ entries, complete_since: since, truncated }, searc
     const href = `#${new URLSearchParams({ search, connection })}`;
     return Object.assign(element("a", "", user ?? element("code", "", socket ?? connection)), { href, ariaCurrent: `${connection === selected}` });
   };
-  const whenEmpty = search ? "No recorded connection matches this user, socket id or address." : "No such connection has been recorded.";
+  const whenEmpty = search ? "No recorded connection matches this user, socket id, room or address." : "No such connection has been recorded.";
   table.show(latestOfEach(entries).map((entry) => ({ ...entry, link: link(entry) })), whenEmpty);
   byId("reach").textContent = `The record is complete since ${moment(since)}.${truncated ? " Only the latest matches are shown." : ""}`;
 }
@@ -71,7 +76,7 @@ export function showMatches({ entries, complete_since: since, truncated }, searc
 export function showTimeline(entries) {
   byId("detail").hidden = !entries;
   if (!entries) return;
-  const fields = /** @type {const} */ ({ User: "user", Socket: "socket", Namespace: "namespace", Address: "address", Node: "node" });
+  const fields = /** @type {const} */ ({ User: "user", Socket: "socket", Namespace: "namespace", Address: "address", "Forwarded for": "forwarded_for", Node: "node" });
   const identity = Object.entries(fields).flatMap(([title, field]) => {
     const values = [...new Set(entries.flatMap((entry) => entry[field] ?? []))];
     return values.length > 0 ? [element("dt", "quiet", title), element("dd", "", element("code", "", values.join(", ")))] : [];

@@ -1,4 +1,4 @@
-// The table of events by name, with the slowest first.
+// The table of events by name, with the failing ones first, and then the slowest.
 
 /** @import { Durations, EventRow, Replies } from "./replies" */
 /** @typedef {import("./table.js").Column<EventRow>} Column */
@@ -70,9 +70,24 @@ const p99 = (title, of) => ({
 /** @param {EventRow} row */
 const name = ({ event }) => Object.assign(element("code", event === OTHER ? "quiet" : "", event), { title: event === OTHER ? OTHER_HINT : event });
 
+/** @type {{ label: string, title: string, tone: string, count: (row: EventRow) => number }[]} */
+const FAULTS = [
+  { label: "failed", title: "Its handler did not catch an exception", tone: "bad", count: (row) => row.exceptions },
+  { label: "no handler", title: "The application has no handler for it", tone: "warn", count: (row) => row.unhandled },
+  { label: "no ack", title: "The application sent no ack within 10 s", tone: "warn", count: (row) => row.received.overdue_acks },
+  { label: "no client's ack", title: "The client sent no ack within 10 s", tone: "warn", count: (row) => row.sent.overdue_acks },
+];
+
+/** @param {EventRow} row */
+const faultsOf = (row) => FAULTS.filter(({ count }) => count(row) > 0);
+
+/** @param {EventRow} row */
+const marks = (row) =>
+  faultsOf(row).map(({ label, title, tone, count }) => Object.assign(element("span", `fault ${tone}`, `${label}: ${number(count(row))}`), { title }));
+
 /** @type {Table<EventRow>} */
 const table = new Table("events", [
-  { title: "Event", isText: true, key: (row) => row.event, cell: name },
+  { title: "Event", isText: true, key: (row) => row.event, cell: (row) => element("span", "", name(row), ...marks(row)) },
   amount("Received", "Events from clients", (row) => row.received.count, number),
   amount("Bytes in", "Before compression", (row) => row.received.bytes, bytes),
   amount("Sent", "Events to clients, once per recipient", (row) => row.sent.count, number),
@@ -101,6 +116,6 @@ export function showEvents({ events }) {
   // Similar times rank equally, so that the rows do not change places at each refresh.
   /** @param {EventRow} row */
   const rank = (row) => Math.floor(Math.log2(Math.max(meanMs(slowest(row)), 1)));
-  rows = events.toSorted((a, b) => rank(b) - rank(a) || b.received.count + b.sent.count - a.received.count - a.sent.count);
+  rows = events.toSorted((a, b) => faultsOf(b).length - faultsOf(a).length || rank(b) - rank(a) || b.received.count + b.sent.count - a.received.count - a.sent.count);
   render();
 }

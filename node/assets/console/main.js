@@ -8,6 +8,7 @@ import { showCluster } from "./cluster.js";
 import { latestOfEach, showMatches, showTimeline } from "./connections.js";
 import { byId, control, element, update } from "./dom.js";
 import { showEvents } from "./events.js";
+import { loadProblems, showUnhandled } from "./faults.js";
 
 /** @typedef {{ missing: string[], show: (hasWorkers: boolean) => void }} Loaded */
 
@@ -20,16 +21,21 @@ const route = () => new URLSearchParams(location.hash.slice(1));
 /** @returns {Promise<Loaded>} */
 async function loadOverview() {
   const seconds = control("period").value;
-  const [activity, events, { entries: deploys }] = await Promise.all([
+  /** @param {string} kind */
+  const entriesOf = async (kind) => (await get("trace", { kind, since: `${seconds}s` })).entries;
+  const [activity, events, deploys, crashes, unhandled] = await Promise.all([
     get("activity", { seconds }),
     get("events", { total: control("event-total").value }),
-    get("trace", { kind: "deploy", since: `${seconds}s` }),
+    entriesOf("deploy"),
+    entriesOf("crash"),
+    entriesOf("unhandled"),
   ]);
   return {
     missing: [...new Set([...activity.missing_nodes, ...events.missing_nodes])],
     show(hasWorkers) {
-      showActivity(activity, { deploys, hasWorkers });
+      showActivity(activity, { changes: [...deploys, ...crashes].sort((a, b) => a.time - b.time), hasWorkers });
       showEvents(events);
+      showUnhandled(unhandled);
     },
   };
 }
@@ -78,7 +84,7 @@ function requestKey({ message }) {
 async function refresh() {
   clearTimeout(timer);
   const [own, view] = [++refreshes, route().has("search") ? "connections" : "overview"];
-  const loading = view === "overview" ? loadOverview() : loadConnections();
+  const loading = Promise.all([view === "overview" ? loadOverview() : loadConnections(), loadProblems()]);
   // A node that waits for its peers reports the cluster, and refuses the other calls.
   const [status, loaded] = await Promise.allSettled([Promise.all([get("cluster"), get("workers")]), loading]);
   if (own !== refreshes) return;
@@ -91,7 +97,8 @@ async function refresh() {
   if (loaded.status === "rejected") {
     problems.push(loaded.reason.message);
   } else {
-    const { show, missing } = loaded.value;
+    const [{ show, missing }, faults] = loaded.value;
+    problems.push(...faults);
     show(workers.enabled);
     if (missing.length > 0) problems.push(`This page lacks the data of ${missing.join(", ")}.`);
   }

@@ -9,6 +9,7 @@ export interface Flow {
   count: number;
   bytes: number;
   acks: Durations;
+  overdue_acks: number;
 }
 
 export interface EventRow {
@@ -16,6 +17,8 @@ export interface EventRow {
   received: Flow;
   sent: Flow;
   handler: Durations;
+  unhandled: number;
+  exceptions: number;
 }
 
 export interface Point {
@@ -27,6 +30,7 @@ export interface Point {
   sent: number;
   blocked_ms: number;
   closed: Record<string, number>;
+  causes: Record<string, number>;
 }
 
 export interface Member {
@@ -55,6 +59,7 @@ export interface Entry {
   text: string;
   connection?: string;
   address?: string;
+  forwarded_for?: string;
   socket?: string;
   user?: string;
   namespace?: string;
@@ -63,7 +68,7 @@ export interface Entry {
 
 /** By route. */
 export interface Replies {
-  activity: { step_seconds: number; points: Point[]; missing_nodes: string[] };
+  activity: { step_seconds: number; points: Point[]; cause_titles: Record<string, string>; missing_nodes: string[] };
   events: { seconds: number; events: EventRow[]; missing_nodes: string[] };
   trace: { entries: Entry[]; complete_since: number; truncated: boolean; missing_nodes: string[] };
   workers: { enabled: boolean; nodes: { node: string; workers: Worker[]; waiting?: string }[] };

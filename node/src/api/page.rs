@@ -28,6 +28,7 @@ const FILES: &[(&str, &str, &str)] = &[
     own!("connections.js", SCRIPT),
     own!("dom.js", SCRIPT),
     own!("events.js", SCRIPT),
+    own!("faults.js", SCRIPT),
     own!("format.js", SCRIPT),
     own!("main.js", SCRIPT),
     own!("table.js", SCRIPT),

@@ -16,7 +16,7 @@ use crate::{
     runtime::{clock, random},
     shard::handler::Node,
     state::NodeState,
-    trace::{ConnectionId, Entry, Excerpt, Filter, Kind, Note, Search, Subscription},
+    trace::{ConnectionId, Entry, Excerpt, Filter, Kind, Note, Search, Since, Subscription},
 };
 
 const LIMIT_DEFAULT: usize = 200;
@@ -33,13 +33,15 @@ pub(super) struct TraceQuery {
     socket: Option<String>,
     /// Only the connections and requests from this address.
     address: Option<IpAddr>,
+    /// Only the connections that have been in this room.
+    room: Option<String>,
     /// Only this connection.
     connection: Option<ConnectionId>,
-    /// A user, a socket id or an address.
+    /// A user, a socket id, a room or an address.
     search: Option<String>,
     /// Only entries of this kind.
     kind: Option<Kind>,
-    /// How far back to look, such as `10m`. Default: as far as the record reaches.
+    /// How far back to look, such as `10m`, `09:30` (UTC) or a timestamp. Default: as far as the record reaches.
     since: Option<String>,
     /// The most entries, up to 5,000. The newest are returned. Default: 200.
     limit: Option<usize>,
@@ -55,6 +57,8 @@ pub(super) struct FollowQuery {
     socket: Option<String>,
     /// Only the connections and requests from this address.
     address: Option<IpAddr>,
+    /// Only the connections that are in this room, or join it.
+    room: Option<String>,
     /// Include the arguments of events and acks. This needs the role `admin`.
     #[serde(default)]
     payloads: bool,
@@ -77,32 +81,42 @@ pub(crate) struct TraceReport {
 
 /// `GET /api/trace`
 pub(super) async fn trace(caller: Caller, query: TraceQuery) -> Result<TraceReport, ApiError> {
-    let TraceQuery { user, socket, address, connection, search, kind, since, limit } = query;
+    let TraceQuery { user, socket, address, room, connection, search, kind, since, limit } = query;
     let limit = Some(limit.unwrap_or(LIMIT_DEFAULT)).filter(|limit| (1..=LIMIT_MAX).contains(limit));
     let limit = limit.ok_or_else(|| ApiError::bad_request(format!("limit must lie between 1 and {LIMIT_MAX}")))?;
     if kind == Some(Kind::Notice) {
         return Err(ApiError::bad_request("kind: the record has no entries of that kind"));
     }
-    let age = since.as_deref().map(humantime::parse_duration).transpose();
-    let age = age.map_err(|error| ApiError::bad_request(format!("since: {error}")))?;
-    let since = age.map_or(0, |age| clock::wall_us().saturating_sub(clock::micros(age)) / 1_000);
+    let since = since.as_deref().map(str::parse::<Since>).transpose();
+    let since = since.map_err(|error| ApiError::bad_request(format!("since: {error}")))?;
+    let since = since.map_or(0, |since| since.unix_ms(clock::wall_ms()));
     let as_address = search.as_ref().and_then(|text| text.parse().ok());
     let name = search.filter(|_| as_address.is_none());
-    let filter = Filter { user, socket, connection, name, address: address.or(as_address) };
+    let filter = Filter { user, socket, connection, name, room, address: address.or(as_address) };
     let (node, mut search) = (caller.state.node.context(), Search { filter, since, limit, kind, ..Search::default() });
-    let report = collect(node, &search).await;
-    if search.filter.is_empty() || kind.is_some() || report.entries.is_empty() {
-        return Ok(report);
+    let may_be_room = search.filter.room.is_some() || search.filter.name.is_some();
+    if search.filter.is_empty() || (kind.is_some() && !may_be_room) {
+        return Ok(collect(node, &search).await);
     }
-    // A connection has entries without its user or socket: from before it had one, and on other nodes.
-    search.connections = report.entries.iter().filter_map(|entry| entry.connection).collect();
-    search.stalls_since = report.entries.first().map(|entry| entry.time);
-    Ok(collect(node, &search).await)
+    // A connection has entries without its user, socket or room: from before it had one, and on other nodes.
+    let mut selection = Search { kind: None, ..search.clone() };
+    if search.filter.room.is_some() {
+        // A member may have joined long before the period.
+        (selection.since, selection.limit) = (0, LIMIT_MAX);
+    }
+    let selected = collect(node, &selection).await;
+    if selected.entries.is_empty() {
+        return Ok(selected);
+    }
+    search.connections = selected.entries.iter().filter_map(|entry| entry.connection).collect();
+    search.stalls_since = selected.entries.first().map(|entry| entry.time);
+    let report = collect(node, &search).await;
+    Ok(TraceReport { truncated: report.truncated || selected.truncated, ..report })
 }
 
 async fn collect(node: &NodeState, search: &Search) -> TraceReport {
     let mut report = TraceReport::default();
-    for (name, excerpt) in nodes::send::<Excerpt>(node, &Request::Search(search.clone())).await {
+    for (name, excerpt) in nodes::send::<Excerpt>(node, &Request::search(search.clone())).await {
         let Some(Excerpt { entries, truncated, complete_since, closes_since }) = excerpt else {
             report.missing_nodes.push(name);
             continue;
@@ -121,17 +135,17 @@ async fn collect(node: &NodeState, search: &Search) -> TraceReport {
 /// `GET /api/trace/follow`
 pub(super) async fn follow(
     caller: Caller,
-    FollowQuery { user, socket, address, payloads }: FollowQuery,
+    FollowQuery { user, socket, address, room, payloads }: FollowQuery,
 ) -> Result<Lines<impl Stream<Item = Entry> + Send + 'static>, ApiError> {
     if payloads {
         caller.role.require(Role::Admin)?;
-        tracing::info!(user, socket, "a live trace with payloads has started");
+        tracing::info!(user, socket, room, "a live trace with payloads has started");
     }
     let mut id = clock::wall_us().to_be_bytes();
     // The time is unique enough without randomness.
     let _ = random::fill(&mut id);
-    let filter = Filter { user, socket, address, ..Filter::default() };
-    let request = Request::Poll(Subscription { id: u64::from_be_bytes(id), filter, payloads });
+    let filter = Filter { user, socket, address, room, ..Filter::default() };
+    let request = Request::poll(Subscription { id: u64::from_be_bytes(id), filter, payloads });
     let (node, _permit) = (caller.state.node.clone(), tap::permit(&caller)?);
     let mut follower = Follower { node, request, started: BTreeSet::new(), missing: BTreeSet::new(), _permit };
     let first = follower.poll().await;

@@ -29,6 +29,7 @@ mod dispatch;
 mod edits;
 pub(crate) mod emitters;
 mod exporting;
+mod faults;
 mod journaling;
 pub(crate) mod machines;
 pub(crate) mod presence_use;

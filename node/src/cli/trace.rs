@@ -18,8 +18,10 @@ use super::{
 use crate::{
     api::trace::TraceReport,
     logging::terminal::{printable, printable_json},
-    trace::Entry,
+    trace::{Entry, Since},
 };
+
+const NO_MATCH: &str = "nothing matches; --user needs `identify` or a token, and --room finds a room such as user:42";
 
 #[derive(Debug, Args)]
 pub(super) struct TraceArgs {
@@ -29,12 +31,16 @@ pub(super) struct TraceArgs {
     /// Only the connections that have had this socket id.
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     socket: Option<String>,
-    /// Only the connections and requests from this IP address.
+    /// Only the connections and requests from this IP address, also behind a proxy.
     #[arg(long, value_name = "ADDRESS")]
     address: Option<IpAddr>,
-    /// How far back to look, such as 10m [default: as far as the record reaches; with --follow, not at all].
+    /// Only the connections that have been in this room, such as user:42.
+    #[arg(long, value_name = "ROOM", allow_hyphen_values = true)]
+    room: Option<String>,
+    /// How far back to look: an age such as 10m, a time in UTC such as 09:30, or a timestamp of the trace [default: as
+    /// far as the record reaches; with --follow, not at all].
     #[arg(long, value_name = "TIME")]
-    since: Option<humantime::Duration>,
+    since: Option<Since>,
     /// The most past entries. The newest are printed.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5000))]
     limit: u16,
@@ -49,12 +55,17 @@ pub(super) struct TraceArgs {
 }
 
 pub(super) fn run(arguments: &TraceArgs) -> Result<Exit, AdminError> {
-    let TraceArgs { user, socket, address, since, limit, follow, payloads, node } = arguments;
-    let filter = query(&[("user", user), ("socket", socket), ("address", &address.map(|it| it.to_string()))]);
+    let TraceArgs { user, socket, address, room, since, limit, follow, payloads, node } = arguments;
+    let filter =
+        query(&[("user", user), ("socket", socket), ("room", room), ("address", &address.map(|it| it.to_string()))]);
     // The live trace starts first, so that nothing falls between the two.
     let live = follow.then(|| admin_client::lines(node, &format!("/api/trace/follow?payloads={payloads}&{filter}")));
     let (live, mut exit) = (live.transpose()?, Exit::Ok);
     if !follow || since.is_some() {
+        if let Some(time @ Since::Time(_)) = since.filter(|_| !node.json) {
+            // The operator may have meant a local time.
+            let _ = print(&format!("-- since {time} (UTC)"));
+        }
         let since = query(&[("since", &since.map(|since| since.to_string()))]);
         exit = print_past(node, &admin_client::get(node, &format!("/api/trace?limit={limit}&{since}&{filter}"))?);
     }
@@ -91,7 +102,7 @@ fn remarks(report: &TraceReport) -> impl Iterator<Item = String> {
     let TraceReport { entries, truncated, complete_since, closes_since, missing_nodes } = report;
     let closes = (closes_since < complete_since).then(|| format!(", and for closes to {}", time(*closes_since)));
     let remarks = [
-        entries.is_empty().then(|| "nothing matches; a user is known only from `identify` or a token".to_owned()),
+        entries.is_empty().then(|| NO_MATCH.to_owned()),
         truncated.then(|| "older entries match too: raise --limit, or select fewer connections".to_owned()),
         Some(format!("the record reaches back to {}{}", time(*complete_since), closes.unwrap_or_default())),
         (!missing_nodes.is_empty()).then(|| format!("missing nodes: {}", missing_nodes.join(", "))),
@@ -100,12 +111,16 @@ fn remarks(report: &TraceReport) -> impl Iterator<Item = String> {
 }
 
 fn format_entry(entry: &Entry) -> String {
-    let Entry { node, kind, connection, address, namespace, socket, user, by, text, payload, .. } = entry;
+    let Entry { node, kind, connection, address, forwarded_for, namespace, socket, user, by, text, payload, .. } =
+        entry;
     let names = [
         user.as_ref().map(|user| format!("user {user}")),
         socket.as_ref().map(|socket| format!("socket {socket}")),
         namespace.clone().filter(|namespace| namespace != "/"),
-        address.filter(|_| socket.is_some() || by.is_some()).map(|address| address.to_string()),
+        address.filter(|_| socket.is_some() || by.is_some()).map(|address| match forwarded_for {
+            Some(visitor) => format!("{visitor} via {address}"),
+            None => address.to_string(),
+        }),
     ];
     let names = Vec::from_iter(names.into_iter().flatten()).join(", ");
     let columns = [

@@ -61,6 +61,24 @@ impl Collector for Exporter {
         for row in rows.iter().filter(|row| row.name() == OTHER || row.handler().read().count() > 0) {
             row.handler().encode(family.encode_family(&[("event", row.name())])?)?;
         }
-        Ok(())
+        encode_faults(&rows, &mut encoder)
     }
+}
+
+fn encode_faults(rows: &[Arc<Row>], encoder: &mut DescriptorEncoder<'_>) -> std::fmt::Result {
+    let help = "Events without a handler, with an uncaught exception, or without their ack after 10 s";
+    let mut family = encoder.encode_descriptor("starling_event_faults", help, None, MetricType::Counter)?;
+    for row in rows {
+        let totals = row.read();
+        let faults = [
+            ("no_handler", totals.unhandled),
+            ("exception", totals.exceptions),
+            ("no_ack", totals.received.overdue_acks),
+            ("no_client_ack", totals.sent.overdue_acks),
+        ];
+        for (kind, count) in faults.into_iter().filter(|(_, count)| *count > 0 || row.name() == OTHER) {
+            ConstCounter::new(count).encode(family.encode_family(&[("event", row.name()), ("kind", kind)])?)?;
+        }
+    }
+    Ok(())
 }

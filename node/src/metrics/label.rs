@@ -40,10 +40,12 @@ macro_rules! label {
     };
 }
 
+mod causes;
 mod cluster;
 mod upstream;
 mod workers;
 
+pub(crate) use causes::CauseClass;
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
 pub use upstream::UpstreamResult;
 pub use workers::{StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait};

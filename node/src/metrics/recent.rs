@@ -7,7 +7,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use super::{CloseReason, Label as _, events::Totals};
+use super::{CauseClass, CloseReason, Label as _, events::Totals};
 
 pub(crate) const SAMPLE_SECONDS: u64 = 2;
 pub(crate) const KEPT_SECONDS: u64 = 3_600;
@@ -25,6 +25,7 @@ pub(crate) struct Sample {
     pub(crate) sent: u64,
     pub(crate) blocked_ms: u64,
     pub(crate) closed: [u64; CloseReason::ALL.len()],
+    pub(crate) causes: [u64; CauseClass::ALL.len()],
 }
 
 /// The values of each listed event name.

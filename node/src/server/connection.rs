@@ -150,7 +150,7 @@ fn holding<B: hyper::body::Body, G>(body: B, guard: G) -> impl hyper::body::Body
 }
 
 fn refuse(shard: &Rc<Shard>, remote: RemoteAddr, why: AdmissionError) -> Response<Body> {
-    let mut response = engine_io::refusal_response(shard, remote.address, why);
+    let mut response = engine_io::refusal_response(shard, remote.address.into(), why);
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
@@ -186,7 +186,7 @@ async fn handle_request(
         }
     }
     let trusted = &settings.config.server.trusted_proxies;
-    let stray = Stray::of(&request, || ClientInfo::of(remote, request.headers(), trusted).address)
+    let stray = Stray::of(&request, || ClientInfo::of(remote, request.headers(), trusted).subject())
         .filter(|_| delegation.is_none_or(|delegation| delegation.other_path));
     let forwarded = match site.upstream {
         Some(upstream) => {
@@ -197,6 +197,9 @@ async fn handle_request(
     };
     let response = match forwarded {
         Ok(Forwarded::Closed) => {
+            if let Some(stray) = stray {
+                stray.record(context);
+            }
             context.reloads.note_failed_request();
             return None;
         }

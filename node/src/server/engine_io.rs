@@ -7,7 +7,7 @@
 //! - Checks run in the order of the reference server: transport, origin, session, then method, upgrade and version.
 //! - A session keeps its protocol version.
 
-use std::{net::IpAddr, rc::Rc};
+use std::rc::Rc;
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
@@ -44,7 +44,8 @@ use crate::{
         message::{HttpMessage, Message},
         transport::poll_reply::PollReply,
     },
-    state::admission::AdmissionError,
+    state::admission::{AdmissionError, NewSession},
+    trace::Subject,
 };
 
 /// The `Retry-After` value during graceful shutdown, when the client can retry at another node.
@@ -101,10 +102,7 @@ pub(super) async fn handle(
                         delegation = Delegation::default();
                         continue;
                     }
-                    (Some(Outcome::Decided), _) if delegation.cors => {
-                        refusals::check_cors(shard.context(), &client, &request, &response);
-                        return Ok(response);
-                    }
+                    (Some(Outcome::Decided), _) if delegation.cors => return Ok(response),
                     (Some(Outcome::Decided | Outcome::Closed) | None, _) => response,
                 }
             }
@@ -239,11 +237,11 @@ async fn open_polling(
     request: &Request<Incoming>,
     callback: Option<&str>,
 ) -> Response<Body> {
-    let mut new_session = match shard.context().admit(client.address, request, clock::now()) {
+    let mut new_session = match admit(shard, client, request) {
         Ok(new_session) => new_session,
-        Err(why) => return refusal_response(shard, client.address, why),
+        Err(why) => return refusal_response(shard, client.subject(), why),
     };
-    let (_offer, headers) = match worker_handshake::offer(shard, client, delegation, request, &mut new_session).await {
+    let (offer, headers) = match worker_handshake::offer(shard, client, delegation, request, &mut new_session).await {
         Ok(accepted) => accepted.unzip(),
         Err(response) => return *response,
     };
@@ -252,11 +250,21 @@ async fn open_polling(
     let reply = opened.await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into());
     let mut response = finish(shard, reply.for_callback(callback));
     worker_handshake::add_headers(&mut response, headers.unwrap_or_default());
+    if delegation.cors
+        && let Some(key) = offer.and_then(|offer| offer.connection())
+    {
+        refusals::check_cors(shard, key, client, request, &response);
+    }
     response
 }
 
-pub(super) fn refusal_response(shard: &Rc<Shard>, address: IpAddr, why: AdmissionError) -> Response<Body> {
-    refusals::note_limit(shard.context(), address, why.reason());
+fn admit(shard: &Shard, client: &ClientInfo, request: &Request<Incoming>) -> Result<NewSession, AdmissionError> {
+    let new_session = shard.context().admit(client.address, request, clock::now())?;
+    Ok(NewSession { forwarded_for: client.subject().forwarded_for, ..new_session })
+}
+
+pub(super) fn refusal_response(shard: &Rc<Shard>, client: Subject<'static>, why: AdmissionError) -> Response<Body> {
+    refusals::note_limit(shard.context(), client, why.reason());
     let (status, text) = why.response();
     let mut response = plain(StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE), text);
     let retry_after = if why == AdmissionError::Stopping { RETRY_ELSEWHERE } else { RETRY_AFTER };
@@ -296,9 +304,9 @@ async fn upgrade(
             }
             Err(reply) => return finish(shard, reply.into_plain_text()),
         },
-        None => match shard.context().admit(client.address, request, clock::now()) {
+        None => match admit(shard, client, request) {
             Ok(new_session) => UpgradeTarget::Local(LocalSession::New(new_session)),
-            Err(why) => return refusal_response(shard, client.address, why),
+            Err(why) => return refusal_response(shard, client.subject(), why),
         },
     };
     let mut offer = None;

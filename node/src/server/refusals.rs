@@ -1,19 +1,24 @@
 //! Reports the requests that get no session: to the trace, and as `connection_error` to a worker.
 
-use std::net::IpAddr;
+mod wording;
+
+use std::{rc::Rc, time::Duration};
 
 use http::{Request, Response, StatusCode, header};
 use protocol::{engine::session::Refusal, sid::Sid};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::{
     delegation::Delegation, forwarding_headers, remote_addr::ClientInfo, websocket::is_upgrade, worker_handshake,
 };
 use crate::{
-    metrics::RejectReason,
+    formats::conn_key::ConnKey,
+    metrics::{Label as _, RejectReason, WorkerHandshake},
     net::query::Query,
+    shard::Shard,
     state::NodeState,
-    trace::{Actor, Cause, ConnectionId, Kind, Note, Subject, cut},
+    trace::{Actor, Cause, ConnectionId, Subject, cut},
     worker::{event::Event, profile::Profile},
 };
 
@@ -21,11 +26,13 @@ use crate::{
 const SHOWN_BYTES: usize = 120;
 /// A worker with more queued output gets no `connection_error`, which must not delay its clients.
 const QUEUED_BYTES_MAX: usize = 64 * 1024;
+/// A client that could read its handshake polls within this time.
+const FIRST_POLL_WAIT: Duration = Duration::from_secs(5);
 
 /// Counts and records a refusal for one of the node's limits.
-pub(super) fn note_limit(node: &NodeState, address: IpAddr, reason: RejectReason) {
+pub(super) fn note_limit(node: &NodeState, client: impl Into<Subject<'static>>, reason: RejectReason) {
     node.metrics.rejected.of(reason).inc();
-    node.trace.add_refusal(address, &reason.into());
+    node.trace.add_refusal(client.into(), &reason.into());
 }
 
 /// Records a request that breaks a rule of Engine.IO. Returns the context for its `connection_error`.
@@ -56,9 +63,9 @@ pub(super) fn trace_invalid<B>(node: &NodeState, client: &ClientInfo, request: &
         }
         _ => ("bad_request", "the origin or the transport is invalid".into(), json!({})),
     };
-    let (connection, address) = (sid.as_ref().map(ConnectionId::of), Some(client.address));
+    let connection = sid.as_ref().map(ConnectionId::of);
     let cause = Cause::new(Actor::Node, code, format!("{}: {text}", refusal.message));
-    node.trace.add(Note::caused(Kind::Refuse, Subject { connection, address, ..Subject::default() }, &cause));
+    node.trace.add_refusal(Subject { connection, ..client.subject() }, &cause);
     context
 }
 
@@ -86,15 +93,65 @@ pub(super) fn note_invalid<B>(node: &NodeState, client: &ClientInfo, request: &m
     link.send(Event::ConnectionError(&error));
 }
 
-/// Records an accepted handshake whose response a browser withholds from its page.
-pub(super) fn check_cors<B, R>(node: &NodeState, client: &ClientInfo, request: &Request<B>, response: &Response<R>) {
-    if response.status() == StatusCode::OK
-        && !response.headers().contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN)
-        && let Some(origin) = origin_of(request).filter(|origin| !client.is_same_origin(origin))
+/// Why the application has refused a handshake with this response. It has no status if it has closed the connection.
+pub(super) fn by_application<B>(
+    node: &NodeState,
+    delegation: Delegation,
+    request: &Request<B>,
+    status: Option<StatusCode>,
+    body: &str,
+) -> Cause {
+    let origin = origin_of(request).map(|origin| format!(" from the origin {origin:?}")).unwrap_or_default();
+    let check = status.and_then(|status| wording::check_of(status, body));
+    let mut text = match (check, status) {
+        (Some(check), Some(status)) => format!("its {check} refused the handshake{origin} with {status}"),
+        (None, Some(status)) => format!("it responded to the handshake{origin} with {status}"),
+        (_, None) => format!("it closed the handshake{origin} without a response"),
+    };
+    if delegation.other_path && check.is_none() {
+        text = format!("{}; {text}", wrong_path(node, request.uri().path()));
+    } else if status == Some(StatusCode::FORBIDDEN)
+        && body.is_empty()
+        && !origin.is_empty()
+        && is_upgrade(request.headers())
     {
-        let text = format!("a browser blocks the response, because the application's `cors` does not allow {origin:?}");
-        node.trace.add_refusal(client.address, &Cause::new(Actor::Application, "cors", text));
+        // ASGI gives a refused WebSocket no body, so the check is unknown.
+        text.push_str(", as an ASGI server does for an origin outside `cors_allowed_origins`");
     }
+    Cause::new(Actor::Application, WorkerHandshake::Refused.as_str(), text)
+}
+
+/// Records an accepted handshake whose response a browser has withheld from its page. A missing CORS header does not
+/// prove that: a proxy may add it, and other clients ignore it.
+pub(super) fn check_cors<B, R>(
+    shard: &Rc<Shard>,
+    key: ConnKey,
+    client: &ClientInfo,
+    request: &Request<B>,
+    response: &Response<R>,
+) {
+    let Some(origin) = origin_of(request).filter(|origin| !client.is_same_origin(origin)) else { return };
+    let allowed = response.headers().get(header::ACCESS_CONTROL_ALLOW_ORIGIN);
+    if response.status() != StatusCode::OK || allowed.is_some_and(|allowed| allowed == "*" || allowed == origin) {
+        return;
+    }
+    let text =
+        format!("the client stopped after its handshake, and the application's `cors` does not allow {origin:?}");
+    let (own_shard, cause) = (shard.clone(), Cause::new(Actor::Application, "cors", text));
+    shard.spawn(async move {
+        sleep(FIRST_POLL_WAIT).await;
+        own_shard.with(|gateway| {
+            if let Some(connection) = gateway.clients().get(key).filter(|it| it.has_only_handshake()) {
+                own_shard.context().trace.add_refusal(connection.subject(None), &cause);
+                gateway.clients_mut().traced_mut().note_failed_connect(key, cause);
+            }
+        });
+    });
+}
+
+fn wrong_path(node: &NodeState, path: &str) -> String {
+    let (path, settings) = (cut(path, SHOWN_BYTES), node.settings());
+    format!("the client's `path` is {path:?}, but the server's is {:?}", settings.config.socketio.path)
 }
 
 fn origin_of<B>(request: &Request<B>) -> Option<&str> {
@@ -103,16 +160,16 @@ fn origin_of<B>(request: &Request<B>) -> Option<&str> {
 
 /// A handshake that is treated as a page.
 pub(super) struct Stray {
-    address: IpAddr,
+    client: Subject<'static>,
     path: String,
 }
 
 impl Stray {
-    pub(super) fn of<B>(request: &Request<B>, address: impl FnOnce() -> IpAddr) -> Option<Stray> {
+    pub(super) fn of<B>(request: &Request<B>, client: impl FnOnce() -> Subject<'static>) -> Option<Stray> {
         let query = Query::parse(request.uri().query()?);
         let is_handshake = query.eio.is_some() && query.transport.is_some() && query.session().is_none();
         (is_handshake && request.method() == http::Method::GET)
-            .then(|| Stray { address: address(), path: cut(request.uri().path(), SHOWN_BYTES).to_owned() })
+            .then(|| Stray { client: client(), path: cut(request.uri().path(), SHOWN_BYTES).to_owned() })
     }
 
     /// Records the wrong path, unless another Engine.IO server of the application has responded.
@@ -122,8 +179,10 @@ impl Stray {
         if status == StatusCode::SWITCHING_PROTOCOLS || (status == StatusCode::OK && is_text) {
             return;
         }
-        let (path, settings) = (self.path, node.settings());
-        let text = format!("the client's `path` is {path:?}, but the server's is {:?}", settings.config.socketio.path);
-        node.trace.add_refusal(self.address, &Cause::new(Actor::Node, "wrong_path", text));
+        self.record(node);
+    }
+
+    pub(super) fn record(self, node: &NodeState) {
+        node.trace.add_refusal(self.client, &Cause::new(Actor::Node, "wrong_path", wrong_path(node, &self.path)));
     }
 }

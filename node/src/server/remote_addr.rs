@@ -4,12 +4,13 @@
 //! - `X-Forwarded-*` headers count only in requests from a trusted proxy, and only the list entries that trusted
 //!   proxies appended.
 //! - A malformed entry is ignored, together with the entries to its left.
+//! - A client can forge `forwarded_for`, so only the trace uses it.
 
 use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderName, header};
 
-use crate::config::Networks;
+use crate::{config::Networks, trace::Subject};
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -43,6 +44,8 @@ pub(super) struct ClientInfo {
     is_proxied: bool,
     /// The other end of the connection.
     caller: IpAddr,
+    /// The visitor according to the headers, unless a trusted proxy has named it.
+    forwarded_for: Option<IpAddr>,
     ends: Option<Ends>,
 }
 
@@ -59,6 +62,7 @@ impl ClientInfo {
                 is_proxied: false,
                 caller: remote.address,
                 ends: remote.ends,
+                forwarded_for: claimed_visitor(headers),
             };
         }
         let scheme = match last(headers, &FORWARDED_PROTO) {
@@ -67,8 +71,10 @@ impl ClientInfo {
             Some(_) | None => secure,
         };
         let host = last(headers, &FORWARDED_HOST).or(host).map(str::to_owned);
+        let named = client(headers, trusted);
         ClientInfo {
-            address: client(headers, trusted).unwrap_or(remote.address),
+            address: named.unwrap_or(remote.address),
+            forwarded_for: named.is_none().then(|| claimed_visitor(headers)).flatten(),
             scheme,
             host,
             is_proxied: true,
@@ -90,6 +96,11 @@ impl ClientInfo {
     /// Present if the application gets the request unchanged.
     pub(super) fn ends(&self) -> Option<Ends> {
         self.ends
+    }
+
+    /// The client, as the trace names it.
+    pub(super) fn subject(&self) -> Subject<'static> {
+        Subject { forwarded_for: self.forwarded_for.filter(|visitor| *visitor != self.address), ..self.address.into() }
     }
 
     /// Whether the request came from a trusted proxy.
@@ -145,6 +156,16 @@ fn client(headers: &HeaderMap, trusted: &Networks) -> Option<IpAddr> {
         }
     }
     client
+}
+
+/// The first address in `X-Forwarded-For`, `X-Real-IP` or `Forwarded`.
+fn claimed_visitor(headers: &HeaderMap) -> Option<IpAddr> {
+    let first = |name: &str| headers.get(name)?.to_str().ok()?.split(',').next();
+    let standard = || {
+        let mut pairs = first("forwarded")?.split(';').filter_map(|pair| pair.trim().split_once('='));
+        pairs.find(|(name, _)| name.eq_ignore_ascii_case("for")).map(|(_, value)| value)
+    };
+    parse_address(first("x-forwarded-for").or_else(|| first("x-real-ip")).or_else(standard)?.trim().trim_matches('"'))
 }
 
 /// Parses an IP address with or without a port.

@@ -13,7 +13,7 @@ use tokio::time::{sleep_until, timeout_at};
 
 use super::{
     delegation::Delegation,
-    plain,
+    plain, refusals,
     remote_addr::{ClientInfo, Ends},
     transport::Body,
     websocket::is_upgrade,
@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     config::NodeConfig,
+    formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::{Label as _, WorkerHandshake},
     net::http_syntax,
@@ -65,6 +66,13 @@ pub(super) struct Offer {
     conn: ConnId,
 }
 
+impl Offer {
+    /// The connection, once its session has been opened.
+    pub(super) fn connection(&self) -> Option<ConnKey> {
+        self.shard.with(|gateway| gateway.workers().connections.key_of(self.conn))
+    }
+}
+
 impl Drop for Offer {
     fn drop(&mut self) {
         self.shard.with(|gateway| gateway.handshakes().withdraw(self.conn));
@@ -87,11 +95,12 @@ pub(super) async fn offer<B>(
         return Ok(None);
     }
     let count = |result| _ = shard.context().metrics.worker_handshakes.of(result).inc();
-    let refuse = |result: WorkerHandshake, by, text: String| {
+    let refuse = |result: WorkerHandshake, cause: Cause| {
         count(result);
-        shard.context().trace.add_refusal(client.address, &Cause::new(by, result.as_str(), text));
+        shard.context().trace.add_refusal(client.subject(), &cause);
     };
-    let give_up = |result: WorkerHandshake| refuse(result, Actor::Node, result.description().to_owned());
+    let give_up =
+        |result: WorkerHandshake| refuse(result, Cause::new(Actor::Node, result.as_str(), result.description()));
     if !is_upgrade(request.headers())
         && let Some(until) = shard.context().workers.reconnects().delayed_until(client.address, clock::now())
     {
@@ -124,10 +133,10 @@ pub(super) async fn offer<B>(
                 return Ok(Some((offer, headers)));
             }
             Ok(Ok(Verdict::Refuse { status, headers, body })) => {
+                let sent = Some(status).filter(|status| *status != NO_RESPONSE);
                 refuse(
                     WorkerHandshake::Refused,
-                    Actor::Application,
-                    format!("it responded to the handshake with {status}"),
+                    refusals::by_application(shard.context(), delegation, request, sent, &body),
                 );
                 return Err(refusal(&settings.config, status, headers, body));
             }
@@ -144,7 +153,7 @@ pub(super) async fn offer<B>(
 fn note_deferred(shard: &Shard, client: &ClientInfo) {
     shard.context().metrics.worker_handshakes_deferred.inc();
     let text = "more clients wait than `workers.connect_rate` admits in time; the client received 503";
-    shard.context().trace.add_refusal(client.address, &Cause::new(Actor::Node, "connect_rate", text));
+    shard.context().trace.add_refusal(client.subject(), &Cause::new(Actor::Node, "connect_rate", text));
 }
 
 /// Adds a worker's headers to a response. Where both have a header, the node's stays.

@@ -66,6 +66,15 @@ pub(crate) struct Polling {
     pub(crate) poll: Option<oneshot::Sender<PollReply>>,
     /// The deadline for the newest WebSocket to complete its upgrade.
     pub(crate) upgrade_by: Option<Instant>,
+    /// The polls so far, up to 255. The handshake is the first.
+    polls: u8,
+}
+
+impl Polling {
+    pub(crate) fn begin_poll(&mut self, reply: oneshot::Sender<PollReply>) {
+        self.poll = Some(reply);
+        self.polls = self.polls.saturating_add(1);
+    }
 }
 
 /// One client connection: its Engine.IO session, transport and sockets. What an idle WebSocket does not need is boxed,
@@ -75,6 +84,8 @@ pub(crate) struct Connection {
     pub(crate) permit: SessionPermit,
     /// The client address of the first request.
     pub(crate) address: IpAddr,
+    /// The visitor behind a proxy that is not trusted.
+    forwarded_for: Option<Box<IpAddr>>,
     /// The headers and query of the first request that are retained for the handler.
     pub(crate) headers: Headers,
     pub(crate) sid: Sid,
@@ -87,7 +98,7 @@ pub(crate) struct Connection {
     /// When the connection was opened. `None` once it has connected to a namespace.
     pub(crate) connecting_since: Option<Box<Instant>>,
     /// When the first auth token of the connection's sockets expires, or `None` if none expires.
-    pub(crate) auth_deadline: Option<Instant>,
+    pub(crate) auth_deadline: Option<Box<Instant>>,
     /// Whether the client was notified of an expired token. `auth_deadline` is then the end of the grace period.
     pub(crate) expiry_notified: bool,
     /// The client's rate limits and delayed input.
@@ -105,6 +116,7 @@ pub(crate) struct Connection {
     pub(crate) shed: bool,
 }
 
+const _: () = assert!(size_of::<Connection>() <= 512);
 impl Connection {
     /// Records that the client has connected to a namespace. For the first namespace, returns when the connection was
     /// opened.
@@ -119,10 +131,16 @@ impl Connection {
         Subject {
             connection: Some(ConnectionId::of(&self.sid)),
             address: Some(self.address),
+            forwarded_for: self.forwarded_for.as_deref().copied(),
             namespace: socket.map(|socket| &*socket.namespace),
             socket: socket.map(|socket| &*socket.id),
             user: socket.and_then(|socket| socket.identity.as_ref()?.name()),
         }
+    }
+
+    /// Whether the client has neither polled nor upgraded since its polling handshake.
+    pub(crate) fn has_only_handshake(&self) -> bool {
+        self.polling.as_ref().is_some_and(|polling| polling.polls == 1 && polling.upgrade_by.is_none())
     }
 
     /// Whether the transport is HTTP long-polling.

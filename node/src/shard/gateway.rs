@@ -171,7 +171,7 @@ impl Gateway {
 
     /// Prepares for an input. Clients have sent `received` bytes since the last turn.
     pub(crate) fn begin_input(&mut self, received: usize) {
-        self.clients.refresh_probes(&self.env);
+        self.clients.refresh_probes(&self.env, &self.rooms);
         self.quota.note_input(clock::now);
         self.slots.check_store(received);
     }
@@ -182,7 +182,7 @@ impl Gateway {
             self.rooms.set_log_bytes_max(behind_max(self.env.burst_bytes()));
             self.rooms.deflater().set_threshold(self.env.compression_threshold());
         }
-        self.clients.refresh_probes(&self.env);
+        self.clients.refresh_probes(&self.env, &self.rooms);
         self.handle_timeouts(now);
         self.start_list_requests(now);
         let mut allowance = self.quota.take(now);
@@ -227,6 +227,7 @@ impl Gateway {
             self.clients.poll_timeout(),
             self.workers.poll_timeout(),
             self.online.poll_timeout(),
+            self.tally.by_name.poll_timeout(),
         ];
         timeouts.into_iter().flatten().min()
     }
@@ -250,6 +251,7 @@ impl Gateway {
     fn handle_timeouts(&mut self, now: Instant) {
         self.slots.handle_timeout(now);
         self.rooms.release_notices(now);
+        self.tally.by_name.handle_timeout(now);
         if self.workers.begin_tick(&self.clients, &self.rooms, now) {
             Driver::new(self, now).handle_tick();
         }

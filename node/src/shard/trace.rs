@@ -4,15 +4,16 @@ pub(crate) mod causes;
 
 use std::time::Instant;
 
+use mesh::room::RoomKey;
 use protocol::engine::session::CloseReason;
 use serde_json::Value;
 
 use super::{connection::clients::Clients, disconnect::DisconnectReason, env::Env, socket_ref::SocketRef};
 use crate::{
     formats::conn_key::ConnKey,
-    metrics::{Label as _, RecoveryResult},
+    metrics::{CauseClass, Label as _, RecoveryResult},
     trace::{Actor, Cause, Kind, Note, Subject},
-    worker::link::Link,
+    worker::{exception::Exception, link::Link, rooms},
 };
 
 /// A view for tracing.
@@ -54,6 +55,32 @@ impl<'a> Tracer<'a> {
         ));
     }
 
+    /// Records a join or a leave. The room of the socket's own id is left out of the record.
+    pub(crate) fn membership(&mut self, kind: Kind, socket: &SocketRef, room: &RoomKey) {
+        let Some(connection) = self.clients.get(socket.key) else { return };
+        let name = rooms::unescape(room.room());
+        if socket.socket != name {
+            let subject = Subject { socket: Some(&socket.socket), ..self.subject(socket) };
+            self.env.context.trace.add_membership(Note::new(kind, subject, name));
+        }
+        if kind == Kind::Join {
+            self.clients.traced().note_member(connection, name);
+            self.clients.review_probe(socket.key);
+        }
+        self.clients.traced().probe(socket.key).inspect(|probe| probe.show_membership(kind, room));
+    }
+
+    /// Records an exception in a handler for a connection, which may have ended.
+    pub(crate) fn handler_failed(&mut self, key: Option<ConnKey>, exception: &Exception) {
+        let cause = Cause::new(CauseClass::Exception, "exception", exception.to_string());
+        let connection = key.and_then(|key| self.clients.get(key));
+        let subject = connection.map(|it| it.subject(it.sockets.first().filter(|_| it.sockets.len() == 1)));
+        self.env.context.trace.add(Note::caused(Kind::Exception, subject.unwrap_or_default(), &cause));
+        if let Some(key) = key.filter(|_| connection.is_some() && exception.event() == "connect") {
+            self.clients.traced_mut().note_failed_connect(key, cause);
+        }
+    }
+
     pub(crate) fn moved(&self, key: ConnKey, worker: &str) {
         let Some(connection) = self.clients.get(key) else { return };
         for socket in &connection.sockets {
@@ -82,7 +109,10 @@ impl<'a> Tracer<'a> {
         let subject = self.subject(socket);
         let cause = match why {
             _ if subject.socket.is_none() => return,
-            DisconnectReason::Closed(reason) => return self.closed(socket.key, subject, reason, worker, now),
+            DisconnectReason::Closed(reason) => {
+                let Some(cause) = self.cause_of_close(socket.key, reason, worker, now) else { return };
+                return self.add(Note::caused(Kind::Close, subject, &cause));
+            }
             DisconnectReason::Left => Cause::new(Actor::Client, "client_disconnect", "it left the namespace"),
             DisconnectReason::Dismissed => {
                 Cause::new(Actor::Application, "server_disconnect", "its code or the HTTP API disconnected the socket")
@@ -91,19 +121,22 @@ impl<'a> Tracer<'a> {
         self.add(Note::caused(Kind::Disconnect, subject, &cause));
     }
 
-    /// Records the end of a connection that has never had a socket.
+    /// Counts the end of a connection, and records it if the connection has never had a socket.
     pub(crate) fn connection_ended(&self, key: ConnKey, reason: CloseReason, worker: Option<&Link>, now: Instant) {
         let Some(connection) = self.clients.get(key) else { return };
+        let Some(cause) = self.cause_of_close(key, reason, worker, now) else { return };
+        self.env.context.metrics.disconnects.of(cause.class()).inc();
         if connection.connecting_since.is_some() || reason == CloseReason::ConnectTimeout {
-            self.closed(key, connection.subject(None), reason, worker, now);
+            self.add(Note::caused(Kind::Close, connection.subject(None), &cause));
         }
+        self.clients.traced().forget_member(connection);
     }
 
-    fn closed(&self, key: ConnKey, subject: Subject<'_>, reason: CloseReason, worker: Option<&Link>, now: Instant) {
-        let Some(connection) = self.clients.get(key) else { return };
-        let cause = self.clients.traced().cause(key).cloned();
-        let cause = cause.unwrap_or_else(|| causes::of_close(self.env, connection, reason, worker, now));
-        self.add(Note::caused(Kind::Close, subject, &cause));
+    fn cause_of_close(&self, key: ConnKey, reason: CloseReason, worker: Option<&Link>, now: Instant) -> Option<Cause> {
+        let (connection, traced) = (self.clients.get(key)?, self.clients.traced());
+        let known =
+            traced.cause(key).or_else(|| traced.failed_connect(key).filter(|_| reason == CloseReason::ConnectTimeout));
+        Some(known.cloned().unwrap_or_else(|| causes::of_close(self.env, connection, reason, worker, now)))
     }
 
     fn subject<'s>(&'s self, socket: &'s SocketRef) -> Subject<'s> {

@@ -51,6 +51,8 @@ pub(crate) struct NewSession {
     pub(crate) permit: SessionPermit,
     pub(crate) random: [u8; 12],
     pub(crate) address: IpAddr,
+    /// The visitor behind a proxy that is not trusted. Only the trace may use it.
+    pub(crate) forwarded_for: Option<IpAddr>,
     /// The headers of the first request that handlers need.
     pub(crate) headers: Headers,
     /// The query of the first request, for Socket.IO 1 and 2 clients, which pass their parameters there.
@@ -206,6 +208,7 @@ impl Permits {
         let long_responses = accepts_long_responses(query);
         Ok(NewSession {
             worker: None,
+            forwarded_for: None,
             long_responses,
             is_python: is_python(query, request.headers()),
             permit,

@@ -1,7 +1,6 @@
 //! One step in the life of a connection. The node records it as a [`Note`], and the API returns it as an [`Entry`].
 
 use std::{
-    borrow::Cow,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     net::IpAddr,
 };
@@ -10,13 +9,14 @@ use protocol::sid::Sid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-use crate::metrics::{Label as _, RejectReason};
+use super::cause::{Actor, Cause};
 
 /// Longer names and texts are cut.
 const NAME_BYTES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 512;
 
-/// What happened. The kinds from `join` on appear only in a live trace.
+/// What happened. The kinds from `received` on appear only in a live trace, and `join` and `leave` also in a search for
+/// their room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "TraceKind")]
@@ -32,6 +32,9 @@ pub(crate) enum Kind {
     Close,
     Deploy,
     Stall,
+    Crash,
+    Exception,
+    Unhandled,
     Join,
     Leave,
     Received,
@@ -41,36 +44,6 @@ pub(crate) enum Kind {
     #[default]
     #[serde(other)]
     Notice,
-}
-
-/// Who closed or refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Actor {
-    Client,
-    Network,
-    Node,
-    Application,
-}
-
-/// Why something has ended or was refused.
-#[derive(Clone, Debug)]
-pub(crate) struct Cause {
-    pub(crate) by: Actor,
-    pub(crate) code: &'static str,
-    pub(crate) text: Cow<'static, str>,
-}
-
-impl Cause {
-    pub(crate) fn new(by: Actor, code: &'static str, text: impl Into<Cow<'static, str>>) -> Cause {
-        Cause { by, code, text: text.into() }
-    }
-}
-
-impl From<RejectReason> for Cause {
-    fn from(reason: RejectReason) -> Cause {
-        Cause::new(Actor::Node, reason.as_str(), reason.description())
-    }
 }
 
 /// The public name of a connection. Every node derives the same one, and it is too short to reveal the session id.
@@ -105,9 +78,16 @@ impl<'de> Deserialize<'de> for ConnectionId {
 pub(crate) struct Subject<'a> {
     pub(crate) connection: Option<ConnectionId>,
     pub(crate) address: Option<IpAddr>,
+    pub(crate) forwarded_for: Option<IpAddr>,
     pub(crate) namespace: Option<&'a str>,
     pub(crate) socket: Option<&'a str>,
     pub(crate) user: Option<&'a str>,
+}
+
+impl From<IpAddr> for Subject<'_> {
+    fn from(address: IpAddr) -> Self {
+        Subject { address: Some(address), ..Subject::default() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -124,7 +104,7 @@ impl<'a> Note<'a> {
     }
 
     pub(crate) fn caused(kind: Kind, subject: Subject<'a>, cause: &'a Cause) -> Note<'a> {
-        Note { kind, subject, cause: Some((cause.by, cause.code)), text: &cause.text }
+        Note { kind, subject, cause: Some((cause.actor(), cause.code())), text: cause.text() }
     }
 
     /// A note that concerns no single connection.
@@ -144,12 +124,29 @@ impl<'a> Note<'a> {
     }
 
     pub(crate) fn to_entry(self, time_us: u64) -> Entry {
-        let Note { kind, subject: Subject { connection, address, namespace, socket, user }, cause, text } =
-            self.shortened();
+        let Note {
+            kind,
+            subject: Subject { connection, address, forwarded_for, namespace, socket, user },
+            cause,
+            text,
+        } = self.shortened();
         let (by, cause) = cause.unzip();
         let [namespace, socket, user, cause] = [namespace, socket, user, cause].map(|it| it.map(str::to_owned));
         let (time, text) = (time_us / 1_000, text.to_owned());
-        Entry { time, kind, connection, address, namespace, socket, user, by, cause, text, ..Entry::default() }
+        Entry {
+            time,
+            kind,
+            connection,
+            address,
+            forwarded_for,
+            namespace,
+            socket,
+            user,
+            by,
+            cause,
+            text,
+            ..Entry::default()
+        }
     }
 }
 
@@ -174,6 +171,9 @@ pub(crate) struct Entry {
     /// The client's address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<IpAddr>,
+    /// The visitor's address according to a forwarding header that the node has not verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) forwarded_for: Option<IpAddr>,
     /// The socket's namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) namespace: Option<String>,
@@ -217,8 +217,10 @@ pub(crate) struct Filter {
     pub(crate) socket: Option<String>,
     pub(crate) address: Option<IpAddr>,
     pub(crate) connection: Option<ConnectionId>,
-    /// A user or a socket id.
+    /// A user, a socket id or a room.
     pub(crate) name: Option<String>,
+    /// A subject does not have its rooms, so the record and the viewers check this condition themselves.
+    pub(crate) room: Option<String>,
 }
 
 impl Filter {
@@ -226,12 +228,23 @@ impl Filter {
         *self == Filter::default()
     }
 
-    pub(crate) fn matches(&self, subject: &Subject<'_>) -> bool {
+    pub(super) fn matches(&self, subject: &Subject<'_>) -> bool {
+        self.matches_in(subject, None)
+    }
+
+    /// Whether the filter names this room, and selects the subject as its member.
+    pub(super) fn matches_member(&self, subject: &Subject<'_>, room: &str) -> bool {
+        let wanted = self.room.as_deref().or(self.name.as_deref());
+        wanted.is_some_and(|wanted| cut(wanted, TEXT_BYTES_MAX) == room) && self.matches_in(subject, Some(room))
+    }
+
+    fn matches_in(&self, subject: &Subject<'_>, room: Option<&str>) -> bool {
         let holds = |wanted: &Option<String>, actual: Option<&str>| wanted.is_none() || wanted.as_deref() == actual;
+        let mut addresses = [subject.address, subject.forwarded_for].into_iter().flatten();
         holds(&self.user, subject.user)
             && holds(&self.socket, subject.socket)
-            && (holds(&self.name, subject.user) || holds(&self.name, subject.socket))
+            && (holds(&self.name, subject.user) || holds(&self.name, subject.socket) || holds(&self.name, room))
             && self.connection.is_none_or(|id| subject.connection == Some(id))
-            && self.address.is_none_or(|it| subject.address.map(|it| it.to_canonical()) == Some(it.to_canonical()))
+            && self.address.is_none_or(|wanted| addresses.any(|it| it.to_canonical() == wanted.to_canonical()))
     }
 }

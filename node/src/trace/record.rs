@@ -21,14 +21,43 @@ enum Class {
     Endings,
     Refusals,
     General,
+    Exceptions,
+    Unhandled,
+    Memberships,
 }
 
 /// The size of the ring of each [`Class`].
-const RING_BYTES: [usize; 4] = [4 << 20, 6 << 20, 2 << 20, 128 << 10];
+const RING_BYTES: [usize; 7] = [4 << 20, 6 << 20, 2 << 20, 128 << 10, 256 << 10, 128 << 10, 4 << 20];
 
 impl Class {
+    /// The class that has all notes of a kind, if there is one.
+    fn of_kind(kind: Kind) -> Option<Class> {
+        match kind {
+            Kind::Deploy | Kind::Stall | Kind::Crash => Some(Class::General),
+            Kind::Exception => Some(Class::Exceptions),
+            Kind::Unhandled => Some(Class::Unhandled),
+            Kind::Join | Kind::Leave => Some(Class::Memberships),
+            Kind::Connect
+            | Kind::Identify
+            | Kind::Refuse
+            | Kind::Upgrade
+            | Kind::Move
+            | Kind::Recover
+            | Kind::RecoveryFailed
+            | Kind::Disconnect
+            | Kind::Close
+            | Kind::Received
+            | Kind::Queued
+            | Kind::Written
+            | Kind::Dropped
+            | Kind::Notice => None,
+        }
+    }
+
     fn of(note: &Note<'_>) -> Class {
-        if !note.has_client() {
+        if let Some(class) = Class::of_kind(note.kind) {
+            class
+        } else if !note.has_client() {
             Class::General
         } else if note.subject.socket.is_none() && (note.cause.is_some() || note.kind != Kind::Upgrade) {
             Class::Refusals
@@ -55,11 +84,16 @@ pub(crate) struct Search {
 
 impl Search {
     fn matches(&self, time: u64, note: &Note<'_>) -> bool {
-        time >= self.since
-            && self.kind.is_none_or(|kind| kind == note.kind)
-            && (self.filter.matches(&note.subject)
-                || note.subject.connection.is_some_and(|id| self.connections.contains(&id))
-                || (note.kind == Kind::Stall && self.stalls_since.is_some_and(|since| time >= since)))
+        let filter = &self.filter;
+        if time < self.since || self.kind.is_some_and(|kind| kind != note.kind) {
+            return false;
+        }
+        if matches!(note.kind, Kind::Join | Kind::Leave) {
+            return filter.matches_member(&note.subject, note.text);
+        }
+        (filter.room.is_none() && filter.matches(&note.subject))
+            || note.subject.connection.is_some_and(|id| self.connections.contains(&id))
+            || (note.kind == Kind::Stall && self.stalls_since.is_some_and(|since| time >= since))
     }
 }
 
@@ -77,7 +111,7 @@ pub(crate) struct Excerpt {
 /// A clone shares the chunks.
 #[derive(Clone)]
 pub(super) struct Record {
-    rings: [Ring; 4],
+    rings: [Ring; RING_BYTES.len()],
     /// Each note gets a later time than the one before, which orders the notes of different rings.
     last_us: u64,
 }
@@ -106,9 +140,11 @@ impl Record {
     }
 
     pub(super) fn search(&self, search: &Search) -> Excerpt {
-        let rings = match search.kind {
-            Some(Kind::Deploy | Kind::Stall) => &self.rings[Class::General as usize..],
-            _ => &self.rings,
+        let rings = match search.kind.and_then(Class::of_kind) {
+            Some(class) => std::slice::from_ref(&self.rings[class as usize]),
+            None if search.filter.room.is_some() || search.filter.name.is_some() => &self.rings,
+            None if search.filter.is_empty() => &self.rings[..Class::Memberships as usize],
+            None => &self.rings[..Class::Unhandled as usize],
         };
         let mut found: Vec<_> = rings.iter().flat_map(|ring| ring.newest(search)).collect();
         found.sort_unstable_by_key(|(time_us, _)| *time_us);

@@ -5,6 +5,7 @@
 //! Invariant: a viewer's queue is bounded in bytes, and the viewer receives the number of entries that did not fit.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -15,7 +16,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    entry::{Entry, Filter, Kind, Note, Subject},
+    entry::{ConnectionId, Entry, Filter, Kind, Note, Subject},
     lock,
 };
 use crate::runtime::clock;
@@ -35,6 +36,8 @@ pub(crate) struct Subscription {
 pub(crate) struct Viewer {
     subscription: Subscription,
     queue: Mutex<Queue>,
+    /// The open connections that have been in the filter's room.
+    members: Mutex<BTreeSet<ConnectionId>>,
 }
 
 #[derive(Default)]
@@ -47,7 +50,24 @@ struct Queue {
 impl Viewer {
     /// Whether the viewer receives this subject's packets. One without a filter receives only notes.
     pub(crate) fn follows(&self, subject: &Subject<'_>) -> bool {
-        !self.subscription.filter.is_empty() && self.subscription.filter.matches(subject)
+        !self.subscription.filter.is_empty() && self.selects(subject)
+    }
+
+    fn selects(&self, subject: &Subject<'_>) -> bool {
+        self.subscription.filter.matches(subject)
+            && (self.room().is_none() || subject.connection.is_some_and(|id| lock(&self.members).contains(&id)))
+    }
+
+    pub(crate) fn room(&self) -> Option<&str> {
+        self.subscription.filter.room.as_deref()
+    }
+
+    pub(crate) fn add_member(&self, connection: ConnectionId) {
+        lock(&self.members).insert(connection);
+    }
+
+    pub(crate) fn remove_member(&self, connection: ConnectionId) {
+        lock(&self.members).remove(&connection);
     }
 
     pub(crate) fn wants_payloads(&self) -> bool {
@@ -92,7 +112,8 @@ impl Viewers {
             return Some((false, viewer.take()));
         }
         (leases.len() < VIEWERS_MAX).then(|| {
-            let viewer = Viewer { subscription: subscription.clone(), queue: Mutex::default() };
+            let viewer =
+                Viewer { subscription: subscription.clone(), queue: Mutex::default(), members: Mutex::default() };
             leases.push((now + LEASE, Arc::new(viewer)));
             self.version.fetch_add(1, Relaxed);
             (true, Vec::new())
@@ -116,7 +137,8 @@ impl Viewers {
 
     pub(super) fn show(&self, time_us: u64, note: &Note<'_>) {
         for viewer in self.all() {
-            if !note.has_client() || viewer.subscription.filter.matches(&note.subject) {
+            let is_for_all = !note.has_client() && !matches!(note.kind, Kind::Exception | Kind::Unhandled);
+            if is_for_all || viewer.selects(&note.subject) {
                 viewer.push(note.to_entry(time_us));
             }
         }

@@ -20,6 +20,7 @@ use super::{
     census::{Census, Holdings},
     command::{Action, Broadcast, Bulk, BulkAction, Change, Handled, HandoverReply, Publish, Range, Target, Verdict},
     event::Event,
+    exception::Exception,
     external::Addressees,
     link::{Link, LinkId},
     room_index::Wildcard,
@@ -92,6 +93,7 @@ pub(crate) enum Input {
     Sync(ConnId, Arc<JointReply>),
     Handover(HandoverReply),
     Handled(Handled),
+    Exception(ConnId, Box<Exception>),
     /// The worker's operations up to this position have been passed on.
     Position(u64),
     /// The worker has parked the session of this socket.
@@ -126,6 +128,7 @@ impl Input {
             | Input::Sync(..)
             | Input::Handover(_)
             | Input::Handled(_)
+            | Input::Exception(..)
             | Input::Position(_)
             | Input::Parked { .. }
             | Input::Submit { .. }

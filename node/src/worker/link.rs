@@ -20,6 +20,7 @@ use super::{
     command::{Hello, Start},
     continuity::Reached,
     event::Event,
+    exception::Exceptions,
     output::Output,
     profile::Profile,
     progress::Progress,
@@ -47,6 +48,7 @@ pub(crate) struct Link {
     connections: AtomicUsize,
     admissions: Admissions,
     progress: Progress,
+    exceptions: Exceptions,
     /// The positions of the last operation that has been passed on, and of the last one that any client could miss.
     last: AtomicU64,
     visible: AtomicU64,
@@ -229,6 +231,10 @@ impl Link {
         &self.admissions
     }
 
+    pub(crate) fn exceptions(&self) -> &Exceptions {
+        &self.exceptions
+    }
+
     pub(crate) fn progress(&self) -> &Progress {
         &self.progress
     }
@@ -360,6 +366,10 @@ impl Link {
     /// As [`Link::set_stopping`], but for the supervisor, which can undo it. Returns whether that was a change.
     pub(crate) fn set_paused(&self, paused: bool) -> bool {
         self.paused.swap(paused, Relaxed) != paused
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused.load(Relaxed)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 
+use super::exception::Exception;
 use crate::metrics::{Durations, Metrics};
 
 #[derive(Debug, Default, Deserialize)]
@@ -12,13 +13,28 @@ pub(crate) struct Timings {
     /// Running times by event name. Catch-all handlers have an empty name.
     handlers: Vec<(String, Durations)>,
     blocked_ms: u32,
+    /// How many events had no handler, by the names that clients have chosen.
+    unhandled: Vec<(String, u32)>,
+    exception: Option<Box<Exception>>,
 }
 
 impl Timings {
+    pub(crate) fn unhandled(&self) -> impl Iterator<Item = &str> {
+        self.unhandled.iter().map(|(name, _)| name.as_str())
+    }
+
+    pub(crate) fn into_exception(self) -> Option<Box<Exception>> {
+        self.exception
+    }
+
     /// Adds the times to the metrics, and returns the blocked time in milliseconds.
     pub(crate) fn add_to(&self, metrics: &Metrics) -> u64 {
         self.names.iter().for_each(|name| drop(metrics.events.declare(name)));
         self.handlers.iter().for_each(|(name, times)| metrics.events.declare(name).handler().merge(times));
+        self.unhandled.iter().for_each(|(name, count)| metrics.events.find(name).add_unhandled((*count).into()));
+        if let Some(exception) = self.exception.as_ref().filter(|exception| !exception.is_copy()) {
+            metrics.events.find(exception.event()).add_exception();
+        }
         metrics.blocked_ms.inc_by(self.blocked_ms.into());
         self.blocked_ms.into()
     }

@@ -43,10 +43,10 @@ async function assertLegible(page) {
   }
 }
 
-test("under starling run it shows a slow handler, a deploy and a timeline, by keyboard", async (context) => {
+test("under starling run it shows a slow handler, a deploy, a timeline and a crash, by keyboard", async (context) => {
   const app = await Application.create(context);
   const handler = `async (ack) => ack(await require("timers/promises").setTimeout(200))`;
-  app.write("server.js", server(`io.on("connection", (socket) => socket.on("save", ${handler}));`));
+  app.write("server.js", server(`io.on("connection", (socket) => socket.on("save", ${handler}).on("open", (file) => file.name));`));
   await app.start(["node", "server.js"]).serving();
   const [, url] = app.output.match(/the console is at (\S+)/);
   const { page, faults } = await open(context, url);
@@ -73,6 +73,19 @@ test("under starling run it shows a slow handler, a deploy and a timeline, by ke
   await page.keyboard.type(`/${id}\n`);
   await page.waitForSelector("#timeline >> text=Connected");
   await page.waitForSelector("#timeline >> text=deploy");
+  await assertLegible(page);
+
+  await page.click("#to-overview");
+  await page.waitForSelector('#verdict:text-is("Healthy")');
+  client.emit("svae");
+  await page.waitForSelector('#unhandled >> text=the event "svae" has no handler');
+  await page.waitForSelector("#events >> text=no handler: 1");
+  client.emit("open");
+  await page.waitForSelector('#problems >> text=crashed after an uncaught TypeError in the handler of "open"');
+  await page.waitForSelector('#events tr:has-text("open") >> text=failed: 1');
+  await page.waitForSelector('[aria-label="Disconnects"] >> text=Worker crashed');
+  await page.waitForSelector("#workers >> text=active");
+  assert.equal(await page.textContent("#verdict"), "Degraded");
   await assertLegible(page);
 
   const { page: foreign } = await open(context, app.url);

@@ -151,8 +151,10 @@ test("a blocked event loop", async (t) => {
 
 test("a deploy", async (t) => {
   const [, id, site] = await connected(t);
+  const since = new Date().toISOString();
   await site.deploy("restart");
   await names("by the application: a deploy", id);
+  assert.doesNotMatch((await site.command(["trace", ...site.admin, "--since", since])).output, /has crashed/);
 });
 
 test("a crash", async (t) => {

@@ -26,6 +26,19 @@ pub(super) enum Request {
     Search(Search),
     /// The reply is [`Polled`].
     Poll(Subscription),
+    /// These two have a room in their filter. A node up to 0.4.0 refuses them, instead of ignoring the room.
+    SearchRoom(Search),
+    PollRoom(Subscription),
+}
+
+impl Request {
+    pub(super) fn search(search: Search) -> Request {
+        if search.filter.room.is_some() { Request::SearchRoom(search) } else { Request::Search(search) }
+    }
+
+    pub(super) fn poll(subscription: Subscription) -> Request {
+        if subscription.filter.room.is_some() { Request::PollRoom(subscription) } else { Request::Poll(subscription) }
+    }
 }
 
 /// The result of `Viewers::poll`.
@@ -44,14 +57,16 @@ pub(crate) fn serve(node: &NodeState, body: &[u8], responder: Responder) {
 
 async fn reply(trace: Arc<Trace>, request: Request) -> Option<Vec<u8>> {
     let permit = match request {
-        Request::Search(_) => Some(timeout(TIMEOUT, SEARCHES.acquire()).await.ok()?),
-        Request::Poll(_) => None,
+        Request::Search(_) | Request::SearchRoom(_) => Some(timeout(TIMEOUT, SEARCHES.acquire()).await.ok()?),
+        Request::Poll(_) | Request::PollRoom(_) => None,
     };
     let read = move || {
         let _permit = permit;
         match request {
-            Request::Search(search) => serde_json::to_vec(&trace.search(&search)),
-            Request::Poll(subscription) => serde_json::to_vec(&trace.viewers().poll(&subscription, clock::now())),
+            Request::Search(search) | Request::SearchRoom(search) => serde_json::to_vec(&trace.search(&search)),
+            Request::Poll(subscription) | Request::PollRoom(subscription) => {
+                serde_json::to_vec(&trace.viewers().poll(&subscription, clock::now()))
+            }
         }
     };
     spawn_blocking(read).await.ok()?.ok()

@@ -9,7 +9,7 @@ use super::{PeerRequest, request_all};
 use crate::{
     api::{access::Caller, refusal::ApiError},
     metrics::{
-        CloseReason, Label as _, Metrics, PacketType, Sent, Transport,
+        CauseClass, CloseReason, Label, Metrics, PacketType, Sent, Transport,
         recent::{KEPT_SECONDS, SAMPLE_SECONDS, Sample},
     },
     runtime::clock,
@@ -37,6 +37,8 @@ pub(in crate::api) struct ActivityReport {
     points: Vec<ActivityPoint>,
     /// The nodes whose activity is not included.
     missing_nodes: Vec<String>,
+    /// Each key of a point's `causes`, in plain words.
+    cause_titles: BTreeMap<&'static str, &'static str>,
 }
 
 /// The activity in one interval.
@@ -59,6 +61,9 @@ pub(super) struct ActivityPoint {
     blocked_ms: u64,
     /// Closed connections, by the `reason` of `starling_connections_closed_total`.
     closed: BTreeMap<String, u64>,
+    /// The same connections, by the `cause` of `starling_disconnects_total`. Nodes up to 0.4.0 report none.
+    #[serde(default)]
+    causes: BTreeMap<String, u64>,
 }
 
 impl ActivityPoint {
@@ -72,6 +77,7 @@ impl ActivityPoint {
         // Each worker reports the same time to every node.
         self.blocked_ms = self.blocked_ms.max(other.blocked_ms);
         other.closed.into_iter().for_each(|(reason, count)| *self.closed.entry(reason).or_default() += count);
+        other.causes.into_iter().for_each(|(cause, count)| *self.causes.entry(cause).or_default() += count);
     }
 }
 
@@ -94,6 +100,7 @@ pub(super) fn sample(metrics: &Metrics, time: u64) -> Sample {
         sent: metrics.packets_sent.of(Sent::Event).get(),
         blocked_ms: metrics.blocked_ms.get(),
         closed: std::array::from_fn(|index| metrics.connections_closed.of(CloseReason::ALL[index]).get()),
+        causes: std::array::from_fn(|index| metrics.disconnects.of(CauseClass::ALL[index]).get()),
     }
 }
 
@@ -102,7 +109,6 @@ pub(super) fn own(metrics: &Metrics, steps: Steps) -> Vec<ActivityPoint> {
     let point = |back: u64| {
         let time = steps.end.checked_sub(back.checked_mul(steps.seconds)?)?;
         let (start, end) = metrics.recent.around(time.saturating_sub(steps.seconds), time)?;
-        let closed = CloseReason::ALL.iter().map(|it| (it.as_str(), end.closed[it.index()] - start.closed[it.index()]));
         Some(ActivityPoint {
             time: time.checked_mul(1_000)?,
             connections: end.connections,
@@ -111,10 +117,17 @@ pub(super) fn own(metrics: &Metrics, steps: Steps) -> Vec<ActivityPoint> {
             received: end.received - start.received,
             sent: end.sent - start.sent,
             blocked_ms: end.blocked_ms - start.blocked_ms,
-            closed: closed.filter(|(_, count)| *count > 0).map(|(reason, count)| (reason.to_owned(), count)).collect(),
+            closed: increases::<CloseReason>(&start.closed, &end.closed),
+            causes: increases::<CauseClass>(&start.causes, &end.causes),
         })
     };
     (0..steps.count.min(POINTS_MAX)).map_while(point).collect()
+}
+
+/// The counters that have risen, by the values of their label.
+fn increases<L: Label>(start: &[u64], end: &[u64]) -> BTreeMap<String, u64> {
+    let all = L::ALL.iter().map(|label| (label.as_str(), end[label.index()] - start[label.index()]));
+    all.filter(|(_, count)| *count > 0).map(|(label, count)| (label.to_owned(), count)).collect()
 }
 
 /// `GET /api/activity`
@@ -132,5 +145,6 @@ pub(in crate::api) async fn activity(caller: Caller, request: ActivityRequest) -
     for point in peers.into_iter().flatten().chain(own(&node.metrics, steps)) {
         sums.entry(point.time).or_default().add(point);
     }
-    Ok(ActivityReport { step_seconds: seconds, points: sums.into_values().collect(), missing_nodes })
+    let cause_titles = CauseClass::ALL.iter().map(|class| (class.as_str(), class.description())).collect();
+    Ok(ActivityReport { step_seconds: seconds, points: sums.into_values().collect(), missing_nodes, cause_titles })
 }

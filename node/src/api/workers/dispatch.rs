@@ -11,7 +11,7 @@ use tokio::sync::{
     mpsc::{UnboundedSender, unbounded_channel},
 };
 
-use super::{batches::Batches, budget::Budget, exporting, journaling, vetting::Vetting};
+use super::{batches::Batches, budget::Budget, exporting, faults, journaling, vetting::Vetting};
 use crate::{
     runtime::clock,
     shard::{context::Context, online},
@@ -148,7 +148,7 @@ impl<'a> Dispatcher<'a> {
             Command::Evicted { request } => link.confirm_eviction(request),
             Command::Hello(_) => return Err(ProtocolError::Hello),
             Command::Ping | Command::Report { .. } => {}
-            Command::Timings(timings) => link.add_blocked_ms(timings.add_to(&context.metrics)),
+            Command::Timings(timings) => faults::record(context, link, timings, batches),
             Command::Credit(bytes) => link.add_credit(bytes),
             Command::Relay { receiver, message } => {
                 // The receiver may react at once, and its commands must follow those that came before the message.

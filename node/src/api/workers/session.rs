@@ -20,14 +20,14 @@ use super::{
 };
 use crate::{
     logging::log_limit::warn_limited,
-    metrics::WorkerLinkEnd,
+    metrics::{CauseClass, WorkerLinkEnd},
     runtime::{
         clock,
         time::{MissedTickBehavior, interval},
     },
-    shard::{context::Context, handler::Node},
+    shard::{context::Context, handler::Node, trace::causes},
     state::shutdown::Urgency,
-    trace::{Kind, Note},
+    trace::{Kind, Note, Subject},
     worker::{batch::WorkerMessage, command::Hello, event::Event, link::Link},
 };
 
@@ -119,7 +119,13 @@ fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
     context.send_to_shards(|| WorkerMessage::Unlinked(link.id()));
     Vetting(context).review();
     context.metrics.workers.dec();
-    note_change(context, link, if link.is_stopping() { "has stopped" } else { "has lost its link" });
+    match causes::departure(context, link) {
+        Some(cause) if cause.class() == CauseClass::Crash && link.is_serving() => {
+            context.metrics.worker_crashes.inc();
+            context.trace.add(Note::caused(Kind::Crash, Subject::default(), &cause));
+        }
+        Some(_) | None => note_change(context, link, "has stopped"),
+    }
 }
 
 /// Records a change of the workers, unless the supervisor records it as part of a deploy.

@@ -35,7 +35,7 @@ impl Timing {
 }
 
 pub(super) fn rows(report: &EventsReport) -> Vec<EventRow> {
-    let row = |EventReport { event, totals: Totals { received, sent, handler } }: &EventReport| EventRow {
+    let row = |EventReport { event, totals: Totals { received, sent, handler, .. } }: &EventReport| EventRow {
         event: event.clone(),
         received: received.count,
         sent: sent.count,

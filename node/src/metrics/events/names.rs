@@ -150,6 +150,11 @@ impl EventNames {
         if entry.row.is_listed() { entry.row.clone() } else { self.other.clone() }
     }
 
+    /// The row that counts a name now. Unlike [`EventNames::declare`], it never adds one.
+    pub(crate) fn find(&self, name: &str) -> Arc<Row> {
+        self.index.load().rows.get(name.as_bytes()).unwrap_or(&self.other).clone()
+    }
+
     /// The listed rows by name, and then that of [`OTHER`].
     pub(crate) fn listed(&self) -> Vec<Arc<Row>> {
         let table = self.table();
@@ -181,7 +186,7 @@ impl EventNames {
                 entry.events = entry.row.events();
             } else if entry.is_candidate(before) && !self.from_clients.contains(name) {
                 candidates.push(entry.row.name().to_owned());
-            } else if is_active {
+            } else {
                 entry.row.drain_into(&self.other);
             }
             entry.active_reviews = entry.active_reviews.saturating_add(is_active.into());

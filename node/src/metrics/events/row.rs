@@ -13,6 +13,7 @@ pub(crate) struct Flow {
     count: AtomicU64,
     bytes: AtomicU64,
     acks: Times,
+    overdue_acks: AtomicU64,
 }
 
 impl Flow {
@@ -33,8 +34,13 @@ impl Flow {
         &self.acks
     }
 
+    pub(crate) fn add_overdue_acks(&self, count: u64) {
+        self.overdue_acks.fetch_add(count, Relaxed);
+    }
+
     fn read(&self) -> FlowTotals {
-        FlowTotals { count: self.count(), bytes: self.bytes(), acks: self.acks.read() }
+        let overdue_acks = self.overdue_acks.load(Relaxed);
+        FlowTotals { count: self.count(), bytes: self.bytes(), acks: self.acks.read(), overdue_acks }
     }
 }
 
@@ -44,6 +50,8 @@ pub(crate) struct Row {
     name: Box<str>,
     flows: [Flow; 2],
     handler: Times,
+    unhandled: AtomicU64,
+    exceptions: AtomicU64,
     is_listed: AtomicBool,
     /// The first connection that chose this name, or 0, and whether another has chosen it too.
     first_sender: AtomicU64,
@@ -67,9 +75,18 @@ impl Row {
         &self.handler
     }
 
+    pub(crate) fn add_unhandled(&self, count: u64) {
+        self.unhandled.fetch_add(count, Relaxed);
+    }
+
+    pub(crate) fn add_exception(&self) {
+        self.exceptions.fetch_add(1, Relaxed);
+    }
+
     pub(crate) fn read(&self) -> Totals {
+        let (unhandled, exceptions) = (self.unhandled.load(Relaxed), self.exceptions.load(Relaxed));
         let (received, sent) = (self.flow(Direction::In).read(), self.flow(Direction::Out).read());
-        Totals { received, sent, handler: self.handler.read() }
+        Totals { received, sent, handler: self.handler.read(), unhandled, exceptions }
     }
 
     pub(super) fn is_listed(&self) -> bool {
@@ -100,7 +117,10 @@ impl Row {
         for (from, to) in self.flows.iter().zip(&other.flows) {
             to.add(from.count.swap(0, Relaxed), from.bytes.swap(0, Relaxed));
             to.acks.merge(&from.acks.take());
+            to.add_overdue_acks(from.overdue_acks.swap(0, Relaxed));
         }
+        other.add_unhandled(self.unhandled.swap(0, Relaxed));
+        other.exceptions.fetch_add(self.exceptions.swap(0, Relaxed), Relaxed);
     }
 }
 
@@ -113,6 +133,9 @@ pub(crate) struct FlowTotals {
     pub(crate) bytes: u64,
     /// The time from an event to its ack.
     pub(crate) acks: Durations,
+    /// The requested acks that did not come within 10 s.
+    #[serde(default)]
+    pub(crate) overdue_acks: u64,
 }
 
 /// The events of one name.
@@ -124,6 +147,12 @@ pub(crate) struct Totals {
     pub(crate) sent: FlowTotals,
     /// The running time of the workers' handlers.
     pub(crate) handler: Durations,
+    /// The events from clients for which their worker had no handler.
+    #[serde(default)]
+    pub(crate) unhandled: u64,
+    /// The exceptions that the handlers did not catch.
+    #[serde(default)]
+    pub(crate) exceptions: u64,
 }
 
 impl Totals {
@@ -133,11 +162,14 @@ impl Totals {
             count: operation(a.count, b.count),
             bytes: operation(a.bytes, b.bytes),
             acks: a.acks.combine(&b.acks, operation),
+            overdue_acks: operation(a.overdue_acks, b.overdue_acks),
         };
         Totals {
             received: flow(&self.received, &other.received),
             sent: flow(&self.sent, &other.sent),
             handler: self.handler.combine(&other.handler, operation),
+            unhandled: operation(self.unhandled, other.unhandled),
+            exceptions: operation(self.exceptions, other.exceptions),
         }
     }
 }

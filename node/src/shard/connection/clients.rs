@@ -237,6 +237,10 @@ impl Clients {
         &self.traced
     }
 
+    pub(crate) fn traced_mut(&mut self) -> &mut Traced {
+        &mut self.traced
+    }
+
     /// Records why a connection is about to be closed.
     pub(crate) fn explain(&mut self, key: ConnKey, cause: Cause) {
         if self.get(key).is_some() {
@@ -262,9 +266,10 @@ impl Clients {
     }
 
     /// Applies the live traces to all connections, if one has started or ended.
-    pub(crate) fn refresh_probes(&mut self, env: &Env) {
+    pub(crate) fn refresh_probes(&mut self, env: &Env, rooms: &Rooms) {
         if self.traced.refresh(env.context.trace.viewers(), clock::now) {
             for (index, (serial, connection)) in &mut self.connections {
+                self.traced.note_rooms(connection, rooms);
                 self.traced.review(key(index, *serial), connection);
             }
         }
@@ -279,7 +284,8 @@ impl Clients {
         let Some(connection) = self.get_mut(key) else { return };
         let connect_by = connection.connecting_since.as_deref().map(|since| *since + timeout);
         let (assembly, resume) = (connection.limiter.assemble_by(), connection.limiter.resume_at());
-        let due = [connection.session.poll_timeout(), connect_by, connection.auth_deadline, assembly, resume];
+        let auth_by = connection.auth_deadline.as_deref().copied();
+        let due = [connection.session.poll_timeout(), connect_by, auth_by, assembly, resume];
         let Some(due) = due.into_iter().flatten().min() else { return };
         if connection.timer_at.is_none_or(|at| due < at) {
             connection.timer_at = Some(due);

@@ -61,6 +61,7 @@ pub(crate) fn open(
     let connection = Connection {
         permit: new_session.permit,
         address: new_session.address,
+        forwarded_for: new_session.forwarded_for.map(Box::new),
         headers: new_session.headers,
         sid,
         session,

@@ -8,7 +8,9 @@ use super::{Connection, probe::Probe};
 use crate::{
     formats::{conn_key::ConnKey, maps::OwnMap},
     runtime::clock,
+    shard::room::Rooms,
     trace::{Cause, ConnectionId, Kind, Note, Viewer, Viewers},
+    worker::rooms::unescape,
 };
 
 /// The most connections whose packets a shard decodes for live traces. One address can be that of thousands.
@@ -27,6 +29,8 @@ pub(crate) struct Requested {
 pub(crate) struct Traced {
     /// Why connections are closing, where the reason of the close would not show it.
     causes: OwnMap<ConnKey, Cause>,
+    /// Why connections are going to reach their connect timeout.
+    failed_connects: OwnMap<ConnKey, Cause>,
     requests: OwnMap<ConnKey, Vec<Requested>>,
     probes: OwnMap<ConnKey, Rc<Probe>>,
     /// The node's viewers at `version`, each with whether it has received the notice about [`PROBES_MAX`].
@@ -42,6 +46,34 @@ impl Traced {
 
     pub(crate) fn cause(&self, key: ConnKey) -> Option<&Cause> {
         self.causes.get(&key)
+    }
+
+    pub(crate) fn note_failed_connect(&mut self, key: ConnKey, cause: Cause) {
+        self.failed_connects.insert(key, cause);
+    }
+
+    pub(crate) fn failed_connect(&self, key: ConnKey) -> Option<&Cause> {
+        self.failed_connects.get(&key)
+    }
+
+    /// Adds a connection to the viewers of a room that it is in.
+    pub(crate) fn note_member(&self, connection: &Connection, room: &str) {
+        for (viewer, _) in self.viewers.iter().filter(|(viewer, _)| viewer.room() == Some(room)) {
+            viewer.add_member(ConnectionId::of(&connection.sid));
+        }
+    }
+
+    /// As [`Traced::note_member`], for all rooms of a connection.
+    pub(super) fn note_rooms(&self, connection: &Connection, rooms: &Rooms) {
+        if self.viewers.iter().any(|(viewer, _)| viewer.room().is_some()) {
+            for room in connection.sockets.iter().flat_map(|socket| &socket.rooms).filter_map(|id| rooms.get(*id)) {
+                self.note_member(connection, unescape(room.key.room()));
+            }
+        }
+    }
+
+    pub(crate) fn forget_member(&self, connection: &Connection) {
+        self.viewers.iter().for_each(|(viewer, _)| viewer.remove_member(ConnectionId::of(&connection.sid)));
     }
 
     pub(super) fn note_request(&mut self, key: ConnKey, request: Requested) {
@@ -65,6 +97,7 @@ impl Traced {
 
     pub(super) fn remove(&mut self, key: ConnKey) {
         self.causes.remove(&key);
+        self.failed_connects.remove(&key);
         self.requests.remove(&key);
         self.probes.remove(&key);
     }

@@ -116,7 +116,7 @@ impl Meter {
                 let sender = connection.filter(|_| direction == Direction::In).map(|key| self.sender(key));
                 let row = self.rows.row(&head.name(), sender);
                 row.flow(direction).add(copies, copies * head.bytes as u64);
-                if id.is_some_and(|id| !self.acks.start(key(id, direction), row, now())) {
+                if id.is_some_and(|id| !self.acks.start(key(id, direction), row, copies, now())) {
                     self.untimed.inc();
                 }
             }
@@ -160,6 +160,16 @@ impl ByName {
             && let (Some(meter), Some(head)) = (&mut self.0, Head::of_frames(frames))
         {
             meter.count(&head, Direction::Out, None, recipients as u64, clock::now);
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.0.as_ref()?.acks.poll_timeout()
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+        if let Some(meter) = &mut self.0 {
+            meter.acks.handle_timeout(now);
         }
     }
 

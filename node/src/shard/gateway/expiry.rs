@@ -39,13 +39,13 @@ pub(super) fn schedule(clients: &mut Clients, env: &Env, key: ConnKey, now: Inst
         return;
     }
     connection.expiry_notified = false;
-    connection.auth_deadline = left.and_then(|left| now.checked_add(left));
+    connection.auth_deadline = left.and_then(|left| now.checked_add(left)).map(Box::new);
     clients.arm_timer(env, key);
 }
 
 /// Notifies the client of each token that has expired. Fails if the client was notified a grace period ago.
 pub(super) fn check(unicast: &mut Unicast<'_>, key: ConnKey, now: Instant) -> Result<(), Expired> {
-    let is_due = |connection: &&mut Connection| connection.auth_deadline.is_some_and(|until| until <= now);
+    let is_due = |connection: &&mut Connection| connection.auth_deadline.as_deref().is_some_and(|until| *until <= now);
     let Some(connection) = unicast.clients.get_mut(key).filter(is_due) else { return Ok(()) };
     if connection.expiry_notified {
         return Err(Expired);
@@ -60,7 +60,7 @@ pub(super) fn check(unicast: &mut Unicast<'_>, key: ConnKey, now: Instant) -> Re
         schedule(unicast.clients, unicast.env, key, now);
         return Ok(());
     }
-    (connection.expiry_notified, connection.auth_deadline) = (true, Some(now + GRACE));
+    (connection.expiry_notified, connection.auth_deadline) = (true, Some(Box::new(now + GRACE)));
     for (socket_ref, expires_at) in expired {
         let notice = envelope::notice(&socket_ref.namespace, EXPIRED, &json!({ "expires_at": expires_at }));
         unicast.send_payload(&socket_ref, &notice);

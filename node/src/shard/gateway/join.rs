@@ -34,6 +34,7 @@ use crate::{
         recovery::Fence,
         room::{Encoding, JoinOptions, JoinParams, RoomId},
         socket_ref::SocketRef,
+        trace::Tracer,
         workers::tracker::Tracker,
     },
     trace::Kind,
@@ -159,7 +160,7 @@ impl Gateway {
         if is_new && !room.is_namespace() {
             self.tally.memberships += 1;
             self.webhooks.membership(Webhook::Joined, &room.key, &socket_ref.socket);
-            self.clients.traced().probe(socket_ref.key).inspect(|probe| probe.show_membership(Kind::Join, &room.key));
+            Tracer::new(&self.env, &mut self.clients).membership(Kind::Join, socket_ref, &room.key);
         }
         if is_new && self.workers.is_enabled() {
             Tracker::new(self, clock::now()).note_join(socket_ref, id);
@@ -270,7 +271,7 @@ impl Gateway {
         if room.remove(&socket_ref.key) && !room.is_namespace() {
             self.tally.memberships -= 1;
             self.webhooks.membership(Webhook::Left, &room.key, &socket_ref.socket);
-            self.clients.traced().probe(socket_ref.key).inspect(|probe| probe.show_membership(Kind::Leave, &room.key));
+            Tracer::new(&self.env, &mut self.clients).membership(Kind::Leave, socket_ref, &room.key);
         }
         self.release_room(id, now);
     }

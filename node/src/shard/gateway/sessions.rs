@@ -104,7 +104,7 @@ impl Gateway {
         let Some(key) = self.clients.find_session(sid) else { return reply(to, Refusal::UNKNOWN_SID.into()) };
         let Some(connection) = self.clients.get_mut(key) else { return };
         match connection.session.handle_get(now) {
-            Ok(()) => connection.polling.get_or_insert_default().poll = Some(to),
+            Ok(()) => connection.polling.get_or_insert_default().begin_poll(to),
             Err(refusal) => reply(to, refusal.into()),
         }
         self.drive(key, now);

@@ -6,7 +6,8 @@ use bytesize::ByteSize;
 use protocol::engine::session::CloseReason;
 
 use crate::{
-    metrics::{self, Credential, Label as _, RejectReason},
+    metrics::{self, CauseClass, Credential, Label as _, RejectReason},
+    runtime::clock,
     shard::{connection::Connection, env::Env},
     state::NodeState,
     trace::{Actor, Cause},
@@ -29,10 +30,14 @@ pub(super) fn of_close(
         CloseReason::TransportError => broken(env, connection, now),
         CloseReason::PingTimeout => {
             let seconds = env.settings.session.ping_timeout.as_secs_f64();
-            Cause::new(Actor::Node, code, format!("no pong for {seconds} s: the client is offline, asleep or blocked"))
+            Cause::new(
+                CauseClass::PingTimeout,
+                code,
+                format!("no pong for {seconds} s: the client is offline, asleep or blocked"),
+            )
         }
         CloseReason::Rebalanced => worker.and_then(|link| departure(&env.context, link)).unwrap_or_else(|| {
-            Cause::new(Actor::Node, code, "the client has to reconnect to reach the worker that can serve it")
+            Cause::new(CauseClass::Move, code, "the client has to reconnect to reach the worker that can serve it")
         }),
         CloseReason::ServerClose => worker
             .and_then(|link| departure(&env.context, link))
@@ -48,7 +53,20 @@ pub(super) fn of_close(
 }
 
 pub(crate) fn by_node(reason: CloseReason) -> Cause {
-    Cause::new(Actor::Node, reason.as_str(), metrics::CloseReason::from(reason).description())
+    let class = match reason {
+        CloseReason::Draining | CloseReason::Rebalanced => CauseClass::Move,
+        CloseReason::SlowConsumer => CauseClass::SlowReader,
+        CloseReason::TransportClose | CloseReason::ClientClose => CauseClass::Client,
+        CloseReason::TransportError => CauseClass::Network,
+        CloseReason::PingTimeout => CauseClass::PingTimeout,
+        CloseReason::ServerClose => CauseClass::Application,
+        CloseReason::ParseError
+        | CloseReason::ConnectTimeout
+        | CloseReason::RateLimited
+        | CloseReason::Unauthorized
+        | CloseReason::Overloaded => CauseClass::Limit,
+    };
+    Cause::new(class, reason.as_str(), metrics::CloseReason::from(reason).description())
 }
 
 pub(crate) fn replaced() -> Cause {
@@ -97,14 +115,23 @@ fn broken(env: &Env, connection: &Connection, now: Instant) -> Cause {
 }
 
 /// Why a worker is leaving or has left, if it does.
-fn departure(node: &NodeState, link: &Link) -> Option<Cause> {
-    let name = &link.hello().name;
-    if !link.is_open() && !node.shutdown.is_accepting() {
-        Some(by_node(CloseReason::Draining))
-    } else if link.is_stopping() {
-        Some(Cause::new(Actor::Application, "deploy", format!("a deploy or a stop of the worker {name}")))
-    } else {
-        let text = format!("the worker {name} has crashed, hangs or is unreachable: {}", link.end_message()?);
-        Some(Cause::new(Actor::Application, "worker_lost", text))
+pub(crate) fn departure(node: &NodeState, link: &Link) -> Option<Cause> {
+    if link.is_open() {
+        return None;
     }
+    if !node.shutdown.is_accepting() {
+        return Some(by_node(CloseReason::Draining));
+    }
+    if !link.is_paused() {
+        link.exceptions().note_departure(clock::now());
+    }
+    let name = &link.hello().name;
+    let text = match link.exceptions().crash() {
+        Some(exception) => format!("the worker {name} has crashed after {exception}"),
+        None if link.is_stopping() => {
+            return Some(Cause::new(CauseClass::Deploy, "deploy", format!("a deploy or a stop of the worker {name}")));
+        }
+        None => format!("the worker {name} has crashed, hangs or is unreachable: {}", link.end_message()?),
+    };
+    Some(Cause::new(CauseClass::Crash, "worker_lost", text))
 }

@@ -305,6 +305,10 @@ impl Connections {
         self.keys.get(&id).copied().filter(|key| self.belongs_to(*key, link))
     }
 
+    pub(crate) fn key_of(&self, id: ConnId) -> Option<ConnKey> {
+        self.keys.get(&id).copied()
+    }
+
     pub(super) fn belongs_to(&self, key: ConnKey, link: LinkId) -> bool {
         self.assigned(key).is_some_and(|owned| owned.link.id() == link)
     }

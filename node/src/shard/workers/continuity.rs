@@ -11,10 +11,10 @@ use super::{closing, host::Host, tracker::Tracker};
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
-    metrics::WorkerGap,
+    metrics::{CauseClass, WorkerGap},
     runtime::clock,
     shard::room::RoomId,
-    trace::{Actor, Cause},
+    trace::Cause,
     worker::external::Addressees,
 };
 
@@ -66,7 +66,7 @@ pub(super) fn close(gateway: &mut impl Host, key: ConnKey, cause: WorkerGap, now
         gateway.env().context.metrics.worker_gap_closes.of(cause).inc();
         warn_limited!(cause = cause.description(), "closing a connection whose client may have missed events");
         gateway.workers().connections.notify_cause(key, cause.description());
-        gateway.clients_mut().explain(key, Cause::new(Actor::Node, "missed_events", cause.description()));
+        gateway.clients_mut().explain(key, Cause::new(CauseClass::Continuity, "missed_events", cause.description()));
     }
     match cause {
         // Another node's journal may have the events. A socket that stayed would record a position beyond them.

@@ -143,6 +143,10 @@ impl<'a, G: Host> Driver<'a, G> {
                 let Parts { fanout, online, .. } = self.gateway.parts();
                 online.note_handled(fanout.env, link, &handled, self.now);
             }
+            Input::Exception(conn, exception) => {
+                let key = self.gateway.workers().connections.find(link.id(), conn);
+                self.gateway.tracer().handler_failed(key, &exception);
+            }
             Input::Position(position) => self.gateway.workers_mut().sessions.received.advance(source, position),
             Input::Parked { socket: id, position } => {
                 self.gateway.workers_mut().sessions.received.advance(source, position);

@@ -22,8 +22,8 @@ use super::{
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
-    metrics::WorkerMove,
-    trace::{Actor, Cause},
+    metrics::{CauseClass, WorkerMove},
+    trace::Cause,
     worker::{
         ConnId,
         command::Verdict,
@@ -155,7 +155,9 @@ impl<'a, G: Host> Mover<'a, G> {
     pub(crate) fn fail(&mut self, key: ConnKey, result: WorkerMove) {
         self.gateway.env().context.metrics.worker_moves.of(result).inc();
         warn_limited!(reason = result.description(), "closing a connection that could not be resumed");
-        self.gateway.clients_mut().explain(key, Cause::new(Actor::Node, "move_failed", result.description()));
+        self.gateway
+            .clients_mut()
+            .explain(key, Cause::new(CauseClass::Continuity, "move_failed", result.description()));
         let worker = self.gateway.workers().connections.get(key).map(|owned| owned.link.hello());
         if result == WorkerMove::Refused && !worker.is_some_and(|hello| hello.recover) {
             // Without `recover`, a recovered socket skips the middleware by default, so the client would be let in again.

@@ -2,6 +2,7 @@
 
 import { EventEmitter } from "node:events";
 import { isAsyncFunction, isPromise } from "node:util/types";
+import { noteRejection, noteThrow } from "../link/exceptions.js";
 import type { Durations, Timings } from "../link/timings.js";
 import { clearTimeout, performance, setTimeout } from "../timers.js";
 import { watchPromise } from "./promises.js";
@@ -113,6 +114,17 @@ export class Work {
     watchPromise(result, HANDLER_MS + GROUP_MS, this.#beginHandler());
   }
 
+  /** As `track`, for the result of an `async` listener, whose rejection stays unhandled. */
+  #trackListener(result: unknown, event: string): void {
+    if (!isPromise(result)) return;
+    const end = this.#beginHandler();
+    void result.then(end, (error: unknown) => {
+      end();
+      noteRejection(event, error);
+      throw error;
+    });
+  }
+
   /** Counts a promise, and extends the time of the running listener to it. Returns the function that ends both. */
   #beginHandler(): () => void {
     const group = this.begin("handler");
@@ -131,12 +143,15 @@ export class Work {
     const outerSince = runningSince;
     running = this.#timings?.of(event, listener);
     if (running) runningSince = performance.now();
+    let hasReturned = false;
     try {
       const result = listener.apply(emitter, args);
+      hasReturned = true;
       if (result === undefined) return;
-      if (isAsyncFunction(listener)) this.track(result);
+      if (isAsyncFunction(listener)) this.#trackListener(result, event);
       else this.watch(result);
     } finally {
+      if (!hasReturned) noteThrow(event);
       running?.add(runningSince);
       running = outer;
       runningSince = outerSince;

@@ -128,6 +128,7 @@ export class Link {
     socket.on("end", () => socket.destroy());
     socket.on("close", () => {
       clearInterval(this.#heartbeat);
+      this.#timings?.stop();
       if (Link.#open.delete(this) && Link.#open.size === 0) process.off("exit", Link.#flushAll);
       this.#state = "ended";
       handler.gate.abandon(this);
@@ -192,7 +193,7 @@ export class Link {
   }
 
   startTimings(): void {
-    this.#timings = new Timings((frame) => this.send(frame));
+    if (Link.#open.has(this)) this.#timings = new Timings((frame) => this.send(frame));
   }
 
   noteChange(): void {

@@ -1,14 +1,17 @@
 // What a link reports to its node for the metrics: the names that have listeners, how long the listeners for that
-// node's clients have run, and how long the event loop has been blocked.
+// node's clients have run, how long the event loop has been blocked, and which events have failed or had no listener.
 //
-// Invariant: only the application adds names, by adding listeners. All other events count under the empty name.
+// Invariant: only the application adds timed names, by adding listeners. All other events count under the empty name.
 
 import { performance, setInterval } from "../timers.js";
 import { frames } from "../wire/outbound.js";
+import { watchExceptions } from "./exceptions.js";
 
 const NAMES_MAX = 256;
 /** The names of `once` often contain the id of a request. */
 const ONCE_NAMES_MAX = 16;
+/** Clients choose these names, so one report has only so many. */
+const UNHANDLED_NAMES_MAX = 16;
 const NAME_LENGTH_MAX = 100;
 /** Up to 1, 2, 4 … 2048 ms, and longer. */
 const BUCKETS = 13;
@@ -27,6 +30,13 @@ function startProbe(): NodeJS.Timeout {
     if (late >= LATE_MS) blockedMs += Math.round(late);
     last = now;
   }, PROBE_MS).unref();
+}
+
+/** The name under which an event is reported. It is empty for a long one, and for one that JSON cannot carry. */
+function nameOf(event: unknown): string {
+  // A lone surrogate would make the frame invalid.
+  const isText = typeof event === "string" && event.length <= NAME_LENGTH_MAX && !/\p{Cs}/u.test(event);
+  return isText || typeof event === "number" ? String(event) : "";
 }
 
 /** The running times of the listeners of one event name. */
@@ -54,6 +64,9 @@ export class Durations {
 export class Timings {
   /** For catch-all listeners, and for names beyond the limits. */
   readonly other = new Durations();
+  /** Must be called when the link has ended. */
+  readonly stop: () => void;
+  readonly #unhandled = new Map<string, number>();
   readonly #byName = new Map<unknown, Durations>([["", this.other]]);
   readonly #send: (frame: Buffer) => void;
   #onceNames = 0;
@@ -63,6 +76,13 @@ export class Timings {
     this.#send = send;
     probe ??= startProbe();
     send(frames.timings({}));
+    this.stop = watchExceptions((it) => send(frames.timings({ exception: { ...it, event: nameOf(it.event) } })));
+  }
+
+  noteUnhandled(event: unknown): void {
+    let name = nameOf(event);
+    if (this.#unhandled.size >= UNHANDLED_NAMES_MAX && !this.#unhandled.has(name)) name = "";
+    this.#unhandled.set(name, (this.#unhandled.get(name) ?? 0) + 1);
   }
 
   /** Returns where a listener's runs are recorded. A new name is sent at once, to precede its first event. */
@@ -76,12 +96,12 @@ export class Timings {
     const blocked = Math.min(blockedMs - this.#reportedBlockedMs, 2 ** 31);
     this.#reportedBlockedMs = blockedMs;
     if (handlers.length > 0 || blocked > 0) this.#send(frames.timings({ handlers, blocked_ms: blocked }));
+    if (this.#unhandled.size > 0) this.#send(frames.timings({ unhandled: [...this.#unhandled] }));
+    this.#unhandled.clear();
   }
 
   #add(event: unknown, isOnce: boolean): Durations {
-    // A lone surrogate would make the frame invalid.
-    const isText = typeof event === "string" && event.length <= NAME_LENGTH_MAX && !/\p{Cs}/u.test(event);
-    if (!(isText || typeof event === "number") || this.#byName.size > NAMES_MAX) return this.other;
+    if (!nameOf(event) || this.#byName.size > NAMES_MAX) return this.other;
     if (isOnce && ++this.#onceNames > ONCE_NAMES_MAX) return this.other;
     const durations = new Durations();
     this.#byName.set(event, durations);

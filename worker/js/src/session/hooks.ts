@@ -85,5 +85,14 @@ function tracking(base: Hooked): Partial<Hooked> & ThisType<Hooked> {
 }
 
 function runHandlers(socket: Hooked, event: unknown[]): void {
-  if (socket.connected) workOf(socket).emit(outer(socket), event[0] as string, event.slice(1));
+  if (!socket.connected) return;
+  const name = event[0] as string;
+  if (!hasHandler(socket, name)) timingsOf(socket)?.noteUnhandled(name);
+  workOf(socket).emit(outer(socket), name, event.slice(1));
+}
+
+/** The package socketio-wildcard repeats each event under the name `*`. */
+function hasHandler(socket: Hooked, name: string): boolean {
+  const emitter = outer(socket);
+  return emitter.listenerCount(name) > 0 || Boolean(socket._anyListeners?.length) || emitter.listenerCount("*") > 0;
 }

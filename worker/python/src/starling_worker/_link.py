@@ -45,6 +45,7 @@ class Link:
         self.recovers = False
         self.draining = False
         self.interest = Interest()
+        self.takes_timings = False
         self.urgent = True
         self.changes = 0
         self.failure: StarlingError | None = None

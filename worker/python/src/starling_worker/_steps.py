@@ -22,6 +22,7 @@ from ._connection import (
 from ._endings import Endings
 from ._engine import AsyncEngineSocket, EngineSocket
 from ._environ import RECOVERED, RESUMED, TRIAL
+from ._faults import report_exception
 from ._guards import Accepted, Guards
 from ._identity import Declined
 from ._incoming import Data
@@ -173,13 +174,13 @@ class Steps:
 
         def call() -> None:
             nonlocal returned
-            with _until_declined():
+            with self._reporting_connect(connection), _until_declined():
                 server._handle_eio_message(connection.eio_sid, packet.text)
                 returned = True
 
         async def call_async() -> None:
             nonlocal returned
-            with _until_declined():
+            with self._reporting_connect(connection), _until_declined():
                 await server._handle_eio_message(connection.eio_sid, packet.text)
                 returned = True
 
@@ -190,6 +191,14 @@ class Steps:
         _reserved_sid.set(None)
         connection.next_recoverable, connection.environ_size = None, len(environ)
         return returned
+
+    @contextmanager
+    def _reporting_connect(self, connection: Connection) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            report_exception(self._lock, connection, "connect", error)
+            raise
 
     def close(self, connection: Connection, reason: str, on_parked: Callable[[], None]) -> Calls:
         until = connection.last_start + _HEAD_START_SECONDS

@@ -10,11 +10,12 @@ from typing import Any
 from weakref import WeakSet
 
 from . import _outgoing
+from ._faults import Faults, name_of
 from ._link import TICK_SECONDS, Link
+from ._sockets import Sockets
 from ._wire import Json
 
 _NAMES_MAX = 256
-_NAME_LENGTH_MAX = 100
 _BOUNDS = [2**power / 1000 for power in range(12)]
 _REPORT_TICKS = 4
 # The process counts as blocked for as long as a pause of this length ends late, if that is at least `_LATE_SECONDS`.
@@ -46,7 +47,8 @@ class _Durations:
 
 
 class Timings:
-    def __init__(self, server: Any) -> None:
+    def __init__(self, server: Any, sockets: Sockets) -> None:
+        self._faults = Faults(server, sockets)
         self._server = server
         self._trigger = server._trigger_event
         self._other = _Durations()
@@ -60,16 +62,22 @@ class Timings:
         start, result = time.perf_counter(), None
         try:
             return (result := self._trigger(event, *args))
+        except Exception as error:
+            self._faults.note_exception(self._own_name(event), args, error)
+            raise
         finally:
-            self._record(event, start, result)
+            self._record(event, args, start, result)
 
     async def trigger_event_async(self, event: object, *args: Any) -> Any:
         """Replaces `AsyncServer._trigger_event`."""
         start, result = time.perf_counter(), None
         try:
             return (result := await self._trigger(event, *args))
+        except Exception as error:
+            self._faults.note_exception(self._own_name(event), args, error)
+            raise
         finally:
-            self._record(event, start, result)
+            self._record(event, args, start, result)
 
     def pauses(self) -> Iterator[float]:
         """The pauses that the driver must make before its next tick."""
@@ -87,12 +95,13 @@ class Timings:
     def add_link(self, link: Link) -> None:
         """Begins to report to a node that takes `TIMINGS`."""
         self._links.add(link)
+        link.takes_timings = True
         link.send(_outgoing.timings({"names": [*self._by_name]}))
 
     def send_new_names(self) -> None:
         new = []
         for name in self._handled_names():
-            is_valid = name != "*" and len(name) <= _NAME_LENGTH_MAX and name.isprintable()
+            is_valid = name != "*" and name_of(name) == name
             if is_valid and name not in self._by_name and len(self._by_name) <= _NAMES_MAX:
                 self._by_name[name] = _Durations()
                 new.append(name)
@@ -105,6 +114,7 @@ class Timings:
         if self._ticks % _REPORT_TICKS:
             return
         self.send_new_names()
+        self._faults.send_unhandled()
         link = next((link for link in self._links if link.ready and not link.silent), None)
         if link and (handlers := [(name, runs) for name, times in self._by_name.items() if (runs := times.take())]):
             link.send(_outgoing.timings({"handlers": handlers}))
@@ -112,8 +122,15 @@ class Timings:
             self._send_to_all({"blocked_ms": min(round(self._blocked * 1000), 2**31)})
             self._blocked = 0.0
 
-    def _record(self, event: object, start: float, result: object) -> None:
-        if result is not self._server.not_handled:
+    def _own_name(self, event: object) -> str:
+        """An event's name, unless only a client has chosen it."""
+        return event if isinstance(event, str) and (event in self._by_name or event == "connect") else ""
+
+    def _record(self, event: object, args: tuple[Any, ...], start: float, result: object) -> None:
+        may_be_ignored = result is None and self._server.namespace_handlers
+        if result is self._server.not_handled or (may_be_ignored and self._faults.is_ignored_by_class(event, args)):
+            self._faults.note_unhandled(event, args)
+        else:
             durations = self._by_name.get(event, self._other) if isinstance(event, str) else self._other
             durations.add(time.perf_counter() - start)
 

@@ -110,7 +110,7 @@ class Worker:
         self.profiler = Profiler(application, options, self.site, self.statuses.has_handlers)
         self._outages = Outages()
         self._notices = Notices()
-        self.timings = Timings(application.server)
+        self.timings = Timings(application.server, self.sockets)
         emitter = Emitter(application.server, self._links, self.sockets, self.adapter.acks_from_all)
 
         @cache

@@ -55,7 +55,7 @@ fn the_deadline_is_the_tokens_expiry() {
     let (now, before) = (clock::now(), clock::wall_ms());
     let expires_at = before / 1_000 + 3_600;
     let (gateway, _) = connected(expires_at, now);
-    let deadline = gateway.clients.iter().next().unwrap().1.auth_deadline.unwrap();
+    let deadline = *gateway.clients.iter().next().unwrap().1.auth_deadline.as_deref().unwrap();
     let left_at = |wall_ms| Duration::from_millis(expires_at * 1_000 - wall_ms);
     assert!((left_at(clock::wall_ms())..=left_at(before)).contains(&(deadline - now)));
 }

@@ -10,25 +10,31 @@ use protocol::{engine::session::CloseReason, sid::Sid};
 use super::Gateway;
 use crate::{
     formats::conn_key::ConnKey,
-    metrics::RejectReason,
+    metrics::{CauseClass, RejectReason},
     shard::{
         connection::{input_limits, lifecycle},
         handler::DisconnectReason,
         trace::{Tracer, causes},
         workers::closing,
     },
-    trace::{Actor, Cause},
+    trace::Cause,
 };
 
 impl Gateway {
     /// Reports to the trace and to the connection's worker why the connection is about to be closed.
     pub(crate) fn explain_close(&mut self, key: ConnKey, cause: Cause) {
-        self.workers.connections.notify_cause(key, &cause.text);
+        self.workers.connections.notify_cause(key, cause.text());
         self.clients.explain(key, cause);
     }
 
     /// Ends a session from the server's side.
     pub(in crate::shard::gateway) fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        // A polling connection is counted after its last poll, when it no longer has its worker.
+        if matches!(reason, CloseReason::Rebalanced | CloseReason::ServerClose)
+            && let Some(cause) = self.workers.link_of(key).and_then(|link| causes::departure(&self.env.context, link))
+        {
+            self.clients.explain(key, cause);
+        }
         let Some(connection) = self.clients.get_mut(key) else { return };
         let first_reason = connection.limiter.lingers().map(|(reason, _)| reason);
         if let Some(first_reason) = first_reason.or_else(|| self.workers.connections.parks_after(key)) {
@@ -60,7 +66,7 @@ impl Gateway {
         for &key in &longest {
             self.tally.rejected.push(RejectReason::Memory);
             let text = "memory ran short, and this client had one of the longest queues";
-            self.explain_close(key, Cause::new(Actor::Node, CloseReason::SlowConsumer.as_str(), text));
+            self.explain_close(key, Cause::new(CauseClass::SlowReader, CloseReason::SlowConsumer.as_str(), text));
             self.close(key, CloseReason::SlowConsumer, now);
         }
         if !longest.is_empty() {

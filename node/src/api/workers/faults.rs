@@ -1,0 +1,25 @@
+//! Passes a worker's `TIMINGS` to the metrics, and the faults in it to the trace.
+
+use super::batches::Batches;
+use crate::{
+    runtime::clock,
+    state::NodeState,
+    trace::{Kind, Note},
+    worker::{batch::Input, link::Link, timings::Timings},
+};
+
+pub(super) fn record(node: &NodeState, link: &Link, timings: Timings, batches: &mut Batches<'_>) {
+    link.add_blocked_ms(timings.add_to(&node.metrics));
+    for name in timings.unhandled().filter(|name| !name.is_empty()) {
+        node.trace.add(Note::general(Kind::Unhandled, &format!("the event {name:?} has no handler")));
+    }
+    let Some(exception) = timings.into_exception() else { return };
+    if let Some(conn) = exception.conn() {
+        return batches.push(conn.shard(), Input::Exception(conn, exception));
+    }
+    // The end of the link records a fatal one.
+    if !exception.is_fatal() && !exception.is_copy() {
+        node.trace.add(Note::general(Kind::Exception, &exception.to_string()));
+    }
+    link.exceptions().add(*exception, clock::now());
+}
