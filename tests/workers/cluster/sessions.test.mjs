@@ -34,8 +34,11 @@ const NEW = [false, false, null];
 for (const [language, application] of Object.entries(APPLICATIONS)) {
   test(`a quiet session survives its machine, and a changed one begins anew (${language})`, async (t) => {
     const service = new Service(t);
-    const start = (machine) => service.start(machine, { PYTHONPATH }, ["--recover", "--", ...application]).ready();
+    // The processes then link from another address than that of their private ports.
+    const env = ({ address }) => ({ PYTHONPATH, STARLING_SERVER__ADMIN_LISTEN: `${address}:9000` });
+    const start = (machine) => service.start(machine, env(machine), ["--recover", "--", ...application]).ready();
     const [a, b, c] = await Promise.all((await service.machines(3)).map(start));
+    await a.program.printed(/the application serves/);
     const isLinked = ({ workers }) => workers.length === 3 && workers.every(({ links }) => links === 3);
     const settled = () => c.status(({ cluster, workers }) => cluster.safe_to_lose_one && isLinked(workers));
     await settled();
@@ -68,8 +71,10 @@ for (const [language, application] of Object.entries(APPLICATIONS)) {
     await a.machine.unblock();
     await until(() => !removed.connected, WAIT_MS, () => "the end of the session that has left its room");
     assert.deepEqual(await moveTo(b, removed), NEW);
-    await settled();
 
+    // A power failure differs only for the nodes, so one language is enough.
+    if (language !== "node") return;
+    await settled();
     await call(quiet, "rest");
     await b.machine.remove();
     vanish(t, quiet);

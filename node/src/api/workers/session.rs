@@ -7,7 +7,12 @@
 //! - Whatever a worker sends, and however slowly it reads, only its own link ends. The exception is a flood of bulk
 //!   operations: their notifications cannot be dropped, and can overflow the queue of a worker that reads too slowly.
 
-use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -44,7 +49,10 @@ pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }
         Ok(hello) => hello,
         Err(end) => return close(context, Some(transport), end, remote).await,
     };
-    hello.addresses = Some((remote.ip(), local.ip()));
+    // The private ports of an instance are on loopback, whichever address its admin port has.
+    let is_private = context.settings().config.keeps().visitors && context.application.worker_ids().contains(&hello.id);
+    let loopback = Ipv4Addr::LOCALHOST.into();
+    hello.addresses = Some(if is_private { (loopback, loopback) } else { (remote.ip(), local.ip()) });
     tracing::info!(worker = hello.id, name = hello.name, %remote, standby = hello.standby, "worker linked");
     context.workers.end_link_of(&hello.id).await;
     let assignment = context.workers.placement().assign(&hello.id);
