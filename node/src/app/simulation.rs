@@ -6,6 +6,9 @@
 //! | `world` | Runs a plan, and applies its faults |
 //! | `checks` | What must hold during and after a run |
 //! | `ledger` | The events that were sent, and those that each session has received |
+//! | `rooms` | The rooms of the chat, and their members |
+//! | `faults` | Which clients a fault concerns |
+//! | `worker_chat` | The application |
 //! | `node`, `network` | A node on the simulated clock, and the mesh between the nodes |
 //! | `worker`, `worker_keys`, `worker_link`, `frames` | A worker, as the protocol's reference specifies it |
 //! | `client`, `backend` | A polling client, and the callers of the emitters' route and of the HTTP API |
@@ -15,12 +18,15 @@
 mod backend;
 mod checks;
 mod client;
+mod faults;
 mod frames;
 mod ledger;
 mod network;
 mod node;
 mod plan;
+mod rooms;
 mod worker;
+mod worker_chat;
 mod worker_keys;
 mod worker_link;
 mod world;
@@ -114,6 +120,16 @@ fn partitions() {
 #[test]
 fn overflows() {
     check(Scenario::Overflows);
+}
+
+#[test]
+fn drains() {
+    check(Scenario::Drains);
+}
+
+#[test]
+fn machines() {
+    check(Scenario::Machines);
 }
 
 #[test]

@@ -30,7 +30,8 @@ impl Backends {
             return;
         }
         let (mut frames, (done, reply)) = (Vec::new(), oneshot::channel());
-        Frame::broadcast(room, ledger.send(Source::Emitter, room)).encode(&mut frames);
+        let source = Source::Emitter(node.context.node.0.into(), node.context.generation);
+        Frame::broadcast(room, ledger.send(source, room)).encode(&mut frames);
         (self.batches, self.batch) = (self.batches + 1, Some(reply));
         let (id, operations) = (BatchId { emitter: 1, number: self.batches }, emitted::operations(&frames).unwrap());
         let submission = Submission { id, place: None, frames: frames.into(), operations, done };
@@ -46,14 +47,16 @@ impl Backends {
         });
     }
 
-    pub(super) fn step(&mut self, ledger: &mut Ledger) {
+    pub(super) fn step(&mut self, ledger: &mut Ledger) -> Result<(), String> {
+        let mut refused = Vec::new();
         self.batch.take_if(|reply| reply.now_or_never().is_some());
         self.calls.retain(|_, (event, reply)| {
             let result = reply.now_or_never();
             if matches!(result, Some(Err(_))) {
-                ledger.excuse(*event);
+                refused.push(*event);
             }
             result.is_none()
         });
+        refused.into_iter().try_for_each(|event| ledger.refuse(event))
     }
 }

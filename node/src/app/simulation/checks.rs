@@ -24,7 +24,7 @@ pub(super) fn each_key_has_one_worker(workers: &[Worker]) -> Result<(), String> 
     Ok(())
 }
 
-/// Every client is connected and has all its events, and the application knows who is online.
+/// Every client is connected and has all its events and acks, and the application knows who is online.
 pub(super) fn clients_are_served(plan: &Plan, clients: &[Client], ledger: &Ledger) -> Result<(), String> {
     let present = clients.iter().filter(|client| !client.has_left());
     let session = |client: &Client| client.session().ok_or_else(|| format!("{} is not connected", client.user()));
@@ -33,16 +33,20 @@ pub(super) fn clients_are_served(plan: &Plan, clients: &[Client], ledger: &Ledge
     if plan.features.presence && !plan.may_lose_records && users != ledger.online {
         return Err(format!("the application has {:?} online instead of {users:?}", ledger.online));
     }
+    let needs_acks = |number| plan.scenario == Scenario::Deploys || !ledger.faults.concern(number);
+    if let Some(number) = (0..CLIENTS).find(|number| clients[*number].awaits_ack() && needs_acks(*number)) {
+        return Err(format!("client {number} lacks an ack"));
+    }
     ledger.check_complete(&sessions)
 }
 
-/// A deploy waits for no timeout and ends no recoverable session, and a reset closes no client for a gap.
+/// A deploy waits for no timeout and ends no recoverable session, and a reset or a drain closes no client for a gap.
 pub(super) fn nothing_was_needless(plan: &Plan, network: &Network, ledger: &Ledger) -> Result<(), String> {
     let sum = |count: fn(&Metrics) -> u64| -> u64 {
         (0..NODES).filter_map(|node| network.node(node)).map(|node| count(&node.context.metrics)).sum()
     };
     let mut counts: Vec<(&str, u64)> = Vec::new();
-    if matches!(plan.scenario, Scenario::Deploys | Scenario::Resets) {
+    if matches!(plan.scenario, Scenario::Deploys | Scenario::Resets | Scenario::Drains) {
         counts.extend([
             ("closes for a gap", sum(|it| WorkerGap::ALL.iter().map(|gap| it.worker_gap_closes.of(*gap).get()).sum())),
             ("forced handovers", sum(|it| it.worker_handovers_forced.get())),

@@ -1,15 +1,16 @@
-//! A polling client that reconnects to any node, and requests its session as the stock client does.
+//! A polling client that chats, reconnects to any node, and requests its session as the stock client does.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use protocol::sid::Sid;
 use serde_json::{Value, json};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::{
-    ledger::Ledger,
+    ledger::{DELAY_MAX, Ledger},
     network::Network,
-    plan::{Features, Ms, NODES, Rng, START},
+    plan::{DOCUMENTS, Features, Ms, NODES, Rng, START},
+    rooms,
 };
 use crate::{
     shard::{
@@ -21,7 +22,6 @@ use crate::{
 };
 
 const CONNECT_TIMEOUT: Ms = 20_000;
-const DOCUMENTS: usize = 3;
 
 struct Transport {
     node: usize,
@@ -29,6 +29,8 @@ struct Transport {
     sid: Option<Sid>,
     response: oneshot::Receiver<PollReply>,
     is_connected: bool,
+    /// When each event that has no ack was sent, by its ack id.
+    unacked: BTreeMap<u64, Ms>,
 }
 
 impl Transport {
@@ -54,6 +56,9 @@ pub(super) struct Client {
     number: usize,
     route: Option<RouteKey>,
     rng: Rng,
+    next_ack: u64,
+    /// The topics that it has requested to join.
+    topics: Vec<String>,
     /// The payload of its next CONNECT.
     auth: Value,
     session: Option<usize>,
@@ -65,8 +70,9 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(number: usize, features: Features, mut rng: Rng) -> Client {
         let route = features.route_by.then(|| RouteKey::of(&(number % DOCUMENTS).to_le_bytes()));
-        let (auth, connect_at) = (json!({"user": format!("client {number}")}), Some(START + rng.within(0..200)));
-        Client { number, route, rng, auth, session: None, transport: None, connect_at }
+        let (auth, connect_at) =
+            (json!({"user": format!("client {number}"), "number": number}), Some(START + rng.within(0..200)));
+        Client { number, route, rng, next_ack: 0, topics: Vec::new(), auth, session: None, transport: None, connect_at }
     }
 
     pub(super) fn user(&self) -> &str {
@@ -80,6 +86,34 @@ impl Client {
     /// Its session, while it is connected.
     pub(super) fn session(&self) -> Option<usize> {
         self.session.filter(|_| self.transport.as_ref().is_some_and(|transport| transport.is_connected))
+    }
+
+    /// Joins or leaves a topic, or sends a message to `room`.
+    pub(super) fn chat(&mut self, room: String, now: Ms) {
+        let Some(transport) = self.transport.as_mut().filter(|it| it.is_connected && it.unacked.is_empty()) else {
+            return;
+        };
+        let event = match self.rng.index(4) {
+            0 => json!(["message", room]),
+            1 if !self.topics.is_empty() => json!(["leave", self.topics.pop()]),
+            _ => {
+                self.topics.push(rooms::topic(&mut self.rng, now));
+                json!(["join", self.topics.last()])
+            }
+        };
+        transport.post(format!("42{}{event}", self.next_ack));
+        transport.unacked.insert(self.next_ack, now);
+        self.next_ack += 1;
+    }
+
+    pub(super) fn awaits_ack(&self) -> bool {
+        self.transport.as_ref().is_some_and(|transport| !transport.unacked.is_empty())
+    }
+
+    fn handle_close(&mut self, ledger: &mut Ledger) -> Result<(), String> {
+        let session = self.session();
+        self.disconnect(ledger);
+        session.map_or(Ok(()), |session| ledger.check_close(session))
     }
 
     pub(super) fn leave(&mut self, ledger: &mut Ledger) {
@@ -99,12 +133,16 @@ impl Client {
         let Some(began) = self.connect_at.filter(|at| *at <= ledger.now) else { return Ok(()) };
         let Some(transport) = &mut self.transport else {
             let node = self.rng.index(NODES);
-            self.transport = network.node(node).map(|at| {
+            self.transport = network.node(node).filter(|_| !network.is_draining(node)).map(|at| {
+                ledger.faults.note_connection(self.number, node);
                 let (context, response) = (at.context.clone(), at.accept_client(self.number, self.route));
-                Transport { node, context, sid: None, response, is_connected: false }
+                Transport { node, context, sid: None, response, is_connected: false, unacked: BTreeMap::new() }
             });
             return Ok(());
         };
+        if transport.unacked.values().any(|sent| ledger.now > sent + DELAY_MAX) && !ledger.may_delay(self.number) {
+            return Err(format!("client {} waits for an ack as a bystander", self.number));
+        }
         let may_wait =
             network.node(transport.node).is_some() && (transport.is_connected || ledger.now < began + CONNECT_TIMEOUT);
         match transport.response.try_recv() {
@@ -115,7 +153,7 @@ impl Client {
                 self.transport.iter_mut().for_each(Transport::poll);
             }
             Err(TryRecvError::Empty) if may_wait => {}
-            Ok(_) | Err(_) => self.disconnect(ledger),
+            Ok(_) | Err(_) => self.handle_close(ledger)?,
         }
         Ok(())
     }
@@ -131,18 +169,18 @@ impl Client {
             }
             "1" => {
                 transport.post("1".to_owned());
-                self.disconnect(ledger);
+                self.handle_close(ledger)?;
             }
             "2" => transport.post("3".to_owned()),
             "6" => {}
             "40" => {
                 if body["pid"].is_null() || body["pid"] != self.auth["pid"] {
-                    self.session = Some(ledger.begin_session(body["sid"].as_str().unwrap().to_owned()));
+                    self.session =
+                        Some(ledger.begin_session(self.number, body["sid"].as_str().unwrap().to_owned(), began));
                 }
                 (transport.is_connected, self.auth["pid"]) = (true, body["pid"].clone());
                 ledger.longest_wait = ledger.longest_wait.max(ledger.now - began);
-                ledger
-                    .note(format!("client {} has session {:?} at node {}", self.number, self.session, transport.node));
+                ledger.begin_connection(self.session.unwrap(), transport.node);
             }
             "42" => {
                 if body[2].is_string() {
@@ -150,7 +188,11 @@ impl Client {
                 }
                 ledger.receive(self.session.unwrap(), body[1].as_u64().unwrap().try_into().unwrap())?;
             }
-            _ => return Err(format!("client {} got the packet {packet}", self.number)),
+            _ => {
+                let sent = kind.strip_prefix("43").and_then(|id| transport.unacked.remove(&id.parse().ok()?));
+                let sent = sent.ok_or_else(|| format!("client {} got the unexpected packet {packet}", self.number))?;
+                ledger.longest_wait = ledger.longest_wait.max(ledger.now - sent);
+            }
         }
         self.session().into_iter().for_each(|session| ledger.note_connected(session));
         Ok(())

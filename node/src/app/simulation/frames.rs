@@ -16,11 +16,16 @@ pub(super) const VACATE: u8 = 24;
 pub(super) const GRANT: u8 = 25;
 pub(super) const LOCATE: u8 = 26;
 pub(super) const STATUS: u8 = 28;
+pub(super) const CAUSE: u8 = 31;
 pub(super) const HELLO: u8 = 65;
 pub(super) const ACCEPT: u8 = 66;
+pub(super) const WRITE: u8 = 68;
 pub(super) const ADMIT: u8 = 69;
+pub(super) const JOIN: u8 = 70;
+pub(super) const LEAVE: u8 = 71;
 pub(super) const CLOSE: u8 = 72;
 pub(super) const BROADCAST: u8 = 73;
+pub(super) const BULK_LEAVE: u8 = 76;
 pub(super) const PUBLISH: u8 = 78;
 pub(super) const SYNC: u8 = 82;
 pub(super) const STOP: u8 = 85;
@@ -30,6 +35,7 @@ pub(super) const RELEASED: u8 = 88;
 pub(super) const RESUMED: u8 = 89;
 pub(super) const READY: u8 = 90;
 pub(super) const POSITION: u8 = 91;
+pub(super) const EMIT: u8 = 92;
 pub(super) const PARK: u8 = 93;
 pub(super) const EVICTED: u8 = 94;
 pub(super) const TRIED: u8 = 95;
@@ -39,6 +45,7 @@ pub(super) const KEPT: u8 = 98;
 pub(super) const IDENTIFY: u8 = 99;
 pub(super) const HANDLED: u8 = 104;
 pub(super) const RESENT: u8 = 105;
+pub(super) const SYNC_CONNECTION: u8 = 106;
 
 /// A frame for a node, without its length.
 #[derive(Clone)]
@@ -51,13 +58,11 @@ impl Frame {
 
     /// A `BROADCAST` of an event to a room or, if that is empty, to the namespace.
     pub(super) fn broadcast(room: &str, event: usize) -> Frame {
-        Frame::new(BROADCAST)
-            .str("/")
-            .list((!room.is_empty()).then_some(room).as_slice())
-            .list(&[])
-            .u8(0)
-            .u64(0)
-            .event(event)
+        Frame::new(BROADCAST).target(room).u8(0).u64(0).event(event)
+    }
+
+    pub(super) fn target(self, room: &str) -> Frame {
+        self.str("/").list((!room.is_empty()).then_some(room).as_slice()).list(&[])
     }
 
     pub(super) fn u8(self, value: u8) -> Frame {

@@ -3,23 +3,28 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::BuildHasher as _,
+    sync::Arc,
 };
 
 use foldhash::fast::FixedState;
+use mesh::Table;
 
-use super::plan::Ms;
+use super::{
+    faults::{Faults, Process},
+    plan::{Features, Ms},
+    rooms::{self, EVERYONE, Stay, Stays},
+};
 
-/// The rooms of every socket. The empty name stands for the namespace, and the last room may have a history.
-pub(super) const ROOMS: [&str; 3] = ["", "news", "chat"];
-/// A node subscribes to a room in the background, so the HTTP API may not reach a new member at once.
-const SUBSCRIBE_TIME: Ms = 8_000;
+/// No event or ack takes longer to reach a bystander.
+pub(super) const DELAY_MAX: Ms = 1_500;
 /// A node may need its peers' replies to learn that it has missed events of the HTTP API.
 const NOTICE_TIME: Ms = 3_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     Worker(usize),
-    Emitter,
+    /// With the number and the generation of its node.
+    Emitter(usize, u64),
     Api,
 }
 
@@ -29,32 +34,55 @@ struct Event {
     /// A room or a socket id.
     room: String,
     sent: Ms,
-    /// Its sender has crashed, or has been refused.
-    may_be_lost: bool,
+    /// Its sender has crashed or has timed out, so it may have reached no node.
+    is_in_doubt: bool,
+    /// The nodes that have delivered it, and have not restarted since.
+    witnesses: BTreeSet<usize>,
+}
+
+impl Event {
+    fn must_arrive(&self) -> bool {
+        !self.is_in_doubt || !self.witnesses.is_empty()
+    }
 }
 
 /// The connections of a client between which it has recovered.
 struct Session {
     socket: String,
-    began: Ms,
+    client: usize,
+    /// The node of its last connection, and when that began.
+    node: usize,
+    connected_at: Ms,
     last_connected: Ms,
     /// The time at which each event arrived.
     received: BTreeMap<usize, Ms>,
 }
 
-#[derive(Default)]
 pub(super) struct Ledger {
     pub(super) now: Ms,
     /// The users that are online according to the workers' handlers.
     pub(super) online: BTreeSet<String>,
     /// The longest time that an event or a connect has taken.
     pub(super) longest_wait: Ms,
+    pub(super) stays: Stays,
+    pub(super) faults: Faults,
+    /// The rooms to which the handlers want a backend to publish.
+    pub(super) jobs: Vec<String>,
+    features: Features,
+    /// The placement of the slots while all nodes run.
+    table: Arc<Table>,
     events: Vec<Event>,
     sessions: Vec<Session>,
     trace: Vec<(Ms, String)>,
 }
 
 impl Ledger {
+    pub(super) fn new(features: Features, table: Arc<Table>) -> Ledger {
+        let (now, online, longest_wait, stays, jobs, events, sessions, trace) = Default::default();
+        let faults = Faults::new(features);
+        Ledger { now, online, longest_wait, stays, faults, jobs, features, table, events, sessions, trace }
+    }
+
     pub(super) fn note(&mut self, line: String) {
         self.trace.push((self.now, line));
     }
@@ -72,21 +100,65 @@ impl Ledger {
     /// Returns the number of a new event.
     pub(super) fn send(&mut self, source: Source, room: &str) -> usize {
         self.note(format!("{source:?} sends {} to {room:?}", self.events.len()));
-        self.events.push(Event { source, room: room.to_owned(), sent: self.now, may_be_lost: false });
+        let (room, witnesses) = (room.to_owned(), BTreeSet::new());
+        self.events.push(Event { source, room, sent: self.now, is_in_doubt: false, witnesses });
         self.events.len() - 1
     }
 
-    pub(super) fn excuse(&mut self, event: usize) {
-        self.events[event].may_be_lost = true;
+    /// Fails unless a fault explains why the HTTP API has not confirmed an event.
+    pub(super) fn refuse(&mut self, number: usize) -> Result<(), String> {
+        self.note(format!("{number} is refused"));
+        let event = &mut self.events[number];
+        event.is_in_doubt = true;
+        let is_concerned = |it: &Session| it.socket == event.room && self.faults.has_any_node();
+        if self.faults.concern_slot_of(&event.room, &self.table) || self.sessions.iter().any(is_concerned) {
+            return Ok(());
+        }
+        Err(format!("{number} was refused without a fault of its room: {event:?}"))
     }
 
-    pub(super) fn excuse_since(&mut self, source: Source, since: Ms) {
-        self.events.iter_mut().for_each(|event| event.may_be_lost |= event.source == source && event.sent >= since);
+    /// Records the crash of a worker, whose output from the time `since` on may have reached no node.
+    pub(super) fn note_worker_crash(&mut self, worker: usize, since: Ms) {
+        for event in &mut self.events {
+            event.is_in_doubt |= event.source == Source::Worker(worker) && event.sent >= since;
+        }
     }
 
-    pub(super) fn begin_session(&mut self, socket: String) -> usize {
-        self.sessions.push(Session { socket, began: self.now, last_connected: self.now, received: BTreeMap::new() });
+    /// Records that a worker has counted as crashed, so that its sockets have gone on without its last events for them.
+    pub(super) fn note_worker_absence(&mut self, worker: usize, since: Ms) {
+        for event in self.events.iter_mut().filter(|it| it.source == Source::Worker(worker) && it.sent >= since) {
+            event.is_in_doubt |= self.sessions.iter().any(|session| session.socket == event.room);
+        }
+    }
+
+    pub(super) fn note_node_end(&mut self, node: usize) {
+        for event in &mut self.events {
+            event.witnesses.remove(&node);
+            event.is_in_doubt |= matches!(event.source, Source::Emitter(at, _) if at == node);
+        }
+    }
+
+    /// Records that a join or leave is complete.
+    pub(super) fn complete_change(&mut self, socket: &str, room: &str, called: Ms) {
+        self.stays.complete(socket, room, called, self.events.len());
+    }
+
+    /// Starts the session of a client that has begun to connect at the time `began`.
+    pub(super) fn begin_session(&mut self, client: usize, socket: String, began: Ms) -> usize {
+        for room in rooms::of_client(client, self.features).into_iter().chain([EVERYONE.to_owned(), socket.clone()]) {
+            self.stays.begin_join(&socket, &room, began);
+            self.complete_change(&socket, &room, began);
+        }
+        let (node, connected_at, last_connected, received) = Default::default();
+        self.sessions.push(Session { socket, client, node, connected_at, last_connected, received });
         self.sessions.len() - 1
+    }
+
+    pub(super) fn begin_connection(&mut self, index: usize, node: usize) {
+        let session = &mut self.sessions[index];
+        (session.node, session.connected_at) = (node, self.now);
+        let line = format!("client {} has session {index} as {} at node {node}", session.client, session.socket);
+        self.note(line);
     }
 
     pub(super) fn session_count(&self) -> usize {
@@ -101,41 +173,79 @@ impl Ledger {
         self.sessions[session].last_connected = self.now;
     }
 
-    /// Fails if the event is a repeat, or if a later one of the same sender and room has overtaken it.
-    pub(super) fn receive(&mut self, session: usize, number: usize) -> Result<(), String> {
-        self.note(format!("session {session} gets {number}"));
-        let event = &self.events[number];
+    /// Fails if the event is not for this session, is late or a repeat, or follows a later one of its sender and room.
+    pub(super) fn receive(&mut self, index: usize, number: usize) -> Result<(), String> {
+        self.note(format!("session {index} gets {number}"));
+        let (session, event) = (&self.sessions[index], &self.events[number]);
         self.longest_wait = self.longest_wait.max(self.now - event.sent);
-        match self.received_from(session, number) {
-            Some((later, _)) if later == number => Err(format!("session {session} got {number} twice: {event:?}")),
-            Some((later, _)) if !event.may_be_lost => {
-                Err(format!("session {session} got {number} after {later}: {event:?}"))
-            }
+        let may_be_late = self.may_be_late(session, event);
+        let selects = |stay: &Stay| {
+            stay.room == event.room
+                && stay.end_event.is_none_or(|end| number < end)
+                && (may_be_late || stay.join_called <= event.sent + DELAY_MAX)
+        };
+        let is_late = self.now > event.sent.max(session.connected_at) + DELAY_MAX;
+        // A publish that has timed out can still be committed.
+        let is_ordered = !(event.is_in_doubt && event.source == Source::Api);
+        let problem = match self.received_from(index, number) {
+            _ if !self.stays.of(&session.socket).iter().any(selects) => "outside its rooms".to_owned(),
+            Some((later, _)) if later == number => "twice".to_owned(),
+            Some((later, _)) if is_ordered => format!("after {later}"),
+            _ if is_late && !may_be_late => "late as a bystander".to_owned(),
             Some(_) | None => {
-                self.sessions[session].received.insert(number, self.now);
-                Ok(())
+                self.events[number].witnesses.insert(session.node);
+                self.sessions[index].received.insert(number, self.now);
+                return Ok(());
             }
+        };
+        Err(format!("session {index} got {number} {problem}: {event:?}"))
+    }
+
+    /// Whether a fault may delay all output for a client. A join of a room with a short history waits for its owner.
+    pub(super) fn may_delay(&self, client: usize) -> bool {
+        self.faults.may_delay(client) || (self.features.short_history && self.faults.has_any_node())
+    }
+
+    fn may_be_late(&self, session: &Session, event: &Event) -> bool {
+        self.may_delay(session.client) || self.has_faulty_path(event)
+    }
+
+    fn has_faulty_path(&self, event: &Event) -> bool {
+        match event.source {
+            Source::Worker(worker) => self.faults.has(Process::Worker(worker)),
+            Source::Emitter(node, _) => self.faults.has(Process::Node(node)),
+            Source::Api => self.faults.concern_slot_of(&event.room, &self.table),
         }
     }
 
-    /// Fails if a session has gone on after an event that it lacks, or is `connected` and lacks any.
+    /// Fails if a node has closed a session's connection although no fault concerns its node, its worker or its rooms.
+    pub(super) fn check_close(&self, index: usize) -> Result<(), String> {
+        let Session { socket, client, .. } = &self.sessions[index];
+        let may_be_lost = |event: &Event| match event.source {
+            Source::Worker(_) => self.faults.has_lost(&event.room),
+            Source::Emitter(..) => self.has_faulty_path(event),
+            Source::Api => self.has_faulty_path(event) || self.features.short_history,
+        };
+        let is_concerned = |stay: &Stay| self.events.iter().any(|event| event.room == stay.room && may_be_lost(event));
+        if self.faults.concern(*client) || self.stays.of(socket).iter().any(is_concerned) {
+            return Ok(());
+        }
+        Err(format!("session {index} was closed as a bystander"))
+    }
+
+    /// Fails if a session has gone on after an event that it lacks, or is `connected` and lacks any of its present rooms.
     pub(super) fn check_complete(&self, connected: &[usize]) -> Result<(), String> {
         for (index, session) in self.sessions.iter().enumerate() {
-            let mut reached = BTreeSet::new();
-            for (number, event @ Event { source, room, sent, may_be_lost }) in self.events.iter().enumerate() {
-                if session.received.contains_key(&number) {
-                    reached.insert((source, room));
-                    continue;
-                }
-                let (subscribe, notice) = if *source == Source::Api { (SUBSCRIBE_TIME, NOTICE_TIME) } else { (0, 0) };
-                let is_member = ROOMS.contains(&&**room) && *sent > session.began + subscribe;
-                let is_due = is_member
-                    || *room == session.socket
-                    || (*sent > session.began && reached.contains(&(source, room)));
-                let went_on =
-                    || self.received_from(index, number).is_some_and(|(_, at)| at + notice <= session.last_connected);
-                if is_due && !may_be_lost && (connected.contains(&index) || went_on()) {
-                    return Err(format!("session {index} lacks {number}: {event:?}"));
+            for stay in self.stays.of(&session.socket) {
+                let is_member = connected.contains(&index) && stay.leave_called.is_none();
+                let until = session.last_connected.min(stay.leave_called.unwrap_or(Ms::MAX));
+                let events = self.events.iter().enumerate().skip(stay.first_event.unwrap_or(self.events.len()));
+                for (number, event) in events.filter(|(_, event)| event.room == stay.room && event.must_arrive()) {
+                    let notice = if event.source == Source::Api { NOTICE_TIME } else { 0 };
+                    let went_on = || self.received_from(index, number).is_some_and(|(_, at)| at + notice <= until);
+                    if !session.received.contains_key(&number) && (is_member || went_on()) {
+                        return Err(format!("session {index} lacks {number}: {event:?}"));
+                    }
                 }
             }
         }

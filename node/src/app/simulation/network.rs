@@ -9,7 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use mesh::{Event, Member, MemberState, NodeId, RequestError, Responder, Table, View};
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::{
+    sync::oneshot::{self, error::TryRecvError},
+    task::JoinHandle,
+};
 
 use super::{
     node::Node,
@@ -33,6 +36,7 @@ struct Host {
     /// The end of a pause or, without a node, the time of its restart.
     stopped_until: Ms,
     keeps_links: bool,
+    drain: Option<JoinHandle<()>>,
     cut_until: Ms,
     /// Until then, the lanes from node 0 to this one are full.
     full_until: Ms,
@@ -78,12 +82,37 @@ impl Network {
     }
 
     pub(super) fn crash(&mut self, index: usize, restart: Ms) {
-        self.hosts[index].node = None;
+        (self.hosts[index].node, self.hosts[index].drain) = (None, None);
         self.pause(index, restart, false);
     }
 
+    pub(super) fn drain(&mut self, index: usize, now: Ms) {
+        self.hosts[index].drain = self.node(index).map(Node::drain);
+        (0..NODES).for_each(|index| self.announce(index, now));
+    }
+
+    pub(super) fn is_draining(&self, index: usize) -> bool {
+        self.hosts[index].drain.is_some()
+    }
+
+    /// Stops a node whose drain is complete, and returns its number. Its peers notice that at once.
+    pub(super) fn stop_drained(&mut self, now: Ms) -> Option<usize> {
+        let index = self.hosts.iter().position(|host| host.drain.as_ref().is_some_and(JoinHandle::is_finished))?;
+        self.crash(index, now + DIAL_TIME);
+        self.skip_detection(index);
+        Some(index)
+    }
+
+    fn skip_detection(&mut self, index: usize) {
+        self.paths.iter_mut().filter(|(pair, _)| pair.0 == index || pair.1 == index).for_each(|it| it.1.confirmed = 0);
+    }
+
+    pub(super) fn full_table(&self) -> Arc<Table> {
+        self.view(0, [true; NODES]).table.clone()
+    }
+
     pub(super) fn cut(&mut self, index: usize, until: Ms) {
-        self.hosts[index].cut_until = until;
+        self.hosts[index].cut_until = until.max(self.hosts[index].cut_until);
     }
 
     pub(super) fn overflow(&mut self, index: usize, until: Ms) {
@@ -127,10 +156,7 @@ impl Network {
         if now > 0 {
             self.hosts[index].generation += 1;
             // A real node joins its cluster before it starts its shards.
-            self.paths
-                .iter_mut()
-                .filter(|(pair, _)| pair.0 == index || pair.1 == index)
-                .for_each(|it| it.1.confirmed = 0);
+            self.skip_detection(index);
         }
         self.hosts[index].node = Some(Node::start(config, self.hosts[index].generation, self.view(1, [true; NODES])));
     }
@@ -163,7 +189,11 @@ impl Network {
             name: index.to_string(),
             generation: self.hosts[index].generation,
             addr: ([127, 0, 0, 1], 0).into(),
-            state: if is_up[index] { MemberState::Alive } else { MemberState::Down },
+            state: match (is_up[index], self.is_draining(index)) {
+                (true, false) => MemberState::Alive,
+                (true, true) => MemberState::Draining,
+                (false, _) => MemberState::Down,
+            },
             left: false,
         };
         let (members, outside): (Vec<_>, _) = (0..NODES).map(member).partition(|it| it.state == MemberState::Alive);

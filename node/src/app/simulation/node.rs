@@ -12,19 +12,20 @@ use std::{
 };
 
 use mesh::{ClusterKey, ClusterKeys, Event, Handler as _, View};
+use protocol::engine::session::CloseReason;
 use serde_json::json;
 use tokio::{
     io::DuplexStream,
     runtime::{Builder, Runtime},
     sync::oneshot,
-    task::{LocalSet, yield_now},
+    task::{JoinHandle, LocalSet, yield_now},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::plan::Features;
 use crate::{
     api::workers::{absence, emitters::hub, readiness, simulated},
-    app::{mesh_events::Peers, shard_thread, start},
+    app::{handover, mesh_events::Peers, shard_thread, start},
     config::{NodeConfig, Sources},
     runtime::{
         clock, mailbox,
@@ -35,7 +36,7 @@ use crate::{
         context::Context,
         gateway::Task,
         handler,
-        message::Message,
+        message::{AdminMessage, Message},
         recovery_task,
         transport::poll_reply::PollReply,
         workers::{audit, host::Host as _},
@@ -46,7 +47,7 @@ use crate::{
 
 /// Short limits keep the runs short.
 const SETTINGS: &str = r#"
-    store = { kind = "memory", history.size = 2 }
+    store.kind = "memory"
     socketio.serve_client = false
     cluster.presence_ghost = "2s"
     [workers]
@@ -58,7 +59,9 @@ const SETTINGS: &str = r#"
 pub(super) fn config(features: Features) -> NodeConfig {
     let route_by = if features.route_by { "route_by = 'query:doc'" } else { "" };
     let history = if features.history { "history = ['chat']" } else { "" };
-    let text = format!("server.shards = {}{SETTINGS}{route_by}\n{history}", features.shards);
+    let size = if features.short_history { 2 } else { 1_000 };
+    let text =
+        format!("store.history.size = {size}\nserver.shards = {}{SETTINGS}{route_by}\n{history}", features.shards);
     let mut config = NodeConfig::load(&Sources::of_text(Some(&text)), "").unwrap();
     config.cluster.seeds = vec!["simulated".to_owned()];
     config
@@ -125,6 +128,23 @@ impl Node {
 
     pub(super) fn receive(&mut self, event: Event) {
         self.mesh_events.push(event);
+    }
+
+    /// Starts a task that ends when the node has no connections or slots left.
+    pub(super) fn drain(&self) -> JoinHandle<()> {
+        let context = self.context.clone();
+        self.tasks.spawn_local(async move {
+            context.health.set(Condition::Draining, true);
+            while context.open_connections() > 0 || handover::state(&context).await.held > 0 {
+                for shard in &context.shards {
+                    let (reason, reply) = (CloseReason::Draining, oneshot::channel().0);
+                    shard.send(Message::Admin(AdminMessage::Shed { count: 1, reason, reply }));
+                }
+                sleep(Duration::from_millis(100)).await;
+            }
+            // As in a real drain, the new owners of the slots first query the presence lists.
+            sleep(Duration::from_millis(1_500)).await;
+        })
     }
 
     /// Returns the worker's end of a new link.

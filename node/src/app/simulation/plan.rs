@@ -8,9 +8,9 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) type Ms = u64;
 
 pub(super) const NODES: usize = 3;
-/// The number of workers that take clients. A replacement takes the place of the one that it replaces.
-pub(super) const WORKERS: usize = 2;
 pub(super) const CLIENTS: usize = 6;
+/// The number of keys of `route_by`.
+pub(super) const DOCUMENTS: usize = 3;
 /// When the nodes have started, so that the clients and the traffic can.
 pub(super) const START: Ms = 300;
 
@@ -44,16 +44,20 @@ pub(super) enum Scenario {
     Partitions,
     Mixed,
     Overflows,
+    Drains,
+    Machines,
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 7] = [
+    pub(super) const ALL: [Scenario; 9] = [
         Scenario::Deploys,
         Scenario::Resets,
         Scenario::Pauses,
         Scenario::Crashes,
         Scenario::Partitions,
         Scenario::Overflows,
+        Scenario::Drains,
+        Scenario::Machines,
         Scenario::Mixed,
     ];
 
@@ -62,8 +66,8 @@ impl Scenario {
     }
 
     /// One incident, and how long it lasts. Node 0 serves the backends, and has no fault of its own.
-    fn incident(self, rng: &mut Rng) -> (Incident, Ms) {
-        let (node, worker) = (1 + rng.index(NODES - 1), rng.index(WORKERS));
+    fn incident(self, layout: Layout, rng: &mut Rng) -> (Incident, Ms) {
+        let (node, worker) = (1 + rng.index(NODES - 1), rng.index(layout.workers()));
         match (self, rng.index(3)) {
             (Scenario::Deploys, _) => (Incident::Deploy { worker }, 500),
             (Scenario::Resets, 0) => (Incident::Reset { worker, node: None }, rng.within(0..1_200)),
@@ -77,7 +81,12 @@ impl Scenario {
             (Scenario::Crashes, _) => (Incident::CrashWorker { worker }, 0),
             (Scenario::Partitions, _) => (Incident::Partition { node, worker }, rng.within(2_500..5_000)),
             (Scenario::Overflows, _) => (Incident::Overflow { node }, rng.within(100..1_500)),
-            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len())].incident(rng),
+            (Scenario::Drains, _) => (Incident::Drain { node }, 2_000),
+            (Scenario::Machines, 0) => (Incident::PowerLoss { node }, rng.within(2_500..4_000)),
+            (Scenario::Machines, 1) => (Incident::Unplug { node }, rng.within(2_500..4_000)),
+            (Scenario::Machines, _) if rng.index(2) == 0 => (Incident::Freeze { node }, rng.within(500..4_000)),
+            (Scenario::Machines, _) => (Incident::Stall { node }, rng.within(200..1_500)),
+            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len())].incident(layout, rng),
         }
     }
 }
@@ -125,11 +134,66 @@ pub(super) enum Incident {
         node: usize,
         worker: usize,
     },
+    /// A node closes its connections, hands over its slots, and restarts.
+    Drain {
+        node: usize,
+    },
+    /// A machine's node and worker end without closing the worker's links, and restart.
+    PowerLoss {
+        node: usize,
+    },
+    /// A machine loses its links to the others, for longer than the workers can keep their operations.
+    Unplug {
+        node: usize,
+    },
+    /// A machine's traffic with the others waits, as it does while packets are dropped.
+    Stall {
+        node: usize,
+    },
+    /// A machine's node and worker pause.
+    Freeze {
+        node: usize,
+    },
 }
 
 impl Incident {
-    fn separates_nodes(self) -> bool {
-        matches!(self, Incident::PauseNode { .. } | Incident::CrashNode { .. } | Incident::Partition { .. })
+    /// The node that it separates from the others.
+    pub(super) fn node(self) -> Option<usize> {
+        match self {
+            Incident::PauseNode { node, .. }
+            | Incident::CrashNode { node }
+            | Incident::Partition { node, .. }
+            | Incident::Drain { node }
+            | Incident::PowerLoss { node }
+            | Incident::Unplug { node }
+            | Incident::Stall { node }
+            | Incident::Freeze { node } => Some(node),
+            Incident::Deploy { .. }
+            | Incident::Drop { .. }
+            | Incident::Leave { .. }
+            | Incident::Reset { .. }
+            | Incident::PauseWorker { .. }
+            | Incident::CrashWorker { .. }
+            | Incident::Overflow { .. } => None,
+        }
+    }
+}
+
+/// Where the workers run. A fault of a machine hits the node and the worker with its number, if there is one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// No node supervises a worker.
+    Separate,
+    /// Each node has a worker, which serves the clients of all nodes.
+    Run,
+    /// Each node has a worker, which serves those of other nodes only with `route_by`.
+    Start,
+}
+
+impl Layout {
+    /// The number of workers that take clients. A replacement takes the place of the one that it replaces.
+    pub(super) fn workers(self) -> usize {
+        if self == Layout::Separate { 2 } else { NODES }
     }
 }
 
@@ -142,6 +206,11 @@ pub(super) struct Features {
     /// The application handles `online` and `offline`. That opens many slots, so most runs go without.
     pub(super) presence: bool,
     pub(super) shards: usize,
+    pub(super) layout: Layout,
+    /// Some events go to the whole namespace. The loss of one concerns every client.
+    pub(super) announcements: bool,
+    /// A room keeps only two messages, so that a paused node cannot fetch what it has missed.
+    pub(super) short_history: bool,
 }
 
 pub(super) struct Plan {
@@ -151,7 +220,8 @@ pub(super) struct Plan {
     pub(super) incidents: Vec<(Range<Ms>, Incident)>,
     /// When the traffic ends, which is after the last incident.
     pub(super) end: Ms,
-    pub(super) has_emitter: bool,
+    /// The node to which an emitter sends its events.
+    pub(super) emitter: Option<usize>,
     /// A node loses its store after a fault that may have left it with the only copy of some records.
     pub(super) may_lose_records: bool,
     pub(super) rng: Rng,
@@ -162,15 +232,26 @@ impl Plan {
         let mut rng = Rng(seed << 8 | scenario as u64);
         let [recover, resume, route_by, history] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
         let (presence, shards) = (rng.index(4) == 0, 1 + usize::from(rng.index(4) == 0));
-        let features = Features { recover, resume, route_by, history, presence, shards };
+        let layout = [Layout::Separate, Layout::Run, Layout::Start][rng.index(3)];
+        let (announcements, short_history) = (rng.index(2) == 0, scenario == Scenario::Pauses && rng.index(2) == 0);
+        let features =
+            Features { recover, resume, route_by, history, presence, shards, layout, announcements, short_history };
         let (mut incidents, mut at) = (Vec::new(), START + rng.within(600..1_000));
         for _ in 0..if scenario == Scenario::Mixed { 3 } else { 1 } {
-            let (incident, duration) = scenario.incident(&mut rng);
+            let (incident, duration) = scenario.incident(layout, &mut rng);
+            if let Incident::PowerLoss { node } = incident
+                && rng.index(2) == 0
+            {
+                // Another machine misses the last output of this one.
+                incidents.push((at..at + 600, Incident::Stall { node: NODES - node }));
+                at += 500;
+            }
             incidents.push((at..at + duration, incident));
             at += rng.within(0..duration + 500);
         }
-        let mut of_nodes = incidents.iter().map(|(_, incident)| incident).filter(|it| it.separates_nodes()).skip(1);
-        let may_lose_records = of_nodes.any(|incident| matches!(incident, Incident::CrashNode { .. }));
+        let mut of_nodes = incidents.iter().map(|(_, incident)| incident).filter(|it| it.node().is_some()).skip(1);
+        let may_lose_records =
+            of_nodes.any(|incident| matches!(incident, Incident::CrashNode { .. } | Incident::PowerLoss { .. }));
         let end = incidents.iter().map(|(time, _)| time.end).max().unwrap() + 700;
         let [first, second] = [(); 2].map(|()| Incident::Drop { client: rng.index(CLIENTS) });
         for incident in [first, second, Incident::Leave { client: rng.index(CLIENTS) }] {
@@ -178,6 +259,7 @@ impl Plan {
             incidents.push((at..at, incident));
         }
         incidents.sort_by_key(|(time, _)| std::cmp::Reverse(time.start));
-        Plan { scenario, features, incidents, end, has_emitter: rng.index(2) == 0, may_lose_records, rng }
+        let emitter = (rng.index(2) == 0).then_some(usize::from(scenario == Scenario::Machines));
+        Plan { scenario, features, incidents, end, emitter, may_lose_records, rng }
     }
 }

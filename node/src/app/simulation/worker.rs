@@ -1,4 +1,4 @@
-//! A worker whose application admits every client to all rooms, broadcasts, and records who is online.
+//! A worker that admits every client, runs the chat, and records who is online.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,13 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 
 use super::{
+    faults::Process,
     frames::{self, Fields, Frame},
-    ledger::{Ledger, ROOMS, Source},
+    ledger::Ledger,
     network::Network,
-    plan::{Features, Ms, NODES, Rng},
+    plan::{Features, Layout, Ms, NODES, Rng},
+    rooms,
+    worker_chat::{Chat, Socket},
     worker_keys::{Conn, Keys},
     worker_link::{LinkId, Links},
 };
@@ -23,11 +26,12 @@ const REPEAT_INTERVAL: Ms = 1_000;
 const LAST_SYNC: u32 = 1 << 30;
 const FIRST_REPORT: u32 = LAST_SYNC + 1;
 const SESSION: u8 = 2;
+const DISCONNECT: &str = "1";
 
 enum Connection {
     Trial,
     Open,
-    Socket { id: String, claim: u64 },
+    Socket(Socket),
 }
 
 enum Life {
@@ -43,6 +47,15 @@ pub(super) struct Worker {
     pub(super) stop_at: Option<Ms>,
     /// Every node has read what the worker sent before this time.
     pub(super) flushed_at: Ms,
+    /// Its position at that time.
+    flushed: usize,
+    /// The number of its machine.
+    pub(super) place: usize,
+    /// When it gives up the operations that it has kept.
+    pub(super) drop_backlog_at: Option<Ms>,
+    chat: Chat,
+    /// The connections that it releases once their handlers have finished.
+    releasing: BTreeSet<Conn>,
     id: String,
     features: Features,
     rng: Rng,
@@ -58,7 +71,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(number: usize, features: Features, mut rng: Rng, now: Ms) -> Worker {
+    pub(super) fn new(number: usize, place: usize, features: Features, mut rng: Rng, now: Ms) -> Worker {
         let (paused_until, stop_at, flushed_at, links, keys, connections, ending, reports) = Default::default();
         let (id, life) = (format!("{:08x}", rng.next() >> 32), Life::Serving);
         let dial_at = [(); NODES].map(|()| now + rng.within(0..60));
@@ -67,6 +80,11 @@ impl Worker {
             paused_until,
             stop_at,
             flushed_at,
+            flushed: 0,
+            place,
+            drop_backlog_at: None,
+            chat: Chat::new(number, features),
+            releasing: BTreeSet::new(),
             id,
             features,
             rng,
@@ -92,15 +110,16 @@ impl Worker {
         self.connections.is_empty() && self.ending.is_empty() && self.links.is_confirmed()
     }
 
-    pub(super) fn emit(&mut self, room: &'static str, ledger: &mut Ledger) {
+    pub(super) fn emit(&mut self, room: &str, ledger: &mut Ledger) {
         if self.paused_until <= ledger.now && self.flushed_at > 0 && !matches!(self.life, Life::Flushing(_)) {
-            let event = ledger.send(Source::Worker(self.number), room);
-            if self.features.history && room == ROOMS[2] {
-                self.links.publish(room, event);
-            } else {
-                self.links.broadcast(room, event);
-            }
+            self.chat.broadcast(room, &mut self.links, ledger);
         }
+    }
+
+    /// Holds back the traffic with a node.
+    pub(super) fn stall(&mut self, node: usize, until: Ms) {
+        self.links.stall(node, until);
+        self.dial_at[node] = self.dial_at[node].max(until);
     }
 
     /// Ends the link to a node, and opens the next one at the time `until`.
@@ -108,9 +127,13 @@ impl Worker {
         self.dial_at[node] = self.dial_at[node].max(until);
         let Some(link) = self.links.to_node(node) else { return };
         ledger.note(format!("worker {} loses its link to node {node}", self.number));
-        self.links.reset(link, &mut self.rng);
+        self.links.reset(link, &mut self.rng, ledger.now);
         for conn in Vec::from_iter(self.connections.keys().copied().filter(|conn| conn.0 == link)) {
             self.close(conn, ledger.now);
+        }
+        self.links.follow_emits();
+        if self.links.ids().iter().all(|other| other.0 == self.place) {
+            ledger.note_worker_absence(self.number, self.flushed_at);
         }
         self.keys.release(|conn| conn.0 == link && !self.ending.contains_key(conn), &mut self.links);
     }
@@ -121,8 +144,18 @@ impl Worker {
             return;
         }
         let input = Vec::from_iter(self.links.ids().into_iter().map(|link| (link, self.links.exchange(link, now))));
-        if input.iter().filter(|(link, frames)| frames.is_some() && network.is_running(link.0, now)).count() == NODES {
-            self.flushed_at = now;
+        let is_read = |node| network.is_running(node, now) && !self.links.is_stalled(node, now);
+        if input.iter().filter(|(link, frames)| frames.is_some() && is_read(link.0)).count() == NODES {
+            (self.flushed_at, self.flushed) = (now, self.links.position());
+        }
+        if self.drop_backlog_at.take_if(|at| *at <= now).is_some() {
+            ledger.note(format!("worker {} drops its backlog", self.number));
+            ledger.note_worker_absence(self.number, self.flushed_at);
+            let rooms = self.links.drop_backlog(self.flushed);
+            // What a healthy worker drops for an absent node concerns only the clients of that node.
+            if ledger.faults.has(Process::Worker(self.number)) {
+                rooms.for_each(|room| ledger.faults.note_loss(room));
+            }
         }
         for (link, frames) in input {
             match frames {
@@ -140,12 +173,18 @@ impl Worker {
     }
 
     fn dial(&mut self, link: LinkId, network: &Network) {
-        let Features { recover, resume, presence, .. } = self.features;
-        let hello = json!({
+        let Features { recover, resume, presence, layout, route_by, .. } = self.features;
+        let mut hello = json!({
             "id": self.id, "window": 1 << 20, "revision": REVISION, "resume": resume, "recover": recover,
             "recovery_ms": if recover { 120_000 } else { 0 }, "profile": {"handlers": true, "presence": presence},
         });
-        self.links.open(link, network.node(link.0).unwrap(), hello);
+        let node = network.node(link.0).unwrap();
+        if layout != Layout::Separate && link.0 == self.place {
+            node.context.application.add_worker(&self.id);
+        } else if layout == Layout::Start && !route_by {
+            hello["profile"]["clients"] = false.into();
+        }
+        self.links.open(link, node, hello);
         if matches!(self.life, Life::Serving) {
             self.links.send(link, &Frame::new(frames::READY));
         } else {
@@ -155,6 +194,11 @@ impl Worker {
     }
 
     fn handle_timeouts(&mut self, now: Ms) {
+        for conn in self.releasing.extract_if(.., |conn| !self.chat.is_handling(*conn)) {
+            if self.connections.remove(&conn).is_some() {
+                self.ending.insert(conn, (now + self.rng.within(0..HANDLER_TIME), true));
+            }
+        }
         for (conn, (_, is_released)) in self.ending.extract_if(.., |_, (at, _)| *at <= now) {
             if is_released {
                 self.links.send(conn.0, &Frame::new(frames::RELEASED).u64(conn.1).u8(0));
@@ -185,14 +229,16 @@ impl Worker {
                 self.links.send(link, &Frame::new(frames::ACCEPT).u64(conn).str("{}"));
             }
             frames::ENTER | frames::RESTORE => self.admit((link, fields.u64()), kind, fields, ledger),
-            // A client sends no other packet than its DISCONNECT.
-            frames::CLOSED | frames::DATA => self.close((link, fields.u64()), ledger.now),
-            frames::RELEASE => {
-                let conn = (link, fields.u64());
-                if self.connections.remove(&conn).is_some() {
-                    self.ending.insert(conn, (ledger.now + self.rng.within(0..HANDLER_TIME), true));
+            frames::CLOSED => self.close((link, fields.u64()), ledger.now),
+            frames::DATA => {
+                let (conn, packet) = ((link, fields.u64()), fields.str());
+                if packet == DISCONNECT {
+                    self.close(conn, ledger.now);
+                } else if let Some(Connection::Socket(socket)) = self.connections.get_mut(&conn) {
+                    self.chat.handle(conn, socket, &packet, &mut self.links, ledger);
                 }
             }
+            frames::RELEASE => _ = self.releasing.insert((link, fields.u64())),
             frames::EVICT => {
                 let (request, _, socket, claim) = (fields.u32(), fields.str(), fields.str(), fields.u64());
                 self.evict(&socket, claim, ledger.now);
@@ -213,8 +259,12 @@ impl Worker {
                 (request @ FIRST_REPORT.., _) => {
                     self.reports[(request - FIRST_REPORT) as usize].take_if(|_| fields.str().contains("true"));
                 }
-                (request, _) => self.links.confirm(request),
+                (request, _) => {
+                    self.links.confirm(request);
+                    self.chat.handle_reply(request, &mut self.links, ledger);
+                }
             },
+            frames::CAUSE => ledger.note(format!("node {} closes {}: {}", link.0, fields.u64(), fields.str())),
             frames::ERROR => ledger.note(format!("worker {} gets an error: {}", self.number, fields.str())),
             _ => {}
         }
@@ -230,16 +280,21 @@ impl Worker {
         let (_, id) = (fields.str(), fields.str());
         let restored = (kind == frames::RESTORE).then(|| (fields.u64(), fields.list(), fields.str()));
         let is_resumed = matches!(restored, Some((0, ..)));
-        let claim = restored.map_or(0, |(claim, _, state)| if is_resumed { state.parse().unwrap() } else { claim });
+        let claim =
+            restored.as_ref().map_or(0, |(claim, _, state)| if is_resumed { state.parse().unwrap() } else { *claim });
         let auth: Value = serde_json::from_str(&fields.str()[1..]).unwrap();
         let (user, mut reply) = (auth["user"].as_str().unwrap(), json!({"sid": id}));
         ledger.note(format!("worker {} admits {user} of node {}, resumed: {is_resumed}", self.number, link.0));
+        let client = usize::try_from(auth["number"].as_u64().unwrap()).unwrap();
+        ledger.faults.note_use(client, Process::Worker(self.number));
+        let rooms = restored.map_or_else(|| rooms::of_client(client, self.features), |(_, rooms, _)| rooms);
+        let rooms = Vec::from_iter(rooms.iter().map(String::as_str));
         if self.features.recover {
             reply["pid"] = URL_SAFE_NO_PAD.encode([(); 2].map(|()| self.rng.next().to_le_bytes()).concat()).into();
         }
         self.evict(&id, u64::MAX, ledger.now);
         let flags = if self.features.recover { SESSION } else { 0 };
-        self.links.send(link, &frame(frames::ADMIT).u8(flags).list(&ROOMS[1..]).packet(&format!("0{reply}")));
+        self.links.send(link, &frame(frames::ADMIT).u8(flags).list(&rooms).packet(&format!("0{reply}")));
         if self.features.presence {
             self.links.send(link, &frame(frames::IDENTIFY).str(user).str(""));
         }
@@ -247,12 +302,11 @@ impl Worker {
         if is_resumed {
             self.links.send(link, &frame(frames::RESUMED));
         }
-        self.connections.insert(conn, Connection::Socket { id, claim });
+        self.connections.insert(conn, Connection::Socket(Socket::new(id, claim)));
     }
 
     fn evict(&mut self, socket: &str, newer: u64, now: Ms) {
-        let is_outdated =
-            |it: &Connection| matches!(it, Connection::Socket { id, claim } if id == socket && *claim < newer);
+        let is_outdated = |it: &Connection| matches!(it, Connection::Socket(Socket { id, claim, .. }) if id == socket && *claim < newer);
         if let Some((&conn, _)) = self.connections.iter().find(|(_, connection)| is_outdated(connection)) {
             self.links.send(conn.0, &Frame::new(frames::CLOSE).u64(conn.1));
             self.close(conn, now);
@@ -260,10 +314,10 @@ impl Worker {
     }
 
     fn close(&mut self, conn: Conn, now: Ms) {
-        if let Some(Connection::Socket { id, claim }) = self.connections.remove(&conn) {
+        self.chat.abandon(conn);
+        if let Some(Connection::Socket(socket)) = self.connections.remove(&conn) {
             if self.features.recover {
-                let park = Frame::new(frames::PARK).str("/").str(&id).u64(claim).u64(0).u32(0);
-                self.links.send_numbered(park.str(&claim.to_string()));
+                socket.park(conn, &mut self.links);
             }
             self.ending.insert(conn, (now + self.rng.within(0..HANDLER_TIME), false));
         } else if !self.ending.contains_key(&conn) {

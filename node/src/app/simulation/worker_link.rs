@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use super::{
     frames::{self, Fields, Frame},
     node::Node,
-    plan::{Ms, Rng},
+    plan::{Ms, NODES, Rng},
 };
 
 const PING_INTERVAL: Ms = 1_000;
@@ -30,14 +30,25 @@ struct Link {
     last_output: Ms,
 }
 
+struct Operation {
+    frame: Frame,
+    /// The room of a broadcast.
+    room: Option<String>,
+    /// It goes to all nodes.
+    is_shared: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Links {
     links: BTreeMap<LinkId, Link>,
     /// The streams of broken links whose nodes have not noticed that.
     half_open: Vec<DuplexStream>,
     /// Every operation, at the index before its position.
-    operations: Vec<Frame>,
-    last_visible: u64,
+    operations: Vec<Operation>,
+    /// The number of operations that are not sent again.
+    dropped: usize,
+    /// For each node, the time until which no bytes pass.
+    stalled_until: [Ms; NODES],
     last_publish: u64,
     submitter: Option<LinkId>,
     /// The publishes without a reply, by position, which is also the number of the request.
@@ -54,29 +65,67 @@ impl Links {
     }
 
     pub(super) fn open(&mut self, id: LinkId, node: &Node, mut hello: Value) {
-        hello["position"] = self.operations.len().into();
-        hello["visible"] = self.last_visible.into();
+        let last = |operations: &[Operation], test: fn(&Operation) -> bool| {
+            operations.iter().rposition(test).map_or(0, |index| index + 1)
+        };
+        let dropped = &self.operations[..self.dropped];
+        let notices: BTreeMap<&String, u64> =
+            dropped.iter().zip(1..).filter_map(|(it, position)| Some((it.room.as_ref()?, position))).collect();
+        hello["position"] = last(&self.operations, |it| it.is_shared).into();
+        hello["visible"] = last(&self.operations, |it| it.room.is_some()).into();
         hello["number"] = self.last_publish.into();
-        hello["backlog"] = json!({"after": 0, "lost": 0});
+        hello["backlog"] = json!({
+            "after": last(dropped, |it| it.is_shared),
+            "lost": last(dropped, |it| it.room.is_some()),
+            "notices": {"after": 0, "count": notices.len()},
+        });
         let mut output = Vec::new();
         Frame::new(frames::HELLO).str(&hello.to_string()).encode(&mut output);
-        for (position, frame) in (1..).zip(&self.operations) {
+        for (room, position) in notices {
             Frame::new(frames::RESENT).u64(position).encode(&mut output);
-            frame.encode(&mut output);
+            Frame::new(frames::BULK_LEAVE).target(room).u8(0).list(&[]).encode(&mut output);
+        }
+        for (position, operation) in (1..).zip(&self.operations).skip(self.dropped) {
+            Frame::new(frames::RESENT).u64(position).encode(&mut output);
+            operation.frame.encode(&mut output);
         }
         let (stream, input) = (node.accept_link(), BytesMut::new());
         self.links.insert(id, Link { stream, input, output, last_input: id.1, last_output: id.1 });
     }
 
     /// Ends a link. A part of its last output may still arrive, and the node may not notice the end.
-    pub(super) fn reset(&mut self, id: LinkId, rng: &mut Rng) {
+    pub(super) fn reset(&mut self, id: LinkId, rng: &mut Rng, now: Ms) {
         let Link { mut stream, output, .. } = self.links.remove(&id).unwrap();
+        if self.is_stalled(id.0, now) {
+            return self.half_open.push(stream);
+        }
         stream.write_all(&output[..rng.index(output.len() + 1)]).now_or_never();
         self.half_open.extend((rng.index(4) == 0).then_some(stream));
     }
 
+    pub(super) fn stall(&mut self, node: usize, until: Ms) {
+        self.stalled_until[node] = self.stalled_until[node].max(until);
+    }
+
+    pub(super) fn is_stalled(&self, node: usize, now: Ms) -> bool {
+        now < self.stalled_until[node]
+    }
+
+    pub(super) fn position(&self) -> usize {
+        self.operations.len()
+    }
+
+    /// Gives up all operations so far, and returns the rooms of those after the position `flushed`.
+    pub(super) fn drop_backlog(&mut self, flushed: usize) -> impl Iterator<Item = &String> {
+        self.dropped = self.operations.len();
+        self.operations[flushed..].iter().filter_map(|operation| operation.room.as_ref())
+    }
+
     /// Writes a link's output, and returns its new frames. Returns `None` if the node has closed it.
     pub(super) fn exchange(&mut self, id: LinkId, now: Ms) -> Option<Vec<(u8, Fields)>> {
+        if self.is_stalled(id.0, now) {
+            return Some(Vec::new());
+        }
         let link = self.links.get_mut(&id)?;
         if now >= link.last_output + PING_INTERVAL {
             Frame::new(frames::PING).encode(&mut link.output);
@@ -100,16 +149,34 @@ impl Links {
         self.links.values_mut().for_each(|link| frame.encode(&mut link.output));
     }
 
-    /// Sends an operation that no connected client can miss.
-    pub(super) fn send_numbered(&mut self, frame: Frame) {
+    fn send_shared(&mut self, frame: Frame, room: Option<String>) {
         self.send_to_all(&Frame::new(frames::POSITION).u64(self.operations.len() as u64 + 1));
         self.send_to_all(&frame);
-        self.operations.push(frame);
+        self.operations.push(Operation { frame, room, is_shared: true });
+    }
+
+    pub(super) fn park(&mut self, frame: Frame) {
+        self.send_shared(frame, None);
+    }
+
+    /// A node delivers a resent `EMIT` only if an operation for all nodes follows it.
+    pub(super) fn follow_emits(&mut self) {
+        if self.operations.last().is_some_and(|operation| !operation.is_shared) {
+            self.park(Frame::new(frames::PARK).str("/").str("").u64(0).u64(0).u32(0).str(""));
+        }
+    }
+
+    /// Sends an `EMIT`, and returns its position.
+    pub(super) fn emit(&mut self, id: LinkId, frame: Frame) -> u64 {
+        let position = self.operations.len() as u64 + 1;
+        self.send(id, &Frame::new(frames::POSITION).u64(position));
+        self.send(id, &frame);
+        self.operations.push(Operation { frame, room: None, is_shared: false });
+        position
     }
 
     pub(super) fn broadcast(&mut self, room: &str, event: usize) {
-        self.send_numbered(Frame::broadcast(room, event));
-        self.last_visible = self.operations.len() as u64;
+        self.send_shared(Frame::broadcast(room, event), Some(room.to_owned()));
     }
 
     pub(super) fn publish(&mut self, room: &'static str, event: usize) {
@@ -118,9 +185,10 @@ impl Links {
         for id in self.ids() {
             self.send(id, &publication(position, room, event, if self.submitter == Some(id) { SUBMIT } else { 0 }));
         }
-        self.operations.push(publication(position, room, event, 0));
+        let frame = publication(position, room, event, 0);
+        self.operations.push(Operation { frame, room: Some(room.to_owned()), is_shared: true });
         self.unconfirmed.insert(position, (room, event));
-        (self.last_visible, self.last_publish) = (position.into(), position.into());
+        self.last_publish = position.into();
     }
 
     pub(super) fn confirm(&mut self, request: u32) {

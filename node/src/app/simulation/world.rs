@@ -4,17 +4,19 @@ use super::{
     backend::Backends,
     checks,
     client::Client,
-    ledger::{Ledger, ROOMS, Source},
+    faults::Process,
+    ledger::Ledger,
     network::Network,
     node,
-    plan::{CLIENTS, Incident, Ms, NODES, Plan, START, Scenario, WORKERS},
+    plan::{CLIENTS, Incident, Ms, NODES, Plan, START, Scenario},
+    rooms,
     worker::Worker,
 };
 use crate::runtime::{clock, simulated};
 
 const STEP_MAX: Ms = 60;
 /// The mean time between two events.
-const EVENT_INTERVAL: Ms = 80;
+const EVENT_INTERVAL: Ms = 60;
 /// How long after the end of the traffic everything must be right, and how often that is checked.
 const SETTLE_TIME: Ms = 45_000;
 const CHECK_INTERVAL: Ms = 300;
@@ -24,6 +26,8 @@ pub(super) struct World {
     network: Network,
     /// The first ones take clients, and the others are being replaced.
     workers: Vec<Worker>,
+    /// The workers of machines without power. Their links stay open.
+    dead_workers: Vec<Worker>,
     started_workers: usize,
     clients: Vec<Client>,
     backends: Backends,
@@ -35,13 +39,15 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(mut plan: Plan) -> World {
         simulated::begin(plan.rng.next(), clock::now());
+        let (network, workers) = (Network::new(node::config(plan.features)), plan.features.layout.workers());
         World {
-            network: Network::new(node::config(plan.features)),
-            workers: (0..WORKERS).map(|number| Worker::new(number, plan.features, plan.rng.fork(), 0)).collect(),
-            started_workers: WORKERS,
+            workers: (0..workers).map(|it| Worker::new(it, it, plan.features, plan.rng.fork(), 0)).collect(),
+            dead_workers: Vec::new(),
+            started_workers: workers,
             clients: (0..CLIENTS).map(|number| Client::new(number, plan.features, plan.rng.fork())).collect(),
             backends: Backends::default(),
-            ledger: Ledger::default(),
+            ledger: Ledger::new(plan.features, network.full_table()),
+            network,
             keys_are_exclusive: matches!(plan.scenario, Scenario::Deploys | Scenario::Resets | Scenario::Crashes),
             plan,
         }
@@ -78,7 +84,13 @@ impl World {
         self.workers.iter_mut().for_each(|worker| worker.step(&self.network, &mut self.ledger));
         self.workers.retain(|worker| !worker.has_exited());
         self.clients.iter_mut().try_for_each(|client| client.step(&self.network, &mut self.ledger))?;
-        self.backends.step(&mut self.ledger);
+        self.backends.step(&mut self.ledger)?;
+        for room in std::mem::take(&mut self.ledger.jobs) {
+            self.backends.publish(self.network.node(0).unwrap(), &room, &mut self.ledger);
+        }
+        if let Some(node) = self.network.stop_drained(now) {
+            self.ledger.note_node_end(node);
+        }
         if (START..self.plan.end).contains(&now) && self.plan.rng.within(0..EVENT_INTERVAL) < length {
             self.send_event();
         }
@@ -89,14 +101,14 @@ impl World {
     }
 
     fn send_event(&mut self) {
-        let World { plan: Plan { rng, .. }, network, workers, backends, ledger, .. } = self;
-        let (node, room, worker) = (network.node(0).unwrap(), ROOMS[rng.index(ROOMS.len())], rng.index(workers.len()));
-        match (rng.index(16), rng.index(CLIENTS)) {
-            (0, client) => self.send_to_socket(client),
-            (1..6, _) => backends.publish(node, room, ledger),
-            // An emitter's gap closes all clients of a node, which would hide the other gaps if every run had one.
-            (6..9, _) if self.plan.has_emitter => backends.emit(node, room, ledger),
-            _ => workers[worker].emit(room, ledger),
+        let World { plan: Plan { rng, features, emitter, .. }, network, workers, backends, ledger, .. } = self;
+        let (room, worker) = (rooms::any(rng, *features, ledger.now), rng.index(workers.len()));
+        match (rng.index(20), rng.index(CLIENTS), emitter.and_then(|node| network.node(node))) {
+            (0, client, _) => self.send_to_socket(client),
+            (1..4, ..) => backends.publish(network.node(0).unwrap(), &room, ledger),
+            (4..7, _, Some(node)) => backends.emit(node, &room, ledger),
+            (7..13, client, _) => self.clients[client].chat(room, ledger.now),
+            _ => workers[worker].emit(&room, ledger),
         }
     }
 
@@ -108,6 +120,9 @@ impl World {
     }
 
     fn apply(&mut self, incident: Incident, until: Ms) {
+        if let Some(node) = incident.node() {
+            self.ledger.faults.insert(Process::Node(node));
+        }
         match incident {
             Incident::Deploy { worker } => {
                 let mut old = self.replace(worker);
@@ -116,19 +131,17 @@ impl World {
             }
             Incident::Drop { client } => self.clients[client].disconnect(&mut self.ledger),
             Incident::Leave { client } => self.clients[client].leave(&mut self.ledger),
-            Incident::Reset { worker, node: Some(node) } => self.workers[worker].reset(node, until, &mut self.ledger),
+            Incident::Reset { worker, node: Some(node) } => self.reset(worker, node, until),
             Incident::Reset { worker, node: None } => {
                 self.keys_are_exclusive = false;
-                (0..NODES).for_each(|node| self.workers[worker].reset(node, until, &mut self.ledger));
+                (0..NODES).for_each(|node| self.reset(worker, node, until));
             }
-            Incident::PauseWorker { worker } => self.workers[worker].paused_until = until,
+            Incident::PauseWorker { worker } => self.pause_worker(worker, until),
             Incident::PauseNode { node, keeps_links } => self.network.pause(node, until, keeps_links),
-            Incident::CrashWorker { worker } => {
-                let crashed = self.replace(worker);
-                self.ledger.excuse_since(Source::Worker(crashed.number), crashed.flushed_at);
-            }
-            Incident::CrashNode { node } => self.network.crash(node, until),
+            Incident::CrashWorker { worker } => drop(self.crash_worker(worker)),
+            Incident::CrashNode { node } => self.crash_node(node, until),
             Incident::Overflow { node } => {
+                self.ledger.faults.insert(Process::Node(node));
                 self.network.overflow(node, until);
                 (0..CLIENTS).for_each(|client| self.send_to_socket(client));
             }
@@ -136,12 +149,83 @@ impl World {
                 self.network.cut(node, until);
                 self.workers[worker].reset(node, until, &mut self.ledger);
             }
+            Incident::Drain { node } => self.network.drain(node, self.ledger.now),
+            Incident::PowerLoss { node } => {
+                self.crash_node(node, until);
+                if self.has_worker(node) {
+                    let dead = self.crash_worker(node);
+                    self.dead_workers.push(dead);
+                    self.workers[node].paused_until = until;
+                }
+            }
+            Incident::Unplug { node } => {
+                for (worker, node) in self.isolate(node, until) {
+                    self.workers[worker].reset(node, until, &mut self.ledger);
+                    self.workers[worker].drop_backlog_at = Some(self.plan.rng.within(self.ledger.now..until));
+                }
+            }
+            Incident::Stall { node } => drop(self.isolate(node, until)),
+            Incident::Freeze { node } => {
+                self.network.pause(node, until, false);
+                if self.has_worker(node) {
+                    self.pause_worker(node, until);
+                }
+            }
         }
+    }
+
+    fn has_worker(&self, machine: usize) -> bool {
+        machine < self.plan.features.layout.workers()
+    }
+
+    fn note_fault(&mut self, worker: usize) {
+        self.ledger.faults.insert(Process::Worker(self.workers[worker].number));
+    }
+
+    fn reset(&mut self, worker: usize, node: usize, until: Ms) {
+        self.note_fault(worker);
+        self.workers[worker].reset(node, until, &mut self.ledger);
+    }
+
+    fn pause_worker(&mut self, worker: usize, until: Ms) {
+        self.note_fault(worker);
+        let worker = &mut self.workers[worker];
+        worker.paused_until = until;
+        self.ledger.note_worker_absence(worker.number, worker.flushed_at);
+    }
+
+    fn crash_worker(&mut self, place: usize) -> Worker {
+        let crashed = self.replace(place);
+        self.ledger.note_worker_crash(crashed.number, crashed.flushed_at);
+        crashed
+    }
+
+    fn crash_node(&mut self, node: usize, until: Ms) {
+        self.network.crash(node, until);
+        self.ledger.note_node_end(node);
+    }
+
+    /// Holds back a machine's traffic with the others. Returns the worker and the node of each link that this concerns.
+    fn isolate(&mut self, machine: usize, until: Ms) -> Vec<(usize, usize)> {
+        self.network.cut(machine, until);
+        let mut links = Vec::new();
+        for worker in 0..self.workers.len() {
+            let is_inside = self.workers[worker].place == machine;
+            if is_inside {
+                self.note_fault(worker);
+            }
+            for node in (0..NODES).filter(|node| (*node == machine) != is_inside) {
+                self.workers[worker].stall(node, until);
+                links.push((worker, node));
+            }
+        }
+        links
     }
 
     /// Starts a worker in the place of another, and returns that.
     fn replace(&mut self, place: usize) -> Worker {
-        let new = Worker::new(self.started_workers, self.plan.features, self.plan.rng.fork(), self.ledger.now);
+        self.note_fault(place);
+        let new = Worker::new(self.started_workers, place, self.plan.features, self.plan.rng.fork(), self.ledger.now);
         self.started_workers += 1;
         std::mem::replace(&mut self.workers[place], new)
     }
