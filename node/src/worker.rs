@@ -10,6 +10,9 @@
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
 //! | `link` | One link's credit, load and lifetime |
 //! | `continuity` | Whether a worker's new link continues its earlier one |
+//! | `losses` | The rooms of operations that cannot be sent again |
+//! | `tails`, `resend` | Each worker's last operations, for the nodes that it has not reached |
+//! | `clocks` | How far the peers' clocks are from this node's |
 //! | `output` | The frames that wait to be sent on a link |
 //! | `admissions` | Whether a worker admits its new clients |
 //! | `profile` | Which workers may serve clients |
@@ -31,6 +34,7 @@
 pub(crate) mod admissions;
 pub(crate) mod batch;
 pub(crate) mod census;
+pub(crate) mod clocks;
 pub(crate) mod command;
 pub(crate) mod continuity;
 pub(crate) mod decode;
@@ -41,6 +45,7 @@ pub(crate) mod external;
 mod fields;
 pub(crate) mod journal;
 pub(crate) mod link;
+pub(crate) mod losses;
 mod output;
 pub(crate) mod pacing;
 pub(crate) mod packet;
@@ -51,9 +56,11 @@ mod reconnects;
 pub(crate) mod registry;
 pub(crate) mod rendezvous;
 pub(crate) mod reports;
+mod resend;
 pub(crate) mod room_index;
 pub(crate) mod rooms;
 pub(crate) mod route;
+pub(crate) mod tails;
 pub(crate) mod timings;
 pub(crate) mod user;
 
@@ -124,6 +131,8 @@ pub(crate) enum ProtocolError {
     Malformed { kind: u8, problem: String },
     #[error("HELLO must be the first frame, and only the first")]
     Hello,
+    #[error("HELLO must be followed by as many notices as it states")]
+    Notices,
     #[error("{0}")]
     Refused(String),
     #[error("a batch must consist of at most 4,096 whole frames of the kinds BROADCAST, BULK_* and RELAY")]

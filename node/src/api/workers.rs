@@ -15,8 +15,8 @@
 //! | `vetting` | Decides which workers serve clients |
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
 //! | `reach` | Reports the instances that some workers cannot reach |
-//! | `absence` | Finds the workers that go on at other nodes without returning to this one |
 //! | `machines` | Ends the links of workers whose machine is gone |
+//! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | `POST /api/workers/emit`, for processes without clients |
 //! | `exporting` | Passes a link's commands to the Redis bridge |

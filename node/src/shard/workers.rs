@@ -17,6 +17,7 @@
 //! | | `delivery` | Writes to clients, keeping unicasts and room broadcasts in order |
 //! | | `backlogs` | Watches the clients that are far behind, or whose worker waits for them |
 //! | | `doubts` | The members of rooms with a gap that may be harmless |
+//! | | `newcomers` | The members of rooms whose subscription is not complete |
 //! | | `acks` | The acks for a worker's broadcasts |
 //! | | `storage`, `subscription` | The requests to the owners of rooms |
 //! | Moves | `resume` | The connections that move between workers |
@@ -43,6 +44,7 @@
 //! | `cancellation` | Ends a recovery |
 //! | `identity` | Names the user of a socket |
 //! | `membership` | Joins and leaves, with and without history |
+//! | `catch_up` | Sends a new member what was published before its subscription |
 //! | `tracker` | Keeps the session of a connected socket up to date |
 //!
 //! `journals` has the requests between nodes about the workers' journals, `reporting` those about their reports on
@@ -58,6 +60,7 @@ pub(crate) mod audit;
 mod backlogs;
 mod balancer;
 mod cancellation;
+mod catch_up;
 mod claims;
 pub(crate) mod closing;
 pub(crate) mod connections;
@@ -74,6 +77,7 @@ mod interest;
 pub(crate) mod journals;
 pub(crate) mod membership;
 pub(crate) mod mover;
+mod newcomers;
 mod operation;
 mod order;
 mod peers;

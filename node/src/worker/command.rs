@@ -11,6 +11,7 @@ use serde::Deserialize;
 use super::{
     ConnId, VacateId,
     journal::{self, Park},
+    losses::RoomRecord,
     packet::Packet,
     profile::Profile,
     reports::Report,
@@ -79,6 +80,23 @@ pub(crate) enum Command {
     Query(Query),
     Handled(Handled),
     Timings(Timings),
+}
+
+impl Command {
+    /// Whether it is an operation that every node's journal covers.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.target().is_some() || matches!(self, Command::Park { .. })
+    }
+
+    /// The sockets of such an operation, if connected clients can miss it.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other commands are not for all nodes")]
+    pub(crate) fn target(&self) -> Option<&Target> {
+        match self {
+            Command::Broadcast(broadcast) | Command::Publish(Publish { broadcast, .. }) => Some(&broadcast.target),
+            Command::Bulk(bulk) => Some(&bulk.target),
+            _ => None,
+        }
+    }
 }
 
 /// `COUNT` or `LIST`.
@@ -190,6 +208,9 @@ pub(crate) struct Hello {
     /// The node's decision about the worker's earlier operations.
     #[serde(skip)]
     pub(crate) start: Start,
+    /// The rooms of the operations that the worker has dropped. The node reduces them to those that it has missed.
+    #[serde(skip)]
+    pub(crate) lost_rooms: Option<Box<RoomRecord>>,
 }
 
 /// Describes the operations that a worker resends after its `HELLO`.
@@ -199,6 +220,15 @@ pub(crate) struct Backlog {
     pub(crate) after: u64,
     /// The position of the last visible operation that the worker has dropped without this node's confirmation, or 0.
     pub(crate) lost: u64,
+    pub(crate) notices: Option<Notices>,
+}
+
+/// Describes the frames after `HELLO` that name the rooms of the dropped operations.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) struct Notices {
+    /// They cover the operations after this position.
+    pub(crate) after: u64,
+    pub(crate) count: u32,
 }
 
 /// How a link relates to the earlier operations of its worker.
@@ -209,7 +239,7 @@ pub(crate) enum Start {
     Fresh,
     /// The resent operations after the position `after` are new here. Those for all nodes end at `upto`.
     Continued { after: u64, upto: u64 },
-    /// This node's clients may have missed some.
+    /// Any client of this node may have missed some.
     Gap,
 }
 

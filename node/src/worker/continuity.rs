@@ -1,7 +1,7 @@
 //! Decides whether a worker's new link continues its earlier one, or whether this node's clients have missed operations.
 //!
-//! A worker keeps its numbered operations until every node has confirmed them, and sends them again on a new link. This
-//! module performs no I/O and reads no clock.
+//! A worker keeps its numbered operations until every node has confirmed them, and sends them again on a new link. If it
+//! does not return, the node *repairs* the gap from the tail of a peer. This module performs no I/O and reads no clock.
 //!
 //! Invariants:
 //! - An operation takes effect on this node at most once, however many links carry it.
@@ -11,14 +11,19 @@
 mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
-use super::command::{Backlog, Hello, Start};
+use super::{
+    command::{Backlog, Hello, Start},
+    tails::Head,
+};
 
 /// A worker keeps its operations for 30 s, and dials at least every 2 s.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(32);
+/// A worker that has lost all its links gets this long to return, because only it can resend its events for sockets.
+const REPAIR_DELAY: Duration = Duration::from_secs(3);
 /// After a crash, the other nodes list the worker for less than this time.
 const CRASH_TIME: Duration = Duration::from_secs(1);
 /// The most workers without a link that are remembered. No time limit is safe, because a worker can be frozen.
@@ -31,6 +36,22 @@ pub(crate) struct Reached {
     pub(crate) last: u64,
     /// Of those that every node's journal covers.
     pub(crate) shared: u64,
+}
+
+impl Reached {
+    /// The position up to which the node has the operations for all nodes.
+    fn position(self) -> u64 {
+        self.last.max(self.shared)
+    }
+}
+
+/// What to do about a sender of which a peer has more.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Lag {
+    /// The sender may still return.
+    Wait,
+    /// The node has to fetch the operations after this position.
+    Repair(u64),
 }
 
 /// A worker whose link has ended.
@@ -46,27 +67,53 @@ struct Absent {
 #[derive(Debug, Default)]
 pub(crate) struct Continuity {
     absent: BTreeMap<String, Absent>,
+    linked: BTreeSet<String>,
 }
 
 impl Continuity {
     /// Sets where a new link starts. The worker's earlier link must have been passed to [`Continuity::unlink`].
     pub(crate) fn link(&mut self, hello: &mut Hello, admits_clients: bool) {
-        let known = self.absent.remove(&hello.id).map(|absent| absent.reached);
-        let reached = known.unwrap_or_default();
-        let lacks_visible = hello.visible.unwrap_or(hello.position) > reached.last;
-        hello.start = match hello.backlog {
-            Some(Backlog { lost, .. }) if admits_clients && lost > reached.last => Start::Gap,
-            Some(Backlog { after, .. }) => {
-                let upto = std::mem::replace(&mut hello.position, after.max(reached.shared));
-                Start::Continued { after: reached.last.max(after), upto }
-            }
-            None if admits_clients && lacks_visible && (known.is_some() || hello.partial) => Start::Gap,
-            None => Start::Fresh,
+        decide(hello, self.take(&hello.id), admits_clients);
+    }
+
+    /// Records a new link of an emitters' feed, and returns the position that the node has reached in it.
+    pub(crate) fn link_feed(&mut self, feed: &str) -> u64 {
+        self.take(feed).unwrap_or_default().position()
+    }
+
+    fn take(&mut self, sender: &str) -> Option<Reached> {
+        self.linked.insert(sender.to_owned());
+        self.absent.remove(sender).map(|absent| absent.reached)
+    }
+
+    /// Compares this node with the peer that has the most of a sender. The node has had clients for the time `serving`.
+    pub(crate) fn compare(&mut self, head: &Head, serving: Duration, now: Instant) -> Option<Lag> {
+        if self.linked.contains(&head.sender) {
+            return None;
+        }
+        if !self.absent.contains_key(&head.sender) {
+            let shared = if head.age >= serving { head.visible } else { 0 };
+            self.unlink(&head.sender, Reached { last: 0, shared }, now);
+        }
+        let Absent { reached, since, .. } = self.absent.get(&head.sender)?;
+        let is_due = now >= *since + if head.is_linked { RETURN_TIMEOUT } else { REPAIR_DELAY };
+        (head.visible > reached.position()).then(|| if is_due { Lag::Repair(reached.position()) } else { Lag::Wait })
+    }
+
+    /// As [`Continuity::link`], for a link that only brings a peer's tail. Returns false if that is no longer needed.
+    pub(crate) fn repair(&mut self, hello: &mut Hello) -> bool {
+        let Some(absent) = self.absent.get_mut(&hello.id).filter(|it| it.reached.position() < hello.position) else {
+            return false;
         };
+        let upto = hello.position;
+        decide(hello, Some(absent.reached), true);
+        absent.reached.shared = upto;
+        true
     }
 
     /// Records the end of a link, after its last operation has been passed to the shards.
     pub(crate) fn unlink(&mut self, worker: &str, reached: Reached, now: Instant) {
+        self.linked.remove(worker);
         self.absent.insert(worker.to_owned(), Absent { reached, since: now, elsewhere: Some(0) });
         if self.absent.len() > WORKERS_MAX
             && let Some(oldest) = self.absent.iter().min_by_key(|(_, it)| it.since).map(|(worker, _)| worker.clone())
@@ -87,7 +134,7 @@ impl Continuity {
         self.absent.values().any(|absent| absent.elsewhere.is_some())
     }
 
-    /// Takes the position of each running worker's last visible operation, as the other nodes had it at `now`. Returns
+    /// Takes the position of each running worker's last visible operation, as peers without tails had it at `now`. Returns
     /// the workers that can no longer send this node what it lacks, each with the position at which that gap ends.
     pub(crate) fn review(&mut self, reports: &[(String, u64)], now: Instant) -> Vec<(String, u64)> {
         let mut gaps = Vec::new();
@@ -98,11 +145,28 @@ impl Continuity {
                 continue;
             }
             let highest = std::mem::replace(&mut absent.elsewhere, reported);
-            if let Some(position) = highest.filter(|position| *position > absent.reached.last) {
+            if let Some(position) = highest.filter(|position| *position > absent.reached.position()) {
                 (absent.reached, absent.since) = (Reached { last: position, shared: position }, now);
                 gaps.push((worker.clone(), position));
             }
         }
         gaps
     }
+}
+
+/// Sets where a link starts, and which rooms have missed operations before it.
+fn decide(hello: &mut Hello, known: Option<Reached>, admits_clients: bool) {
+    let reached = known.unwrap_or_default();
+    let lacks_visible = hello.visible.unwrap_or(hello.position) > reached.position();
+    let has_loss = admits_clients && hello.backlog.is_some_and(|backlog| backlog.lost > reached.position());
+    hello.lost_rooms = hello.lost_rooms.take().filter(|_| has_loss).and_then(|rooms| rooms.since(reached.position()));
+    hello.start = match hello.backlog {
+        Some(_) if has_loss && hello.lost_rooms.is_none() => Start::Gap,
+        Some(Backlog { after, .. }) => {
+            let upto = std::mem::replace(&mut hello.position, after.max(reached.shared));
+            Start::Continued { after: reached.last.max(after), upto }
+        }
+        None if admits_clients && lacks_visible && (known.is_some() || hello.partial) => Start::Gap,
+        None => Start::Fresh,
+    };
 }

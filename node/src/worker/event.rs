@@ -137,35 +137,35 @@ impl Event<'_> {
     }
 }
 
-struct Writer<'a>(&'a mut Vec<u8>);
+pub(super) struct Writer<'a>(pub(super) &'a mut Vec<u8>);
 
 impl Writer<'_> {
-    fn kind(&mut self, kind: u8) -> &mut Self {
+    pub(super) fn kind(&mut self, kind: u8) -> &mut Self {
         self.0.put_u8(kind);
         self
     }
 
-    fn flag(&mut self, flag: bool) -> &mut Self {
+    pub(super) fn flag(&mut self, flag: bool) -> &mut Self {
         self.0.put_u8(flag.into());
         self
     }
 
-    fn u32(&mut self, value: u32) -> &mut Self {
+    pub(super) fn u32(&mut self, value: u32) -> &mut Self {
         self.0.put_u32(value);
         self
     }
 
-    fn u64(&mut self, value: u64) -> &mut Self {
+    pub(super) fn u64(&mut self, value: u64) -> &mut Self {
         self.0.put_u64(value);
         self
     }
 
-    fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+    pub(super) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.u32(narrow(bytes.len())).0.put_slice(bytes);
         self
     }
 
-    fn str(&mut self, text: &str) -> &mut Self {
+    pub(super) fn str(&mut self, text: &str) -> &mut Self {
         self.bytes(text.as_bytes())
     }
 
@@ -173,7 +173,7 @@ impl Writer<'_> {
         self.str(&json.to_string())
     }
 
-    fn names(&mut self, names: &[ByteString]) -> &mut Self {
+    pub(super) fn names(&mut self, names: &[ByteString]) -> &mut Self {
         names.iter().fold(self.u32(narrow(names.len())), |frame, name| frame.str(name))
     }
 
@@ -196,6 +196,6 @@ impl Writer<'_> {
 }
 
 /// The limits on clients and on frames keep every length far below 4 GiB.
-fn narrow(length: usize) -> u32 {
+pub(super) fn narrow(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }

@@ -66,6 +66,11 @@ impl Packet {
         &self.text[self.body_at..]
     }
 
+    /// Its text and its attachments.
+    pub(super) fn parts(&self) -> (&str, &[Bytes]) {
+        (&self.text, &self.attachments)
+    }
+
     /// The WebSocket frames for a client with the default parser.
     pub(crate) fn frames(&self) -> &Bytes {
         &self.frames

@@ -12,6 +12,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     admissions::Totals,
+    clocks::Clocks,
     command::Hello,
     continuity::Continuity,
     emitted::Inbox,
@@ -25,6 +26,7 @@ use super::{
     reconnects::Reconnects,
     reports::Reports,
     room_index::RoomIndex,
+    tails::Tails,
 };
 use crate::{
     logging::log_limit::warn_limited,
@@ -44,6 +46,8 @@ pub(crate) struct Registry {
     closing: CancellationToken,
     admitting: CancellationToken,
     continuity: Mutex<Continuity>,
+    tails: Tails,
+    clocks: Clocks,
     journal: Journal,
     reports: Mutex<Reports>,
     room_index: Arc<RoomIndex>,
@@ -80,6 +84,14 @@ impl Registry {
 
     pub(crate) fn continuity(&self) -> MutexGuard<'_, Continuity> {
         self.continuity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn tails(&self) -> &Tails {
+        &self.tails
+    }
+
+    pub(crate) fn clocks(&self) -> &Clocks {
+        &self.clocks
     }
 
     /// Adds the link of a worker that has none.

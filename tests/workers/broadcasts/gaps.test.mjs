@@ -52,6 +52,25 @@ describe("a node that its peers have given up for a while", () => {
   });
 });
 
+describe("a join of a room that its node has not subscribed to", () => {
+  const nodes = harness.sharedNodes(3);
+
+  test("brings exactly the later events of the HTTP API, also while the room's owner is paused", async () => {
+    const { io } = await harness.startWorker(nodes);
+    const [client, rooms] = [await connect(nodes[0]), range(30).map((n) => `job:${n}`)];
+    const publish = (n) => Promise.all(rooms.map((room) => post(nodes[1], "publish", { room, event: room, args: [n] })));
+    await publish("before");
+    await harness.healed(nodes);
+    const thaw = harness.freeze(nodes[2]);
+    await io.sockets.sockets.get(client.id).join(rooms);
+    // The node that takes over a room commits its own publishes before the subscription reaches it.
+    for (const n of range(3)) await publish(n);
+    thaw();
+    await eventually(() => client.events.length >= 3 * rooms.length);
+    for (const room of rooms) assert.deepEqual(received(client, room), range(3));
+  });
+});
+
 describe("the events for the id of a socket that its node has not subscribed to yet", () => {
   const nodes = harness.sharedNodes(1, `store.history.size = ${KEPT}`);
   const publishEarly = (io) =>

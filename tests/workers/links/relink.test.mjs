@@ -122,22 +122,41 @@ describe("a worker that loses links", () => {
     await arrived();
   });
 
-  test("if it could not keep everything, the clients are closed with a cause and do not recover", async () => {
-    const { clients, causes, send, cut } = await setUp("chat:full", { maxBufferSize: 100_000 });
-    const earlier = await closes();
+  test("if it could not keep everything, only the members of those rooms are closed, and do not recover", async () => {
+    const { steady, shaky, clients, causes, send, cut } = await setUp("chat:full", { maxBufferSize: 100_000 });
+    const [earlier, bystander] = [await closes(), await connect(nodes[0], { reconnection: true })];
+    await steady.io.sockets.sockets.get(bystander.id).leave("room");
     await cut(relays);
     send(["room"], "x".repeat(10_000));
+    shaky.io.to(bystander.id).emit("kept", 1);
     each(relays, "restore");
-    await Promise.all(clients.map((client) => next(client, "connect")));
+    await Promise.all([next(bystander, "kept"), ...clients.map((client) => next(client, "connect"))]);
     assert.ok(clients.every((client) => !client.recovered));
     assert.match(causes[0], /while a worker or an emitter had no link/);
     assert.equal(await closes(), earlier + 1);
   });
 
-  test("if it never returns to one node, that node's clients recover from the others", async () => {
+  test("if it is gone, a node takes its last operations from the others, and repeats none if it returns", async () => {
+    const { shaky, clients, causes, send, arrived, cut } = await setUp("chat:dead");
+    each([relays[0]], "mute");
+    shaky.io.socketsJoin(["later", "left"]);
+    shaky.io.socketsLeave("left");
+    shaky.io.to("left").emit("n", -1);
+    shaky.io.emit("binary", Buffer.from("bytes"));
+    send(["later", "chat:dead"]);
+    await arrived(clients.slice(1));
+    await cut(relays);
+    await arrived();
+    each(relays, "restore");
+    send(["room"]);
+    await arrived();
+    assert.deepEqual([received(clients[0], "binary").map(String), causes], [["bytes"], []]);
+  });
+
+  test("if it never returns to one node, and no peer can repeat its events, that node's clients recover", async () => {
     const { clients, causes, send, arrived, cut } = await setUp("chat:gone");
     await cut([relays[0]]);
-    send(["room"]);
+    send(["room"], "x".repeat(60_000));
     await until(() => causes.length > 0, 90_000, () => "the node to close its client");
     await arrived();
     assert.deepEqual([clients[0].recovered, causes.length], [true, 1]);

@@ -80,7 +80,7 @@ async def test_a_close_waits_for_new_links(cluster: Cluster, urls: list[str], cl
         assert await member.received(1) == [("last", 1)]
 
 
-async def test_a_gap_closes_the_clients_and_ends_their_sessions(
+async def test_a_gap_closes_only_its_recipients_and_ends_their_sessions(
     cluster: Cluster, urls: list[str], clients: Clients
 ) -> None:
     shaky = socketio.AsyncServer()
@@ -89,12 +89,15 @@ async def test_a_gap_closes_the_clients_and_ends_their_sessions(
         linked(cluster, shaky, serve_clients=False, max_buffer=100_000) as starling,
     ):
         member = await clients.create(reconnection=True, kind=RecoveringClient).open(urls[0])
+        bystander = await clients.connect(urls[0])
         await shaky.emit("first", 1)
         await member.received(1)
         with unlinked(starling, 3):
-            await shaky.emit("large", "x" * 70_000)
+            await shaky.emit("large", "x" * 70_000, to=member.id)
+            await shaky.emit("kept", 2)
         await until(lambda: len(member.connects) == 2)
         assert member.connects == ["new", "new"]
+        assert await bystander.received(2) == [("first", 1), ("kept", 2)]
 
 
 async def test_joins_and_leaves_precede_the_next_broadcast_of_another_worker(

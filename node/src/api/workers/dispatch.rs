@@ -20,6 +20,7 @@ use crate::{
         batch::{Input, JointReply, Share, Shared},
         command::{Action, Broadcast, Command, Edit, Publish, Query, Target},
         link::Link,
+        tails::Tail,
     },
 };
 
@@ -42,6 +43,8 @@ pub(super) struct Dispatcher<'a> {
     context: &'a Context,
     link: Arc<Link>,
     batches: Batches<'a>,
+    /// Absent on a node without peers.
+    tail: Option<Tail>,
     submitted: Budget,
     joins: Budget,
     reads: Budget,
@@ -64,8 +67,10 @@ impl<'a> Dispatcher<'a> {
         edits: UnboundedSender<(Edit, Share)>,
         queries: UnboundedSender<(Query, Share)>,
     ) -> Dispatcher<'a> {
+        let open_tail = || context.workers.tails().link(&link.hello().id, link.hello().position, clock::now());
         Dispatcher {
             context,
+            tail: context.mesh.is_some().then(open_tail),
             batches: Batches::new(context, link.clone()),
             link,
             submitted: Budget::new(SUBMITTED_BYTES),
@@ -81,18 +86,25 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// For the link of emitters, which send no edits or queries.
+    /// For the link of emitters. A peer must not repeat their operations, which a retry may have put into another feed.
     pub(super) fn for_emitters(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
+        let dispatcher = Dispatcher::without_requests(context, link);
+        Dispatcher { tail: dispatcher.tail.map(Tail::without_frames), ..dispatcher }
+    }
+
+    /// For a link that brings no edits or queries.
+    pub(super) fn without_requests(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
         Dispatcher::new(context, link, unbounded_channel().0, unbounded_channel().0)
     }
 
     /// Handles a command whose frame has `bytes` bytes, or adds it to the batches of the shards that it concerns.
     pub(super) async fn dispatch(&mut self, command: Command, bytes: usize) -> Result<(), ProtocolError> {
         let (position, is_resent) = (std::mem::take(&mut self.position), std::mem::take(&mut self.is_resent));
-        let is_visible = matches!(command, Command::Broadcast(_) | Command::Publish(_) | Command::Bulk(_));
+        let is_visible = command.target().is_some();
+        let is_repaired = command.is_shared() && position <= self.link.hello().position;
         if !is_resent {
             self.route(position, command, bytes).await?;
-        } else if self.link.hello().start.lacks(position) {
+        } else if self.link.hello().start.lacks(position) && !is_repaired {
             self.context.metrics.worker_operations_resent.inc();
             if matches!(command, Command::Connection(..)) {
                 self.route_resent_emit(position, command, bytes);
@@ -130,6 +142,9 @@ impl<'a> Dispatcher<'a> {
         journaling::record(context.workers.journal(), link.hello().source(), position, &mut command);
         journaling::record_report(context, link.hello().source(), &command);
         exporting::export(context, &link.hello().id, &command);
+        if let Some(tail) = self.tail.as_ref().filter(|_| position > 0) {
+            tail.push(position, &command, bytes);
+        }
         match command {
             Command::Position(next) | Command::Resent(next) => {
                 (self.position, self.is_resent) = (next, matches!(command, Command::Resent(_)));
@@ -219,6 +234,7 @@ impl<'a> Dispatcher<'a> {
     /// the previous call have been applied.
     pub(super) async fn flush_at(&mut self, position: u64) -> Vec<Weak<OwnedSemaphorePermit>> {
         self.context.workers.journal().advance(self.link.hello().source(), position);
+        self.tail.iter().for_each(|tail| tail.advance(position));
         self.batches.advance(position);
         self.batches.flush().await;
         let unapplied = self.batches.unapplied();

@@ -26,6 +26,7 @@ use crate::{
         decode::{decode, decode_hello},
         event::Event,
         link::Link,
+        losses::NoticeReader,
     },
 };
 
@@ -62,12 +63,19 @@ impl Transport {
     }
 
     pub(super) async fn read_hello(&mut self, context: &Context) -> Result<Hello, End> {
-        loop {
+        let mut hello = loop {
             match decode_hello(&mut self.reader.buffer)? {
-                Some(hello) => return Ok(hello),
+                Some(hello) => break hello,
                 None => _ = self.reader.read(context, &mut self.stream, None).await?,
             }
+        };
+        if let Some(mut notices) = NoticeReader::after(&hello) {
+            while !notices.read(&mut self.reader.buffer)? {
+                self.reader.read(context, &mut self.stream, None).await?;
+            }
+            hello.lost_rooms = Some(notices.finish());
         }
+        Ok(hello)
     }
 
     /// Prepares the transport to [run](Transport::run) on another thread.

@@ -1,5 +1,5 @@
-//! The requests by which nodes compare what none of them knows alone: the workers of each key, and the addressees of
-//! external events.
+//! The requests by which nodes compare what none of them knows alone: the workers of each key, the addressees of
+//! external events, and the last operations of each worker.
 //!
 //! A node of an earlier release refuses them. Its keys are then unknown, and so are its external events until one arrives.
 
@@ -21,12 +21,15 @@ use crate::{
         batch::WorkerMessage,
         census::{Census, Holdings, Splits},
         external::Addressees,
+        tails::{Extract, Head},
     },
 };
 
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "worker-audit";
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// The reply can have a few MiB.
+const TAIL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two counts of all keys, and the same while a key appears in two workers.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(500);
@@ -42,6 +45,10 @@ enum Request {
     Keys { except: Vec<String> },
     /// The reply has the slots with external events.
     External { undelivered: Addressees },
+    /// The reply has the node's time in microseconds, and each [`Head`].
+    Heads,
+    /// The reply is an [`Extract`], or null.
+    Tail { sender: String, reached: u64 },
 }
 
 /// Handles a peer's request. Dropping the responder refuses it.
@@ -62,8 +69,27 @@ pub(crate) fn serve(context: &Context, body: &[u8], responder: Responder) {
             }
             responder.answer(json(&context.workers.external().slots()).into());
         }
+        Ok(Request::Heads) => {
+            responder.answer(json(&(clock::wall_us(), context.workers.tails().heads(clock::now()))).into());
+        }
+        Ok(Request::Tail { sender, reached }) => {
+            responder.answer(json(&context.workers.tails().extract(&sender, reached)).into());
+        }
         Err(error) => tracing::debug!(%error, "refused an undecodable request from a peer"),
     }
+}
+
+/// Requests the heads of a peer's tails, and compares its clock on the way.
+pub(crate) async fn heads(context: &Context, node: NodeId) -> Result<Vec<Head>, RequestError> {
+    let sent_us = clock::wall_us();
+    let (peer_us, heads) = send(context, node, &Request::Heads).await?;
+    context.workers.clocks().note(node, peer_us, sent_us..clock::wall_us());
+    Ok(heads)
+}
+
+/// Requests a sender's operations after the position `reached`.
+pub(crate) async fn extract(context: &Context, node: NodeId, sender: &str, reached: u64) -> Option<Extract> {
+    send(context, node, &Request::Tail { sender: sender.to_owned(), reached }).await.ok()?
 }
 
 /// Sends this node's requests. Never returns.
@@ -145,7 +171,8 @@ async fn exchange_external(context: &Context) {
 
 async fn send<T: DeserializeOwned>(context: &Context, node: NodeId, request: &Request) -> Result<T, RequestError> {
     let body = request::Request::Facts { kind: KIND, said: &json(request) }.encode();
-    let reply = context.mesh.as_ref().ok_or(RequestError::NoLink)?.request(node, body, TIMEOUT).await?;
+    let limit = if matches!(request, Request::Tail { .. }) { TAIL_TIMEOUT } else { TIMEOUT };
+    let reply = context.mesh.as_ref().ok_or(RequestError::NoLink)?.request(node, body, limit).await?;
     serde_json::from_slice(&reply).map_err(|_| RequestError::Refused)
 }
 

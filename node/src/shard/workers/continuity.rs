@@ -13,9 +13,9 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::{CauseClass, WorkerGap},
     runtime::clock,
-    shard::room::RoomId,
+    shard::{room::RoomId, socket_ref::SocketRef},
     trace::Cause,
-    worker::external::Addressees,
+    worker::{external::Addressees, losses::RoomRecord, rooms::unescape},
 };
 
 /// Handles a gap in the stored messages of a room. Those of workers have arrived on their links all the same.
@@ -23,6 +23,11 @@ pub(crate) fn handle_room_gap(gateway: &mut impl Host, id: RoomId, position: Pos
     Tracker::new(gateway, now).note_gap(id, position);
     let Some(room) = gateway.rooms().get(id) else { return };
     let (slot, members): (u16, Vec<ConnKey>) = (room.key.slot(), room.members().copied().collect());
+    close_if_external(gateway, slot, members, now);
+}
+
+/// Closes connections that may have missed stored messages of a slot, if those can have been external events.
+pub(super) fn close_if_external(gateway: &mut impl Host, slot: u16, members: Vec<ConnKey>, now: Instant) {
     let external = gateway.env().context.workers.external();
     if external.has_slot(slot) {
         members.into_iter().for_each(|key| close(gateway, key, WorkerGap::Room, now));
@@ -57,6 +62,24 @@ pub(super) fn handle_undelivered(gateway: &mut impl Host, sockets: &Addressees, 
     for key in concerned.map(|(key, _)| key).collect::<Vec<_>>() {
         close(gateway, key, WorkerGap::NodeLink, now);
     }
+}
+
+/// Closes the members of the rooms in which this node has missed a worker's operations, or all if those are unknown.
+pub(super) fn handle_link_gap(gateway: &mut impl Host, worker: &str, rooms: Option<&RoomRecord>, now: Instant) {
+    let is_member = |socket: &SocketRef, rooms: &RoomRecord| {
+        let names = gateway.members().room_names(socket).into_iter().map(unescape).chain([&*socket.socket]);
+        names.map(Some).chain([None]).any(|room| rooms.contains(&socket.namespace, room))
+    };
+    let is_concerned = |key: &ConnKey| {
+        rooms.is_none_or(|rooms| gateway.clients().sockets_of(*key).iter().any(|socket| is_member(socket, rooms)))
+    };
+    let concerned: Vec<ConnKey> = gateway.workers().connections.keys().filter(is_concerned).collect();
+    for key in concerned {
+        warn_limited!(worker, "closing the connections that missed broadcasts while a worker had no link");
+        close(gateway, key, WorkerGap::Link, now);
+    }
+    // No later recovery of the other sessions may depend on the missing operations.
+    Tracker::new(gateway, now).renew_all();
 }
 
 /// Closes a worker's connection, so that its client recovers or begins a new session.

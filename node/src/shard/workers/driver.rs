@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     logging::log_limit::warn_limited,
-    metrics::{WorkerDrop, WorkerGap},
+    metrics::WorkerDrop,
     shard::socket_ref::SocketRef,
     worker::{
         ConnId,
@@ -93,13 +93,7 @@ impl<'a, G: Host> Driver<'a, G> {
             Missing::Nothing => {}
             Missing::Harmless => Tracker::new(self.gateway, self.now).renew_all(),
             Missing::Events => {
-                for key in self.gateway.workers().connections.keys().collect::<Vec<_>>() {
-                    warn_limited!(
-                        worker = hello.name,
-                        "closing the connections that missed broadcasts while a worker had no link"
-                    );
-                    continuity::close(self.gateway, key, WorkerGap::Link, self.now);
-                }
+                continuity::handle_link_gap(self.gateway, &hello.name, hello.lost_rooms.as_deref(), self.now)
             }
         }
         let received = &mut self.gateway.workers_mut().sessions.received;
@@ -157,9 +151,9 @@ impl<'a, G: Host> Driver<'a, G> {
                 }
             }
             Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, lease),
-            Input::Sync(conn, _reply) => {
+            Input::Sync(conn, reply) => {
                 if let Some(key) = self.gateway.workers().connections.find(link.id(), conn) {
-                    self.schedule(link, Step::Sync { key, _reply }, Some(lease));
+                    self.schedule(link, Step::Sync { key, reply }, Some(lease));
                 }
             }
             Input::Shared(shared) => {

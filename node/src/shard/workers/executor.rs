@@ -70,8 +70,9 @@ impl<G: Host> Executor<'_, G> {
             Step::Shared(Shared::Bulk(bulk)) => self.bulk(&bulk),
             Step::Shared(Shared::Marker(publish)) => self.deliver_marker(&publish),
             Step::Shared(Shared::Stop(end)) => self.begin_closing(end.saturating_duration_since(self.now)),
+            Step::Sync { key, reply } => self.gateway.workers_mut().newcomers.reply(key, reply),
             // These only had to wait.
-            Step::AwaitJoin { .. } | Step::Sync { .. } | Step::Shared(Shared::Sync(_)) => {}
+            Step::AwaitJoin { .. } | Step::Shared(Shared::Sync(_)) => {}
         }
     }
 
@@ -328,6 +329,7 @@ pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Insta
             for at in publisher_of(&frame).into_iter().chain(stored) {
                 Arc::make_mut(&mut frame).except.extend(gateway.selector().recovered_past(room, at));
             }
+            gateway.workers_mut().newcomers.withhold(&mut frame);
             gateway.fanout().append_frame(&frame, unordered_source(&frame));
             continue;
         };

@@ -1,8 +1,8 @@
 //! Joins and leaves of the workers' sockets.
 //!
 //! A plain join takes effect at once, as Socket.IO's does. The shard subscribes to the room in the background, which
-//! brings the messages of the HTTP API and the order of a history room. A join with history takes effect with the
-//! reply to its subscription, so that the history and the live messages meet without a gap or a repeat.
+//! brings the messages of the HTTP API since the join, and the order of a history room. A join with history takes effect
+//! with the reply to its subscription, so that the history and the live messages meet without a gap or a repeat.
 
 use std::{
     sync::Arc,
@@ -19,11 +19,12 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::{
+    catch_up::CatchUp,
     continuity,
     delivery::Message,
     host::Host,
     selection::room_key,
-    subscription::{HistoryJoin, Purpose, Subscription},
+    subscription::{ALL_RETAINED, HistoryJoin, LOOK_BACK, Purpose, Subscription},
     tracker::Tracker,
 };
 use crate::{
@@ -43,11 +44,6 @@ use crate::{
     },
 };
 
-/// Messages that a subscription to a history room reads in addition, to find those that were committed before it but
-/// whose markers are still to come.
-const LOOK_BACK: u32 = 32;
-/// Every message that a room retains for recoveries, which can be more than its history shows. No epoch has this number.
-const ALL_RETAINED: Want = Want::Missed { after: 0, lineage: 0 };
 /// How soon a join that waits for a commit reads the room again. A commit takes about as long.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -144,14 +140,16 @@ impl<'a, G: Host> Membership<'a, G> {
         let rooms = self.gateway.rooms();
         let known = rooms.find(room).and_then(|id| rooms.get(id));
         let is_subscribed = known.is_some_and(|room| !room.is_empty() || room.joining > 0);
+        let is_newcomer = known.is_none_or(|room| room.head.position().is_none() && !room.contains(&socket.key));
         self.add_member(socket, room, false);
-        if !is_subscribed && self.check_name(room).is_ok() {
-            let is_ordered = self.gateway.env().settings.config.workers.has_history(room.room());
-            self.subscribe(
-                room.clone(),
-                if is_ordered { Want::Last(LOOK_BACK) } else { Want::Nothing },
-                Purpose::Members,
-            );
+        if (is_subscribed && !is_newcomer) || self.check_name(room).is_err() {
+            return;
+        }
+        // Messages to a socket's id have been routed to it directly.
+        if room.room() == &*socket.socket {
+            self.subscribe(room.clone(), Want::Nothing, Purpose::Members);
+        } else {
+            CatchUp::new(self.gateway, room, self.now).add(socket);
         }
     }
 
@@ -171,6 +169,12 @@ impl<'a, G: Host> Membership<'a, G> {
             socket.rooms.swap_remove(at);
         }
         self.gateway.workers_mut().order.sequencer_mut().remove_joiner(room, socket.key);
+        self.gateway.workers_mut().newcomers.remove(room, socket.key);
+        if let Some(position) = self.gateway.rooms().get(id).and_then(|room| room.head.position())
+            && self.gateway.workers().newcomers.of(room).is_none()
+        {
+            self.gateway.workers_mut().newcomers.note_leave(room, position);
+        }
         self.gateway.remove_member(socket, id, self.now);
     }
 
@@ -197,6 +201,9 @@ impl<'a, G: Host> Membership<'a, G> {
             self.join_with_history(room, join);
         }
         for room in self.gateway.workers_mut().retries.take_failed() {
+            if CatchUp::new(self.gateway, &room, self.now).retry() {
+                continue;
+            }
             let rooms = self.gateway.rooms();
             if rooms.find(&room).and_then(|id| rooms.get(id)).is_some_and(|room| !room.is_empty()) {
                 self.subscribe(room, Want::Nothing, Purpose::Members);
@@ -243,8 +250,10 @@ impl<'a, G: Host> Membership<'a, G> {
         if past < history.frames.len() {
             self.gateway.workers_mut().order.unsettle(&room);
         }
+        CatchUp::new(self.gateway, &room, self.now).clear_fences();
         match purpose {
             Purpose::Members => {}
+            Purpose::Newcomers(want) => CatchUp::new(self.gateway, &room, self.now).complete(want, &history, past),
             Purpose::OwnRoom(socket) => self.complete_own_room(&socket, &room, history),
             Purpose::Recovery(socket, to) => {
                 self.gateway.workers_mut().sessions.attempts.add_history(&socket, &history.frames);
@@ -317,6 +326,7 @@ impl<'a, G: Host> Membership<'a, G> {
         let frames = &messages[messages.len().saturating_sub(wanted)..];
         // A member that requests no history already receives every message.
         if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
+            self.gateway.workers_mut().newcomers.remove(room, socket.key);
             let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
             self.gateway.workers_mut().order.sequencer_mut().add_joiner(room, socket.key, seen, self.now);
         }

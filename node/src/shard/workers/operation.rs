@@ -44,7 +44,7 @@ pub(super) enum Step {
     /// Dropping it sends the reply.
     Sync {
         key: ConnKey,
-        _reply: Arc<JointReply>,
+        reply: Arc<JointReply>,
     },
     Shared(Shared),
 }

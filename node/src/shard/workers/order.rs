@@ -151,9 +151,15 @@ impl Order {
         &mut self.sequencer
     }
 
-    /// Queues a committed frame if it has to be ordered with the workers' operations. Returns whether it did.
-    pub(super) fn take_frame(&mut self, frame: &Arc<Frame>, now: impl FnOnce() -> Instant) -> bool {
-        let is_taken = self.sequencer.concerns(frame);
+    /// Queues a committed frame if it has to be ordered with the workers' operations or with a catch-up. Returns
+    /// whether it did.
+    pub(super) fn take_frame(
+        &mut self,
+        frame: &Arc<Frame>,
+        has_newcomers: bool,
+        now: impl FnOnce() -> Instant,
+    ) -> bool {
+        let is_taken = self.sequencer.concerns(frame) || (has_newcomers && frame.n > 0);
         if is_taken {
             self.sequencer.push(frame.clone(), now());
             self.unsettle(&frame.room);

@@ -246,6 +246,11 @@ impl Sequencer {
         true
     }
 
+    /// Whether a marker delivers a frame's message, or has done so.
+    pub(super) fn has_marker(&self, frame: &Frame) -> bool {
+        self.marker_of(frame) != Marker::None
+    }
+
     fn marker_of(&self, frame: &Frame) -> Marker {
         let Some((worker, number)) = parse_publish_id(&frame.id) else { return Marker::None };
         let mut links = self.publishers.iter().filter(|(_, it)| it.worker == worker && number > it.before);

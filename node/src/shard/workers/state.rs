@@ -14,6 +14,7 @@ use super::{
     doubts::Doubts,
     handshakes::Handshakes,
     interest::Interest,
+    newcomers::Newcomers,
     order::Order,
     peers::Peers,
     recovery::Sessions,
@@ -47,6 +48,7 @@ pub(crate) struct Workers {
     pub(super) stickiness: Stickiness,
     pub(super) sessions: Sessions,
     pub(super) doubts: Doubts,
+    pub(super) newcomers: Newcomers,
     enabled: bool,
     has_had_listeners: bool,
     /// This shard's part of the gauge of held connections.
@@ -84,7 +86,7 @@ impl Workers {
                 room.head.handle_message(Position { lineage: frame.lineage, n: frame.n });
             }
         }
-        self.enabled && self.order.take_frame(frame, clock::now)
+        self.enabled && self.order.take_frame(frame, self.newcomers.of(&frame.room).is_some(), clock::now)
     }
 
     /// Registers a room's new member with the order of every worker, and with the links.

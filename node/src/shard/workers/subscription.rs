@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Instant};
 
-use mesh::{room::RoomKey, slot::History};
+use mesh::{
+    room::RoomKey,
+    slot::{History, Want},
+};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -10,6 +13,12 @@ use crate::{
     shard::socket_ref::SocketRef,
     worker::{batch::Share, command::Range, link::Link},
 };
+
+/// Messages that a subscription to a history room reads in addition, to find those that were committed before it but
+/// whose markers are still to come.
+pub(super) const LOOK_BACK: u32 = 32;
+/// Every message that a room retains for recoveries, which can be more than its history shows. No epoch has this number.
+pub(super) const ALL_RETAINED: Want = Want::Missed { after: 0, lineage: 0 };
 
 /// A subscription to a room that awaits its reply.
 pub(crate) struct Subscription {
@@ -31,6 +40,8 @@ impl Subscription {
 pub(super) enum Purpose {
     /// The room has members.
     Members,
+    /// The room's newcomers need what was published since their joins.
+    Newcomers(Want),
     /// A join with history has to know whether its worker's last publish to the room is committed.
     Probe(HistoryJoin),
     Join(HistoryJoin),

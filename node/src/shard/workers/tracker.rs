@@ -121,6 +121,16 @@ impl<'a, G: Host> Tracker<'a, G> {
         }
     }
 
+    /// Sets the position after which a socket receives a room's stored messages.
+    pub(super) fn set_fence(&mut self, socket: &SocketRef, room: &RoomKey, fence: Option<Fence>) {
+        if let Some(id) = self.gateway.rooms().find(room)
+            && let Some(joined) = self.session(socket).and_then(|session| session.room_mut(id))
+        {
+            joined.fence = fence;
+            self.mark_changed(socket);
+        }
+    }
+
     /// Records that a room's members may have missed messages. A worker's client gets no notice, so it cannot recover.
     pub(crate) fn note_gap(&mut self, id: RoomId, position: Position) {
         let Some(room) = self.gateway.rooms_mut().get_mut(id) else { return };

@@ -23,7 +23,7 @@ fn start(mut continuity: Continuity, mut hello: Hello) -> (Start, u64) {
 
 #[test]
 fn a_link_continues_after_what_the_node_has() {
-    let with = |after, lost| start(unlinked().0, hello(Some(Backlog { after, lost })));
+    let with = |after, lost| start(unlinked().0, hello(Some(Backlog { after, lost, notices: None })));
     assert_eq!(with(4, 0), (Start::Continued { after: 12, upto: 20 }, 10));
     // The node has received what the worker has dropped, and only the confirmation was lost.
     assert_eq!(with(10, 10), (Start::Continued { after: 12, upto: 20 }, 10));
@@ -34,7 +34,7 @@ fn a_link_continues_after_what_the_node_has() {
 
 #[test]
 fn a_node_that_has_started_has_a_gap_only_once_it_admits_clients() {
-    let with = |lost| hello(Some(Backlog { after: 7, lost }));
+    let with = |lost| hello(Some(Backlog { after: 7, lost, notices: None }));
     assert_eq!(start(Continuity::default(), with(0)), (Start::Continued { after: 7, upto: 20 }, 7));
     assert_eq!(start(Continuity::default(), with(7)), (Start::Gap, 20));
     let mut early = with(7);

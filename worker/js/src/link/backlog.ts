@@ -4,12 +4,16 @@
 
 import type { Member } from "../wire/inbound.js";
 import { markResent, type Resumption } from "../wire/outbound.js";
+import { Losses } from "./losses.js";
 import type { Mark } from "./positions.js";
 
 const BYTES_MAX = 32 * 1024 * 1024;
 const SEGMENT_BYTES = 64 * 1024;
 /** How long a node without a link is waited for: 30 s of the worker's running time. */
 const ABSENT_TICKS_MAX = 120;
+/** For how much longer the rooms of the dropped operations are recorded for it: 5 min. */
+const RECORD_TICKS = 1200;
+const NOTICE_BYTES_MAX = 4 * 1024 * 1024;
 const START: Mark = { last: 0, shared: 0, visible: 0 };
 
 type Node = Member["node"];
@@ -26,16 +30,20 @@ export class Backlog {
   readonly #receivers = new Map<Node, Receiver>();
   /** Copies, oldest first. The frames themselves would keep the slabs of all other output alive. */
   readonly #segments: { frames: Buffer; end: Mark }[] = [];
+  readonly #losses: Losses;
   #bytes = 0;
   #recent: Buffer[] = [];
   #recentBytes = 0;
   #dropped = START;
   #ticks = 0;
+  /** The last tick at which at most one node had a link. */
+  #cutOffAt = 0;
 
   /** All of it must fit into the buffer of a new link, which has `bufferMax` bytes. */
   constructor(positions: { readonly mark: Mark }, bufferMax: number) {
     this.#positions = positions;
     this.#bytesMax = Math.min(BYTES_MAX, bufferMax / 2);
+    this.#losses = new Losses(Math.min(NOTICE_BYTES_MAX, bufferMax / 4));
   }
 
   /** Whether any node can still receive every operation. */
@@ -57,13 +65,16 @@ export class Backlog {
   }
 
   /** Returns what a new link to the node must state in HELLO, and the frames that follow that. */
-  linked(node: Node): { resumption: Resumption; resent: Buffer[] } {
+  linked(node: Node): { resumption: Resumption; notices: Buffer | undefined; resent: Buffer[] } {
     const confirmed = this.#confirmedBy(node);
     this.#receivers.set(node, { confirmed, until: Infinity });
     this.#seal();
     const { shared, visible } = this.#dropped;
+    const lost = visible > confirmed.last ? visible : 0;
+    const missed = lost > 0 ? this.#losses.since(confirmed.last) : undefined;
     return {
-      resumption: { after: Math.max(confirmed.shared, shared), lost: visible > confirmed.last ? visible : 0 },
+      resumption: { after: Math.max(confirmed.shared, shared), lost, ...(missed && { notices: missed.notices }) },
+      notices: missed?.run,
       resent: this.#segments.filter(({ end }) => end.last > confirmed.last).map(({ frames }) => markResent(frames)),
     };
   }
@@ -86,6 +97,8 @@ export class Backlog {
 
   tick(): void {
     this.#ticks++;
+    const linked = [...this.#receivers.values()].filter(({ until }) => until === Infinity);
+    if (linked.length < 2) this.#cutOffAt = this.#ticks;
     this.#seal();
   }
 
@@ -95,6 +108,13 @@ export class Backlog {
 
   #awaited(): Receiver[] {
     return [...this.#receivers.values()].filter(({ until }) => this.#ticks <= until);
+  }
+
+  /** Whether a node that may return lacks operations up to a mark. A worker that is cut off expects every node back. */
+  #isMissed(end: Mark): boolean {
+    const receivers = [...this.#receivers.values()];
+    const expected = receivers.filter(({ until }) => this.#ticks <= Math.max(until, this.#cutOffAt) + RECORD_TICKS);
+    return expected.some(({ confirmed }) => confirmed.last < end.visible);
   }
 
   /** Ends the current segment, and drops those that no node needs or that exceed the limit. */
@@ -109,6 +129,8 @@ export class Backlog {
       if (oldest.end.last > confirmed && this.#bytes <= this.#bytesMax) break;
       this.#bytes -= oldest.frames.length;
       this.#dropped = oldest.end;
+      if (this.#isMissed(oldest.end)) this.#losses.add(oldest.frames);
+      else this.#losses.forget(oldest.end.visible);
     }
   }
 }

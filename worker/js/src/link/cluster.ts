@@ -314,7 +314,7 @@ export class Cluster {
       revision,
     });
     const kept = reached === undefined ? undefined : this.backlog.linked(reached);
-    const { resumption, resent = [] } = (link.continues && kept) || {};
+    const { resumption, notices, resent = [] } = (link.continues && kept) || {};
     const partial = this.positions.linked(reached ?? node, this.links) && this.#started;
     const history = {
       position: this.positions.shared,
@@ -326,6 +326,7 @@ export class Cluster {
     await new Promise<void>((resolve, reject) => {
       // HELLO names the last broadcast before this link, so the link must get every later one.
       link.send(frames.hello({ ...this.#handler.hello(), ...history }));
+      if (notices) link.send(notices);
       this.#handler.linked(link);
       for (const run of resent) link.send(run);
       this.#views.set(link, {

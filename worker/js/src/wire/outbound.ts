@@ -67,6 +67,14 @@ export interface Resumption {
   after: number;
   /** The position of the last visible one that was dropped without the node's confirmation, or 0. */
   lost: number;
+  notices?: Notices;
+}
+
+/** Describes the frames directly after HELLO, which name the rooms of the dropped operations. */
+export interface Notices {
+  /** They cover the operations after this position. */
+  after: number;
+  count: number;
 }
 
 /** What a worker has sent for a socket whose session the cluster holds. */

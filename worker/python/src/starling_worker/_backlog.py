@@ -9,12 +9,16 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from . import _outgoing
+from ._losses import Losses
 from ._wire import Json
 
 _MAX_BYTES = 32 << 20
 _SEGMENT_BYTES = 64 << 10
 # How long a node without a link is waited for: 30 s of the worker's running time.
 _ABSENT_TICKS = 120
+# For how much longer the rooms of the dropped operations are recorded for it: 5 min.
+_RECORD_TICKS = 1200
+_MAX_NOTICE_BYTES = 4 << 20
 
 
 class Mark(NamedTuple):
@@ -44,7 +48,10 @@ class Backlog:
         self._recent = bytearray()
         self._last = self._shared = self._visible = 0
         self._dropped = Mark()
+        self._losses = Losses(min(_MAX_NOTICE_BYTES, max_buffer // 4))
         self._ticks = 0
+        # The last tick at which at most one node had a link.
+        self._cut_off_at = 0
 
     @property
     def is_intact(self) -> bool:
@@ -76,6 +83,10 @@ class Backlog:
         while self._segments and (self._segments[0][1].last <= confirmed or self._size > self._max_bytes):
             frames, self._dropped = self._segments.popleft()
             self._size -= len(frames)
+            if self._is_missed(self._dropped):
+                self._losses.add(bytes(frames))
+            else:
+                self._losses.forget(self._dropped.visible)
         return mark
 
     def listed(self, node: object) -> None:
@@ -89,7 +100,11 @@ class Backlog:
         self._receivers[node] = _Receiver(confirmed, math.inf)
         lost = dropped.visible if dropped.visible > confirmed.last else 0
         resent = b"".join(frames for frames, end in self._segments if confirmed.last < end.last <= dialed.last)
-        return {"after": max(confirmed.shared, dropped.shared), "lost": lost}, resent
+        backlog: Json = {"after": max(confirmed.shared, dropped.shared), "lost": lost}
+        if not lost:
+            return backlog, resent
+        notices, run = self._losses.between(confirmed.last, lost)
+        return {**backlog, "notices": notices}, run + resent
 
     def unlinked(self, node: object) -> None:
         self._receivers[node] = _Receiver(self._confirmed_by(node), self._ticks + _ABSENT_TICKS)
@@ -105,7 +120,14 @@ class Backlog:
 
     def tick(self) -> None:
         self._ticks += 1
+        if sum(each.until == math.inf for each in self._receivers.values()) < 2:
+            self._cut_off_at = self._ticks
         self.seal()
+
+    def _is_missed(self, end: Mark) -> bool:
+        """Whether a node that may return lacks operations up to a mark. A worker that is cut off expects all back."""
+        lacking = (each for each in self._receivers.values() if each.confirmed.last < end.visible)
+        return any(self._ticks <= max(each.until, self._cut_off_at) + _RECORD_TICKS for each in lacking)
 
     def _confirmed_by(self, node: object) -> Mark:
         return self._receivers[node].confirmed if node in self._receivers else Mark()

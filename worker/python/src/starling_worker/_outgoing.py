@@ -90,6 +90,11 @@ def bulk_leave(to: Target, room: str) -> bytes:
     return frame(76, target(to), u8(0), texts([room]))
 
 
+def notice(position: int, to: Target) -> bytes:
+    """Names the target of a dropped operation, as a `BULK_LEAVE` of no rooms."""
+    return resent(position) + frame(76, target(to), u8(0), texts(()))
+
+
 def bulk_disconnect(to: Target) -> bytes:
     return frame(77, target(to), u8(0))
 

@@ -19,7 +19,7 @@ use super::{
     wire::Header,
 };
 use crate::{
-    api::workers::dispatch::Dispatcher,
+    api::workers::{absence, dispatch::Dispatcher},
     metrics::WorkerLinkEnd,
     runtime::{
         clock,
@@ -29,7 +29,8 @@ use crate::{
     worker::{
         batch::WorkerMessage,
         command::{Command, Hello, Start},
-        emitted::Operations,
+        continuity::Reached,
+        emitted::{Operations, Place},
         link::Link,
     },
 };
@@ -107,7 +108,7 @@ impl Applier<'_> {
     async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
         let (context, mut next) = (self.context, self.queue.recv().await);
         while let Some(first) = next {
-            let link = self.link(&first);
+            let link = self.link(first.header.place, first.had_clients).await;
             next = crate::runtime::random::select! {
                 after_gap = self.apply_from(first, &link) => after_gap,
                 () = storing::run(context, &link, &mut jobs) => None,
@@ -115,22 +116,29 @@ impl Applier<'_> {
             link.end(WorkerLinkEnd::Closed, "");
             context.workers.journal().unlink(link.hello().source(), clock::wall_us());
             context.send_to_shards(|| WorkerMessage::Unlinked(link.id()));
+            let reached = Reached { last: self.position, shared: self.position };
+            context.workers.continuity().unlink(&link.hello().id, reached, clock::now());
             if next.is_none() {
                 next = timeout(FORGET_AFTER, self.queue.recv()).await.ok().flatten();
             }
         }
     }
 
-    fn link(&mut self, first: &Batch) -> Arc<Link> {
-        let (context, place) = (self.context, first.header.place);
-        let start = if place.after > self.position && first.had_clients { Start::Gap } else { Start::Fresh };
+    async fn link(&mut self, place: Place, had_clients: bool) -> Arc<Link> {
+        let (context, id) = (self.context, String::from_utf8_lossy(&place.feed.to_be_bytes()).into_owned());
+        self.position = self.position.max(context.workers.continuity().link_feed(&id));
+        let has_gap = place.after > self.position && had_clients;
+        let lost_rooms =
+            if has_gap { absence::rooms_between(context, &id, self.position, place.after).await } else { None };
+        let start = if has_gap && lost_rooms.is_none() { Start::Gap } else { Start::Fresh };
         self.position = self.position.max(place.after);
         let link = context.workers.unlisted(Hello {
-            id: String::from_utf8_lossy(&place.feed.to_be_bytes()).into_owned(),
+            id,
             name: "emitters".to_owned(),
             number: self.position,
             position: self.position,
             start,
+            lost_rooms,
             ..Hello::default()
         });
         context.workers.journal().link(link.hello().source(), self.position);

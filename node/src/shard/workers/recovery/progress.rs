@@ -81,7 +81,7 @@ impl Received {
     pub(crate) fn missing_before(&mut self, link: &Link) -> Missing {
         self.refresh();
         match link.hello() {
-            hello if hello.start == Start::Gap => Missing::Events,
+            hello if hello.start == Start::Gap || hello.lost_rooms.is_some() => Missing::Events,
             hello if hello.position > self.of(hello.source()) => Missing::Harmless,
             _ => Missing::Nothing,
         }

@@ -1,0 +1,200 @@
+//! The last operations that this node has received from each sender, for the peers that the sender has not reached.
+//!
+//! A sender is a worker, or the feed of one node's emitters. A tail stands in for the backlog of a sender that has died.
+//!
+//! Invariant: an [`Extract`] states which operations it lacks.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{command::Command, losses::RoomRecord, resend};
+use crate::formats::base64_bytes;
+
+/// A tail has two segments. Together they are no more than a shard takes from a link in one turn.
+const SEGMENT_BYTES: usize = 256 << 10;
+/// Longer than a node takes to end the link of a dead worker.
+const SEGMENT_TIME: Duration = Duration::from_secs(60);
+/// How long a tail outlives its link.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// The most tails without a link. Short jobs can leave many.
+const ENDED_MAX: usize = 256;
+
+/// What a node reports about one of its tails.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub(crate) sender: String,
+    /// The node knows the rooms of the operations after this position.
+    pub(crate) start: u64,
+    /// The position of the last operation that a client of another node could miss.
+    pub(crate) visible: u64,
+    /// That operation is at least this old.
+    pub(crate) age: Duration,
+    pub(crate) is_linked: bool,
+}
+
+/// The part of a tail that a peer has requested.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Extract {
+    /// `frames` has the operations between these positions, as a worker would resend them.
+    pub(crate) after: u64,
+    pub(crate) upto: u64,
+    #[serde(with = "base64_bytes")]
+    pub(crate) frames: Bytes,
+    /// The position of the last visible operation before those.
+    pub(crate) lost: u64,
+    pub(crate) rooms: Option<Box<RoomRecord>>,
+}
+
+/// The positions of the last operation, and of the last visible one.
+#[derive(Clone, Copy, Debug, Default)]
+struct Mark {
+    last: u64,
+    visible: u64,
+}
+
+#[derive(Debug, Default)]
+struct Segment {
+    after: Mark,
+    frames: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The older one comes first.
+    segments: [Segment; 2],
+    end: Mark,
+    rooms: RoomRecord,
+    /// The last visible position that a tick has found, and when. An operation thus needs no clock.
+    seen: (u64, Instant),
+    linked_at: Instant,
+    rotated_at: Instant,
+}
+
+impl State {
+    fn rotate(&mut self) {
+        self.segments[0] = std::mem::replace(&mut self.segments[1], Segment { after: self.end, frames: Vec::new() });
+    }
+
+    fn drop_frames(&mut self) {
+        self.rotate();
+        self.rotate();
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A link's handle of a tail. The sender counts as linked until this is dropped.
+pub(crate) struct Tail {
+    state: Arc<Mutex<State>>,
+    keeps_frames: bool,
+}
+
+impl Tail {
+    /// Keeps only the rooms of the operations.
+    pub(crate) fn without_frames(self) -> Tail {
+        Tail { keeps_frames: false, ..self }
+    }
+
+    /// Adds a numbered command, if it is one for all nodes.
+    pub(crate) fn push(&self, position: u64, command: &Command, bytes: usize) {
+        if !command.is_shared() {
+            return;
+        }
+        let mut state = lock(&self.state);
+        if state.segments[1].frames.len() + bytes > SEGMENT_BYTES {
+            state.rotate();
+        }
+        state.end.last = position;
+        if let Some(target) = command.target().filter(|target| !target.local) {
+            state.rooms.insert(position, target);
+            state.end.visible = position;
+        }
+        if self.keeps_frames && bytes <= SEGMENT_BYTES {
+            resend::encode(position, command, &mut state.segments[1].frames);
+        } else {
+            state.drop_frames();
+        }
+    }
+
+    /// Records that nothing up to `position` is missing.
+    pub(crate) fn advance(&self, position: u64) {
+        lock(&self.state).end.last = position;
+    }
+}
+
+/// By the id of the sender.
+#[derive(Debug, Default)]
+pub(crate) struct Tails(Mutex<BTreeMap<String, Arc<Mutex<State>>>>);
+
+impl Tails {
+    /// Opens the tail of a link whose operations follow the position `after`.
+    pub(crate) fn link(&self, sender: &str, after: u64, now: Instant) -> Tail {
+        let mut tails = lock(&self.0);
+        let shared = tails.entry(sender.to_owned()).or_insert_with(|| {
+            let (segments, end, rooms) = Default::default();
+            Arc::new(Mutex::new(State { segments, end, rooms, seen: (0, now), linked_at: now, rotated_at: now }))
+        });
+        let mut state = lock(shared);
+        if after > state.end.last {
+            state.end.last = after;
+            state.rooms.forget_upto(after);
+            state.drop_frames();
+        }
+        Tail { state: shared.clone(), keeps_frames: true }
+    }
+
+    pub(crate) fn heads(&self, now: Instant) -> Vec<Head> {
+        let head = |(sender, shared): (&String, &Arc<Mutex<State>>)| {
+            let state = lock(shared);
+            let (start, visible, is_linked) = (state.rooms.start(), state.end.visible, Arc::strong_count(shared) > 1);
+            let age =
+                if state.seen.0 == visible { now.saturating_duration_since(state.seen.1) } else { Duration::ZERO };
+            (visible > start).then(|| Head { sender: sender.clone(), start, visible, age, is_linked })
+        };
+        lock(&self.0).iter().filter_map(head).collect()
+    }
+
+    /// For a peer that has a sender's operations up to the position `reached`.
+    pub(crate) fn extract(&self, sender: &str, reached: u64) -> Option<Extract> {
+        let tails = lock(&self.0);
+        let state = lock(tails.get(sender)?);
+        let segments = &state.segments[usize::from(state.segments[1].after.last <= reached)..];
+        let (after, lost) = (segments[0].after.last, segments[0].after.visible.max(state.rooms.start()));
+        let frames = Vec::from_iter(segments.iter().map(|segment| &segment.frames[..])).concat().into();
+        Some(Extract { after, upto: state.end.last, frames, lost, rooms: state.rooms.since(reached) })
+    }
+
+    /// Drops old frames, and the tails whose links ended long ago.
+    pub(crate) fn tick(&self, now: Instant) {
+        let (mut tails, mut ended) = (lock(&self.0), Vec::new());
+        for (sender, shared) in tails.iter() {
+            let mut state = lock(shared);
+            if state.seen.0 != state.end.visible {
+                state.seen = (state.end.visible, now);
+            }
+            if now >= state.rotated_at + SEGMENT_TIME {
+                state.rotated_at = now;
+                state.rotate();
+            }
+            if Arc::strong_count(shared) > 1 {
+                state.linked_at = now;
+            } else {
+                ended.push((state.linked_at, sender.clone()));
+            }
+        }
+        ended.sort_unstable();
+        for (newer, (linked_at, sender)) in ended.into_iter().rev().enumerate() {
+            if newer >= ENDED_MAX || now >= linked_at + FORGET_AFTER {
+                tails.remove(&sender);
+            }
+        }
+    }
+}
