@@ -64,6 +64,8 @@ pub(super) struct Ledger {
     pub(super) online: BTreeSet<String>,
     /// The longest time that an event or a connect has taken.
     pub(super) longest_wait: Ms,
+    /// How often a client has lost its connection during a handler. A join that then comes too late ends its session.
+    pub(super) interrupted_handlers: usize,
     pub(super) stays: Stays,
     pub(super) faults: Faults,
     /// The rooms to which the handlers want a backend to publish.
@@ -80,7 +82,20 @@ impl Ledger {
     pub(super) fn new(features: Features, table: Arc<Table>) -> Ledger {
         let (now, online, longest_wait, stays, jobs, events, sessions, trace) = Default::default();
         let faults = Faults::new(features);
-        Ledger { now, online, longest_wait, stays, faults, jobs, features, table, events, sessions, trace }
+        Ledger {
+            now,
+            online,
+            longest_wait,
+            interrupted_handlers: 0,
+            stays,
+            faults,
+            jobs,
+            features,
+            table,
+            events,
+            sessions,
+            trace,
+        }
     }
 
     pub(super) fn note(&mut self, line: String) {
