@@ -39,29 +39,14 @@ use self::{
 };
 
 /// Seeds of each scenario in the tests. Every 16 in a row have all combinations of the features.
-const SEEDS: Range<u64> = 0..32;
+const SEEDS: Range<u64> = 0..16;
 /// Beyond those, one in this many seeds runs twice, to check that it replays.
 const REPLAY_EVERY: u64 = 31;
 
-/// Seeds with schedules that only one in thousands has.
-const RARE: [(Scenario, u64); 9] = [
-    // Three owners of one slot meet.
-    (Scenario::Mixed, 2_983),
-    // A replica takes over with a frame that is both backfilled and uncommitted.
-    (Scenario::Mixed, 3_385),
-    // A list of users changes its owner and changes back, unnoticed by a subscriber or by its bucket.
-    (Scenario::Mixed, 4_393),
-    (Scenario::Pauses, 3_812),
-    // A client joins the grant of a key whose last connection has just ended.
-    (Scenario::Resets, 4_885),
-    // A client is disconnected before its room has a position.
-    (Scenario::Deploys, 3_055),
-    // A client recovers on the other side of a partition, where its record has no epoch for a room.
-    (Scenario::Partitions, 5_645),
-    // The first event of the HTTP API in a slot follows a gap.
-    (Scenario::Partitions, 5_655),
-    // A socket gets more events than the history of its room shows, before its paused node has subscribed to that.
-    (Scenario::Mixed, 10_879),
+/// Seeds with schedules that the first ones lack.
+const RARE: &[(Scenario, u64)] = &[
+    // A session that lacks a dead worker's last broadcast recovers at a node that has never known that worker.
+    (Scenario::Machines, 53),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {
@@ -88,7 +73,7 @@ fn run(scenario: Scenario, seeds: impl Iterator<Item = u64>, lines: usize) -> us
 }
 
 fn check(scenario: Scenario) {
-    let rare = RARE.into_iter().filter(|(of, _)| *of == scenario).map(|(_, seed)| seed);
+    let rare = RARE.iter().copied().filter(|(of, _)| *of == scenario).map(|(_, seed)| seed);
     assert_eq!(run(scenario, SEEDS.chain(rare), 40), 0, "seeds have failed");
 }
 

@@ -13,6 +13,7 @@ use super::{
     rooms,
 };
 use crate::{
+    metrics::WorkerGap,
     shard::{
         context::Context,
         message::{HttpMessage, Message},
@@ -112,8 +113,10 @@ impl Client {
 
     fn handle_close(&mut self, ledger: &mut Ledger) -> Result<(), String> {
         let session = self.session();
+        let has_room_gaps = |it: &Transport| it.context.metrics.worker_gap_closes.of(WorkerGap::Room).get() > 0;
+        let has_room_gaps = self.transport.as_ref().is_some_and(has_room_gaps);
         self.disconnect(ledger);
-        session.map_or(Ok(()), |session| ledger.check_close(session))
+        session.map_or(Ok(()), |session| ledger.check_close(session, has_room_gaps))
     }
 
     pub(super) fn leave(&mut self, ledger: &mut Ledger) {

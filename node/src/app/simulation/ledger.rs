@@ -222,7 +222,9 @@ impl Ledger {
     }
 
     fn may_be_late(&self, session: &Session, event: &Event) -> bool {
-        self.may_delay(session.client) || self.has_faulty_path(event)
+        // A slot that opens also waits for its witness, so each of three nodes takes part in every room.
+        let awaits_slot = event.source == Source::Api && self.faults.has_any_node();
+        awaits_slot || self.may_delay(session.client) || self.has_faulty_path(event)
     }
 
     fn has_faulty_path(&self, event: &Event) -> bool {
@@ -234,12 +236,13 @@ impl Ledger {
     }
 
     /// Fails if a node has closed a session's connection although no fault concerns its node, its worker or its rooms.
-    pub(super) fn check_close(&self, index: usize) -> Result<(), String> {
+    /// The events of the HTTP API count only if the node has found a gap in a room's stored messages.
+    pub(super) fn check_close(&self, index: usize, has_room_gaps: bool) -> Result<(), String> {
         let Session { socket, client, .. } = &self.sessions[index];
         let may_be_lost = |event: &Event| match event.source {
             Source::Worker(_) => self.faults.has_lost(&event.room),
             Source::Emitter(..) => self.has_faulty_path(event),
-            Source::Api => self.has_faulty_path(event) || self.features.short_history,
+            Source::Api => has_room_gaps && (self.has_faulty_path(event) || self.features.short_history),
         };
         let is_concerned = |stay: &Stay| self.events.iter().any(|event| event.room == stay.room && may_be_lost(event));
         if self.faults.concern(*client) || self.stays.of(socket).iter().any(is_concerned) {

@@ -140,7 +140,11 @@ impl ClaimedSession {
     /// Whether other nodes may have more than an excerpt, because its node has lacked a link to a worker or to them.
     pub(crate) fn lacks_link(&self, excerpt: &Excerpt) -> bool {
         let is_linked = |source| excerpt.spans.iter().any(|span| span.source == source && span.ended_us.is_none());
-        excerpt.peer_linked_us > self.last.time_us || !self.sources(&excerpt.spans).into_iter().all(is_linked)
+        // A worker may have died before the excerpt's node started, and after it had last reached the session's node.
+        let is_known = |(source, _): (u64, u64)| excerpt.spans.iter().any(|span| span.source == source);
+        excerpt.peer_linked_us > self.last.time_us
+            || !self.last.applied.iter().all(is_known)
+            || !self.sources(&excerpt.spans).into_iter().all(is_linked)
     }
 
     /// The workers whose operations the session may have missed.
