@@ -97,7 +97,7 @@ async def test_a_gap_closes_only_its_recipients_and_ends_their_sessions(
             await shaky.emit("kept", 2)
         await until(lambda: len(member.connects) == 2)
         assert member.connects == ["new", "new"]
-        assert await bystander.received(2) == [("first", 1), ("kept", 2)]
+        assert [event[:2] for event in await bystander.received(2)] == [("first", 1), ("kept", 2)]
 
 
 async def test_joins_and_leaves_precede_the_next_broadcast_of_another_worker(
