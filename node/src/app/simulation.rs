@@ -47,6 +47,12 @@ const REPLAY_EVERY: u64 = 31;
 const RARE: &[(Scenario, u64)] = &[
     // A session that lacks a dead worker's last broadcast recovers at a node that has never known that worker.
     (Scenario::Machines, 53),
+    // A machine returns after its worker has dropped broadcasts that do not concern every client.
+    (Scenario::Machines, 128),
+    // A key is still in two workers after a partition.
+    (Scenario::Partitions, 23),
+    // A node cannot fetch an event of the HTTP API after a partition.
+    (Scenario::Partitions, 38),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {

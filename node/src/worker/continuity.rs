@@ -81,6 +81,11 @@ impl Continuity {
         self.take(feed).unwrap_or_default().position()
     }
 
+    /// Whether a worker or a feed has a link.
+    pub(crate) fn is_linked(&self, sender: &str) -> bool {
+        self.linked.contains(sender)
+    }
+
     fn take(&mut self, sender: &str) -> Option<Reached> {
         self.linked.insert(sender.to_owned());
         self.absent.remove(sender).map(|absent| absent.reached)
@@ -88,7 +93,7 @@ impl Continuity {
 
     /// Compares this node with the peer that has the most of a sender. The node has had clients for the time `serving`.
     pub(crate) fn compare(&mut self, head: &Head, serving: Duration, now: Instant) -> Option<Lag> {
-        if self.linked.contains(&head.sender) {
+        if self.is_linked(&head.sender) {
             return None;
         }
         if !self.absent.contains_key(&head.sender) {

@@ -137,14 +137,20 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    async fn route(&mut self, position: u64, mut command: Command, bytes: usize) -> Result<(), ProtocolError> {
-        let (context, link, batches) = (self.context, &self.link, &mut self.batches);
-        journaling::record(context.workers.journal(), link.hello().source(), position, &mut command);
-        journaling::record_report(context, link.hello().source(), &command);
-        exporting::export(context, &link.hello().id, &command);
+    /// Passes a command to the journal, the Redis bridge and the tail.
+    fn record(&self, position: u64, command: &mut Command, bytes: usize) {
+        let (context, link) = (self.context, &self.link);
+        journaling::record(context.workers.journal(), link.hello().source(), position, command);
+        journaling::record_report(context, link.hello().source(), command);
+        exporting::export(context, &link.hello().id, command);
         if let Some(tail) = self.tail.as_ref().filter(|_| position > 0) {
-            tail.push(position, &command, bytes);
+            tail.push(position, command, bytes);
         }
+    }
+
+    async fn route(&mut self, position: u64, mut command: Command, bytes: usize) -> Result<(), ProtocolError> {
+        self.record(position, &mut command, bytes);
+        let (context, link, batches) = (self.context, &self.link, &mut self.batches);
         match command {
             Command::Position(next) | Command::Resent(next) => {
                 (self.position, self.is_resent) = (next, matches!(command, Command::Resent(_)));

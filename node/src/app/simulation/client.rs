@@ -90,7 +90,7 @@ impl Client {
     }
 
     /// Joins or leaves a topic, or sends a message to `room`.
-    pub(super) fn chat(&mut self, room: String, now: Ms) {
+    pub(super) fn chat(&mut self, room: &str, now: Ms) {
         let Some(transport) = self.transport.as_mut().filter(|it| it.is_connected && it.unacked.is_empty()) else {
             return;
         };

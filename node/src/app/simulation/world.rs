@@ -107,7 +107,7 @@ impl World {
             (0, client, _) => self.send_to_socket(client),
             (1..4, ..) => backends.publish(network.node(0).unwrap(), &room, ledger),
             (4..7, _, Some(node)) => backends.emit(node, &room, ledger),
-            (7..13, client, _) => self.clients[client].chat(room, ledger.now),
+            (7..13, client, _) => self.clients[client].chat(&room, ledger.now),
             _ => workers[worker].emit(&room, ledger),
         }
     }

@@ -93,7 +93,7 @@ impl<'a, G: Host> Driver<'a, G> {
             Missing::Nothing => {}
             Missing::Harmless => Tracker::new(self.gateway, self.now).renew_all(),
             Missing::Events => {
-                continuity::handle_link_gap(self.gateway, &hello.name, hello.lost_rooms.as_deref(), self.now)
+                continuity::handle_link_gap(self.gateway, &hello.name, hello.lost_rooms.as_deref(), self.now);
             }
         }
         let received = &mut self.gateway.workers_mut().sessions.received;

@@ -65,9 +65,7 @@ pub(super) async fn request(context: &Context) -> BTreeMap<String, Baseline> {
 
 /// Records the positions of the workers that have no link here. This must precede the node's first client.
 pub(super) fn adopt(context: &Context, mut workers: BTreeMap<String, Baseline>) {
-    for link in context.workers.links() {
-        workers.remove(&link.hello().id);
-    }
+    workers.retain(|id, _| !context.workers.continuity().is_linked(id));
     for (id, Baseline { last, shared, is_linked }) in workers {
         context.workers.continuity().unlink(&id, Reached { last, shared }, clock::now());
         if is_linked {
