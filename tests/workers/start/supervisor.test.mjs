@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
 import { saved } from "../../support/scratch.mjs";
@@ -77,13 +78,13 @@ describe("the process", () => {
 
   test("finishes its shutdown after the shell that has started it has exited", async (context) => {
     const app = await Application.create(context);
-    const shutdown = `process.once("SIGTERM", () => setTimeout(() => (log("saved"), process.exit()), 1000)); log("up");`;
+    const shutdown = `process.once("SIGTERM", () => setTimeout(() => (log("saved"), process.exit()), 1000));`;
     edit(app, site("chat") + LISTEN + shutdown);
-    const script = "env -u NODE_OPTIONS node server.js > /dev/null 2>&1; true";
+    const script = "env -u NODE_OPTIONS node server.js > server.log 2>&1; true";
     app.spawn([starling(), "start", "--", "sh", "-c", script], { PORT: app.port });
-    await app.until(() => app.log.includes("up") && /as a stock server/.test(app.output));
+    await app.until(() => /as a stock server/.test(app.output));
     await app.stop();
-    assert.ok(app.log.includes("saved"));
+    assert.match(readFileSync(`${app.folder}/server.log`, "utf8"), /saved/);
   });
 
   test("of an unknown server serves as stock, and cannot be reloaded", async (context) => {
