@@ -77,7 +77,7 @@ const SCENARIOS = [
   { name: "polling clients that stop polling", load: (app) => stall(app, "/each", "polling") },
   { name: "a flood of idle page connections", load: flooding(PAGE_REQUEST, true) },
   { name: "a flood of unfinished requests", share: 0.4, load: flooding(PAGE_REQUEST.slice(0, -2), false) },
-  { name: "a flood of sessions", share: 0.4, load: flooding(WEBSOCKET_REQUEST, true) },
+  { name: "a flood of sessions", share: 0.65, load: flooding(WEBSOCKET_REQUEST, true) },
   { name: "an application that fills the container itself", share: 0.88, load: () => pause(5000), isHarmless: true },
 ];
 
