@@ -27,16 +27,19 @@ pub(crate) struct Options {
     /// Run the quick part: tests that need no root and no more system packages. This is the default.
     #[arg(long, group = "part")]
     quick: bool,
-    /// Run what the quick part leaves out: the other tests, and the linters.
+    /// Run what CI runs after the quick part: most other tests, and the linters.
     #[arg(long, group = "part")]
     rest: bool,
-    /// Run the quick part, and then the rest.
+    /// Run the system tests that take too long for CI.
+    #[arg(long, group = "part")]
+    long: bool,
+    /// Run all three parts.
     #[arg(long, group = "part")]
     all: bool,
-    /// Run only this step (repeatable). Without --quick or --rest, it runs its tests of both parts.
+    /// Run only this step (repeatable). Unless a part is named, it runs its tests of all parts.
     #[arg(long, value_name = "STEP")]
     only: Vec<String>,
-    /// Print the steps and their parts, and stop. Without --quick or --rest, it prints those of both parts.
+    /// Print the steps and their parts, and stop. Unless a part is named, it prints those of all parts.
     #[arg(long)]
     list: bool,
     /// Go on after a step has failed, unless the later steps need what it builds.
@@ -58,8 +61,10 @@ impl Options {
     fn parts(&self) -> &'static [Part] {
         if self.rest {
             &[Part::Rest]
+        } else if self.long {
+            &[Part::Long]
         } else if !self.quick && (self.all || self.list || self.names_tests()) {
-            Part::BOTH
+            Part::ALL
         } else {
             &[Part::Quick]
         }
@@ -73,7 +78,7 @@ impl Options {
                 STEPS.iter().any(|step| step.name == name),
                 "no step is called `{name}`: see `cargo xtask test --list`"
             );
-            ensure!(steps.iter().any(|step| step.name == name), "the step `{name}` belongs to the other part");
+            ensure!(steps.iter().any(|step| step.name == name), "the step `{name}` belongs to another part");
         }
         steps.retain(|step| self.only.is_empty() || self.only.iter().any(|name| name == step.name));
         if !self.paths.is_empty() {
@@ -95,9 +100,9 @@ struct Step {
 enum Work {
     /// Runs in one part.
     Whole(fn() -> Result<Count>),
-    /// Runs in both parts, and does only the work of those that it receives.
+    /// Runs in several parts, and does only the work of those that it receives.
     Split(fn(&[Part]) -> Result<Count>),
-    /// Runs in both parts, and does nothing if its output is up to date.
+    /// Runs in every part, and does nothing if its output is up to date.
     Build(fn() -> Result<Count>),
     /// Runs the test files that `files` assigns to it.
     Suite(fn(&Files) -> Result<Count>),
@@ -166,7 +171,7 @@ pub(crate) fn test(options: &Options) -> Result<bool> {
     if options.list {
         for step in steps {
             let parts: Vec<&str> = step.parts(parts).into_iter().map(Part::name).collect();
-            println!("{:<13} {:<12} {}", step.name, parts.join(", "), step.description);
+            println!("{:<13} {:<17} {}", step.name, parts.join(", "), step.description);
         }
         return Ok(true);
     }
@@ -229,11 +234,11 @@ fn run_in_sequence(steps: &[&Step], options: &Options) -> Count {
 }
 
 fn prerequisites(parts: &[Part]) -> Result<Count> {
-    if parts.contains(&Part::Rest) {
-        install::everything()?;
-    } else {
+    if parts == [Part::Quick] {
         install::npm()?;
         install::worker_python()?;
+    } else {
+        install::everything()?;
     }
     Ok(Count::ONE)
 }
@@ -251,6 +256,7 @@ fn worker_chaos(parts: &[Part]) -> Result<Count> {
         sum += chaos::workers::short(match part {
             Part::Quick => &["--level", "recover", "--kinds", "deploy"],
             Part::Rest => &[],
+            Part::Long => continue,
         })?;
     }
     Ok(sum)
@@ -278,17 +284,19 @@ mod tests {
     #[test]
     fn the_plan_runs_each_step_and_repeats_no_work() {
         for step in STEPS {
-            let runs = [Part::Quick, Part::Rest].map(|part| part.steps().filter(|name| *name == step.name).count());
+            let runs = [Part::Quick, Part::Rest, Part::Long]
+                .map(|part| part.steps().filter(|name| *name == step.name).count());
             match step.work {
-                Whole(_) => assert_eq!(runs[0] + runs[1], 1, "{}", step.name),
+                Whole(_) => assert_eq!(runs.iter().sum::<usize>(), 1, "{}", step.name),
                 Suite(_) => {
-                    let has_files = [Part::Quick, Part::Rest].map(|part| Files::of(step.name, &[part], &[]).is_ok());
+                    let has_files =
+                        [Part::Quick, Part::Rest, Part::Long].map(|part| Files::of(step.name, &[part], &[]).is_ok());
                     assert_eq!(runs, has_files.map(usize::from), "{}", step.name);
                 }
-                Split(_) | Build(_) => assert_eq!(runs, [1, 1], "{}", step.name),
+                Split(_) | Build(_) => assert_eq!(runs[..2], [1, 1], "{}", step.name),
             }
         }
-        for name in Part::BOTH.iter().flat_map(|part| part.steps()) {
+        for name in Part::ALL.iter().flat_map(|part| part.steps()) {
             assert!(STEPS.iter().any(|step| step.name == name), "{name}");
         }
     }
@@ -299,7 +307,7 @@ mod tests {
             assert_eq!(options(words).parts(), [Part::Quick], "{words}");
         }
         for words in ["--all", "--list", "--only nextest"] {
-            assert_eq!(options(words).parts(), Part::BOTH, "{words}");
+            assert_eq!(options(words).parts(), Part::ALL, "{words}");
         }
         assert_eq!(options("--rest --only nextest").parts(), [Part::Rest]);
         assert_eq!(options("--all").steps().unwrap().len(), STEPS.len());
@@ -332,12 +340,12 @@ mod tests {
     #[test]
     fn the_linters_run_in_the_rest_and_only_the_package_build_in_the_quick_part() {
         for step in Options::linters().steps().unwrap() {
-            assert!(step.parts(Part::BOTH) == [Part::Rest] || step.name == plan::PACKAGES, "{}", step.name);
+            assert!(step.parts(Part::ALL) == [Part::Rest] || step.name == plan::PACKAGES, "{}", step.name);
         }
     }
 
     #[test]
-    fn an_unknown_step_or_one_of_the_other_part_is_refused() {
+    fn an_unknown_step_or_one_of_another_part_is_refused() {
         assert!(options("--only nonsense").steps().is_err());
         assert!(options("--quick --only browser").steps().is_err());
     }

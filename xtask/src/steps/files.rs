@@ -3,7 +3,7 @@
 //! Invariants: the first matching rule decides, so no file runs twice; a new file in a known folder runs without a
 //! change here; the `test-files` step fails if no rule matches a test file.
 
-use super::plan::Part::{self, Quick, Rest};
+use super::plan::Part::{self, Long, Quick, Rest};
 use crate::counts::Count;
 use crate::{install, run, tidy};
 use anyhow::{Result, ensure};
@@ -45,6 +45,7 @@ const RULES: &[Rule] = &[
             "tests/workers/setup/options",
         ],
     ),
+    rule("worker-js", Long, JS, &["tests/workers/adapters/steps"]),
     rule("worker-js", Rest, JS, &["tests/workers"]),
     rule(
         "worker-py",
@@ -58,6 +59,7 @@ const RULES: &[Rule] = &[
             "tests/workers/python/test_state",
         ],
     ),
+    rule("worker-py", Long, ".py", &["tests/workers/python/test_managers"]),
     rule("worker-py", Rest, ".py", &["tests/workers/python"]),
     rule("installs", Rest, JS, &["tests/install/install"]),
     rule("examples", Rest, JS, &["tests/examples"]),
@@ -83,6 +85,7 @@ const RULES: &[Rule] = &[
             "tests/transports/http",
         ],
     ),
+    rule("e2e-js", Long, JS, &["tests/limits/default_limits"]),
     rule("e2e-js", Rest, JS, &["tests"]),
     rule("e2e-python", Rest, "_test.py", &["tests"]),
 ];
@@ -242,9 +245,9 @@ mod tests {
 
     #[test]
     fn the_parts_of_a_step_share_no_file_and_together_have_all() {
-        let [quick, rest, both] =
-            [&[Quick], &[Rest], Part::BOTH].map(|parts| Files::of("worker-js", parts, &[]).unwrap().paths);
-        assert!(quick.is_disjoint(&rest));
-        assert_eq!(&quick | &rest, both);
+        let [quick, others, all] =
+            [&[Quick][..], &[Rest, Long], Part::ALL].map(|parts| Files::of("worker-js", parts, &[]).unwrap().paths);
+        assert!(quick.is_disjoint(&others));
+        assert_eq!(&quick | &others, all);
     }
 }

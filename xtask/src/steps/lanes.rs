@@ -126,7 +126,7 @@ mod tests {
 
     /// Runs both parts with one step that fails, and returns the jobs that ran.
     fn jobs(failing: &str, keep_going: bool, before: impl Fn(Job) + Sync) -> Vec<Job> {
-        let outcomes = run_all(Part::BOTH, keep_going, |job| {
+        let outcomes = run_all(Part::ALL, keep_going, |job| {
             before(job);
             Outcome { job, count: Count::ONE, time: Duration::ZERO, failure: (job.step == failing).then(String::new) }
         });
@@ -141,7 +141,7 @@ mod tests {
                 both.wait();
             }
         });
-        assert_eq!(jobs.len(), Part::Quick.steps().chain(Part::Rest.steps()).count());
+        assert_eq!(jobs.len(), Part::ALL.iter().flat_map(|part| part.steps()).count());
     }
 
     #[test]

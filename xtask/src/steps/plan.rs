@@ -1,25 +1,28 @@
-//! The two parts of the tests, and the order in which each runs its steps.
+//! The parts of the tests, and the order in which each runs its steps.
 //!
 //! Invariants: the quick part needs no root, and no system package beyond those in the README, and runs no linter; at
 //! most two lanes of tests run at a time, and nothing runs beside a test of a time limit.
 
-/// A part of the tests. `cargo xtask test --all` runs both.
+/// A part of the tests. `cargo xtask test --all` runs all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     /// What `cargo xtask test` runs.
     Quick,
     /// The linters, the tests that are slow to compile or to run, and those that need system packages.
     Rest,
+    /// The system tests that start the most processes, and do not fit into the hour of CI.
+    Long,
 }
 
 impl Part {
-    pub(super) const BOTH: &[Part] = &[Part::Quick, Part::Rest];
+    pub(super) const ALL: &[Part] = &[Part::Quick, Part::Rest, Part::Long];
 
     /// The name, which is also the flag that selects the part.
     pub(super) fn name(self) -> &'static str {
         match self {
             Part::Quick => "quick",
             Part::Rest => "rest",
+            Part::Long => "long",
         }
     }
 
@@ -27,6 +30,7 @@ impl Part {
         match self {
             Part::Quick => QUICK,
             Part::Rest => REST,
+            Part::Long => LONG,
         }
     }
 
@@ -79,4 +83,9 @@ const REST: &[Stage] = &[
     // A shard yields its core even to a process of the lowest priority, so the steps with tight time limits run alone.
     &[Lane::Normal(&["nextest-slow", "promises", "worker-chaos"])],
     &[Lane::Normal(&["apps", "browser", "chaos"]), Lane::Background(&["fuzz-check", "rust-api"])],
+];
+
+const LONG: &[Stage] = &[
+    &[Lane::Normal(&["install", PACKAGES]), Lane::Normal(&[BUILD])],
+    &[Lane::Normal(&["e2e-js", "worker-py"]), Lane::Normal(&["worker-js"])],
 ];

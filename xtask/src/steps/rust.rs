@@ -27,12 +27,12 @@ fn with_formats(verb: &str) -> Command {
     cargo
 }
 
-/// Builds the server, and for the rest also the tools and the examples.
+/// Builds the server, and outside the quick part also the tools and the examples.
 pub(super) fn build(parts: &[Part]) -> Result<Count> {
-    if parts.contains(&Part::Rest) {
-        binaries::build()?;
-    } else {
+    if parts == [Part::Quick] {
         run::check(with_formats("build").arg("--bin=starling"))?;
+    } else {
+        binaries::build()?;
     }
     Ok(Count::ONE)
 }
