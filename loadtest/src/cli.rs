@@ -24,9 +24,11 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a preset or a scenario file against one or more servers and report.
     Run(Box<RunArgs>),
+    /// Run the journey of a scenario file with one group, and print each step.
+    Try(Box<RunArgs>),
     /// Validate a scenario and print its schedule, without connecting.
     Plan(Box<RunArgs>),
-    /// Find the highest publish rate that meets every expectation, and the bottleneck.
+    /// Find the highest publish rate, or number of users of a journey, that meets every expectation, and the bottleneck.
     Find(Box<FindArgs>),
     /// Compare the JSON reports of two runs, separating real changes from noise.
     Compare(CompareArgs),

@@ -5,7 +5,8 @@
 //!
 //! A *member* is a client that joins a room, and a *publisher* is a client that publishes to one. A *plan* consists of
 //! *ramps*, which change the number of members, and *holds*, which publish and measure. A worker executes a hold as a
-//! *phase*, and its merged result is a *step*.
+//! *phase*, and its merged result is a *step*. With a *journey*, each member is a *user* that follows the steps of the
+//! scenario file, and there are no publishers.
 //!
 //! Each module imports only from those listed before it:
 //!
@@ -38,7 +39,6 @@ mod view;
 mod worker;
 
 use std::net::TcpListener;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -70,11 +70,12 @@ const EXIT_CHECK_FAILED: u8 = 99;
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Worker(args) => worker(&args).map(|()| 0),
-        Command::Run(args) => run(*args, None),
+        Command::Run(args) => run(&args, |open_files| args.clone().check(open_files), None),
+        Command::Try(args) => run(&args, |open_files| args.clone().check_try(open_files), None),
         Command::Plan(args) => plan(*args),
         Command::Find(args) => {
             let search = (args.each, args.within);
-            run(args.into_run(), Some(search))
+            run(&args.run, |open_files| args.clone().check(open_files), Some(search))
         }
         Command::Compare(args) => compare::command(&args).map(verdict),
         Command::Report { file, outputs } => {
@@ -141,10 +142,14 @@ fn plan(args: RunArgs) -> anyhow::Result<u8> {
 }
 
 /// Runs the scenario, or a rate search if `search` gives the duration per rate and the precision.
-fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
-    let (outputs, plain, prometheus) = (args.outputs.clone(), args.plain, args.prometheus);
-    let mut settings = args.check(raise_open_files()?)?;
-    let listener = match prometheus.map(TcpListener::bind).transpose() {
+/// `check` returns the settings for a limit of open files.
+fn run(
+    args: &RunArgs,
+    check: impl FnOnce(u64) -> Result<Settings, UsageError>,
+    search: Option<(Duration, f64)>,
+) -> anyhow::Result<u8> {
+    let mut settings = check(raise_open_files()?)?;
+    let listener = match args.prometheus.map(TcpListener::bind).transpose() {
         Ok(listener) => listener,
         Err(error) => {
             eprintln!("error: cannot listen on the --prometheus address: {error}");
@@ -155,16 +160,16 @@ fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
         settings.admins = server::discover(&settings.targets);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("runtime")?;
-    let (run, found) = runtime.block_on(measure(&settings, plain, listener, search))?;
+    let (run, found) = runtime.block_on(measure(&settings, args, listener, search))?;
     let verdict = Verdict::of(&run, found.as_ref());
-    write_reports(&settings, &run, found.as_ref(), verdict, &outputs)?;
+    write_reports(&settings, &run, found.as_ref(), verdict, &args.outputs)?;
     Ok(verdict.code())
 }
 
 /// Runs to completion, or until SIGINT or SIGTERM, which ends the run with partial results.
 async fn measure(
     settings: &Settings,
-    plain: bool,
+    args: &RunArgs,
     prometheus: Option<TcpListener>,
     search: Option<(Duration, f64)>,
 ) -> anyhow::Result<(Run, Option<Found>)> {
@@ -180,7 +185,7 @@ async fn measure(
         }
         on_signal.cancel();
     });
-    let mut view = View::open(settings, plain);
+    let mut view = View::open(settings, args.plain, args.outputs.is_json_on_stdout());
     if let Some(listener) = prometheus {
         tasks.spawn(exporter::serve(listener, view.seconds()).context("runtime")?);
     }
@@ -201,7 +206,7 @@ fn write_reports(
 ) -> anyhow::Result<()> {
     let text = report::report(settings, run, found, verdict);
     // Print the text first, so that a full disk does not lose the results.
-    if outputs.json.as_deref() == Some(Path::new("-")) {
+    if outputs.is_json_on_stdout() {
         report::write_all(&mut std::io::stderr(), &text)?;
     } else {
         report::write_all(&mut std::io::stdout(), &text)?;

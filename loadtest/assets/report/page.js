@@ -23,7 +23,7 @@ function table(head, rows) {
 }
 
 function showHeading() {
-  byId("verdict").textContent = report.found ? (report.found.rate ? "FOUND" : "NOTHING") : report.verdict.toUpperCase();
+  byId("verdict").textContent = report.found ? (report.found.rate !== null ? "FOUND" : "NOTHING") : report.verdict.toUpperCase();
   byId("verdict").dataset.verdict = report.verdict;
   byId("title").textContent = `${parameters.preset} on ${parameters.targets.length === 1 ? parameters.targets[0] : `${parameters.targets.length} servers`}`;
   // The first word is on the badge already.
@@ -70,6 +70,16 @@ function showSteps() {
       make("td", { class: failed.length ? "left bad" : wrong.length ? "left doubt" : "left" }, wrong.join(", ") || "all held")];
   });
   fill("steps", table(["members", "load", "delivered/s", "p50", "p99", "last member p99", "server cores", "expected"], rows));
+}
+
+function showJourney() {
+  const rows = steps.flatMap(({ members, journey }) => (journey?.steps ?? []).map(({ line, name, done, failures, latency }) => {
+    const times = [latency.p50_ms, latency.p99_ms, latency.max_ms].map((time) => ms(latency.count > 0 ? time : null));
+    const reasons = Object.entries(failures).map(([reason, count]) => `${reason} (${whole(count)}×)`).join(", ");
+    return [whole(members), line, make("td", { class: "left" }, name), whole(done), ...times,
+      make("td", { class: reasons ? "left bad" : "left" }, reasons || "none")];
+  }));
+  fill("journey", rows.length > 0 && table(["members", "line", "step", "done", "p50", "p99", "slowest", "failures"], rows));
 }
 
 const spans = steps.map(({ span_s }) => span_s);
@@ -151,4 +161,4 @@ function showAgain() {
     make("p", { class: "quiet" }, `${machine.cores} cores, ${bytes(machine.memory_bytes)}, Linux ${machine.kernel}, ${machine.processor}`));
 }
 
-[showHeading, showFigures, showSteps, showTime, showSpread, showServers, showEvents, showTrouble, showAgain].forEach((show) => show());
+[showHeading, showFigures, showSteps, showJourney, showTime, showSpread, showServers, showEvents, showTrouble, showAgain].forEach((show) => show());

@@ -14,6 +14,7 @@ enum Retry {
 
 const RULES: &str = "the namespace's `allow_publish` must be \"member\" or \"anonymous\", or \"authenticated\" with a \
                      token in --auth";
+const CHECK_STEPS: &str = "check the sign-in, the namespace and its `auth` with `loadtest try`";
 const OTHER_EVENTS: &str = "the server has no handler for the event. Use --dialect room for Starling's built-in \
                             events, and emit:JOIN,PUBLISH or send:EVENT for an application's";
 
@@ -65,6 +66,7 @@ const KNOWN: &[(&str, Retry, &str)] = &[
     ),
     ("before its HTTP response", Retry::Useful, "check --path, and use https:// in --target if the port expects TLS"),
     ("Connection refused", Retry::Useful, "no server listens at the address of --target"),
+    ("Transport unknown", Retry::Useless, "the server has disabled this transport. Choose another with --transport"),
     ("Invalid namespace", Retry::Useless, "choose one of the server's namespaces with --namespace"),
     ("unhandled_event", Retry::Useless, OTHER_EVENTS),
     ("publish refused: not_member", Retry::Useless, RULES),
@@ -102,7 +104,10 @@ const KNOWN: &[(&str, Retry, &str)] = &[
 
 /// The failure followed by its advice; `None` if there is no advice for it.
 pub(crate) fn explain(failure: &str) -> Option<String> {
-    find(failure).map(|(_, _, advice)| format!("{failure}; {advice}"))
+    let (_, _, advice) = find(failure)?;
+    // The failure of a journey's step begins with its line. A journey has steps in the place of these options.
+    let is_for_steps = failure.starts_with("line ") && ["--auth", "--namespace"].iter().any(|it| advice.contains(it));
+    Some(format!("{failure}; {}", if is_for_steps { CHECK_STEPS } else { advice }))
 }
 
 /// Whether every further attempt would fail in the same way.

@@ -26,6 +26,8 @@ pub(crate) enum Dialect {
     Nats,
     /// Like `Nats`, through a stream that stores the subjects `in.>` and republishes them as `out.>`.
     JetStream,
+    /// The steps of a journey take the place of the join and of the publishers.
+    Journey,
 }
 
 /// The parameters of a join request.
@@ -107,7 +109,7 @@ impl Dialect {
             Dialect::Nats | Dialect::JetStream => {
                 "the server does not confirm `SUB`; check that --target is a NATS server".to_owned()
             }
-            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Send { .. } => {
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Send { .. } | Dialect::Journey => {
                 "the server does not ack `room:join`; for a worker application or another Socket.IO server, name its \
                  own events with --dialect emit:JOIN,PUBLISH or --dialect send:EVENT"
                     .to_owned()
@@ -131,6 +133,7 @@ impl Dialect {
             Dialect::Room | Dialect::Volatile => {
                 ("room:publish", "if the server has its own events, name them with --dialect emit:JOIN,PUBLISH")
             }
+            Dialect::Journey => ("{probe}", "`loadtest try` shows the events that the users receive"),
             Dialect::Nats => ("PUB", "check the server's permissions"),
             Dialect::JetStream => ("PUB", "create a stream that stores `in.>` and republishes it as `out.>`"),
         };
@@ -141,9 +144,12 @@ impl Dialect {
     pub(super) fn connect_packet(&self, namespace: &str) -> Vec<u8> {
         match self {
             Dialect::Nats | Dialect::JetStream => b"CONNECT {\"verbose\":false}\r\nPING".to_vec(),
-            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Emit { .. } | Dialect::Send { .. } => {
-                format!("40{}", prefix(namespace)).into_bytes()
-            }
+            Dialect::Room
+            | Dialect::Volatile
+            | Dialect::Unacked
+            | Dialect::Emit { .. }
+            | Dialect::Send { .. }
+            | Dialect::Journey => format!("40{}", prefix(namespace)).into_bytes(),
         }
     }
 
@@ -163,7 +169,7 @@ impl Dialect {
             Dialect::Emit { join, .. } => json!([join, options.room]),
             Dialect::Nats => return Some(format!("SUB {} 1\r\nPING", options.room).into_bytes()),
             Dialect::JetStream => return Some(format!("SUB out.{} 1\r\nPING", options.room).into_bytes()),
-            Dialect::Send { .. } => return None,
+            Dialect::Send { .. } | Dialect::Journey => return None,
         };
         Some(format!("42{}{id}{args}", prefix(namespace)).into_bytes())
     }
@@ -182,6 +188,7 @@ impl Dialect {
             }
             Dialect::Emit { publish, .. } => json!([publish, room, payload]),
             Dialect::Send { event } => json!([event, payload]),
+            Dialect::Journey => json!([EVENT, payload]),
             Dialect::Nats | Dialect::JetStream => {
                 let stream = if *self == Dialect::JetStream { "in." } else { "" };
                 let head = format!("PUB {stream}{room} {bytes}\r\n").into_bytes();
@@ -252,6 +259,7 @@ impl std::fmt::Display for Dialect {
             Dialect::Unacked => f.write_str("unacked"),
             Dialect::Emit { join, publish } => write!(f, "emit:{join},{publish}"),
             Dialect::Send { event } => write!(f, "send:{event}"),
+            Dialect::Journey => f.write_str("journey"),
             Dialect::Nats => f.write_str("nats"),
             Dialect::JetStream => f.write_str("jetstream"),
         }
@@ -259,7 +267,7 @@ impl std::fmt::Display for Dialect {
 }
 
 /// The namespace prefix of a packet; empty for the main namespace.
-fn prefix(namespace: &str) -> String {
+pub(crate) fn prefix(namespace: &str) -> String {
     if namespace == "/" { String::new() } else { format!("{namespace},") }
 }
 

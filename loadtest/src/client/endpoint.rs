@@ -6,6 +6,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::request::Extras;
+
 /// The path of Engine.IO, unless the server is configured otherwise.
 pub(crate) const DEFAULT_PATH: &str = "/socket.io/";
 
@@ -35,20 +37,34 @@ pub(crate) struct Endpoint {
     pub(crate) tls_name: Option<String>,
     /// The compression to offer.
     pub(crate) compression: Compression,
+    /// The query, headers and cookies of a journey's user.
+    #[serde(skip)]
+    pub(crate) extras: Option<Extras>,
 }
 
 impl Endpoint {
     /// A server at the default path, without TLS or compression.
     pub(crate) fn plain(address: SocketAddr) -> Endpoint {
         let (host, path) = (address.to_string(), DEFAULT_PATH.to_owned());
-        Endpoint { address, host, path, tls_name: None, compression: Compression::Off }
+        Endpoint { address, host, path, tls_name: None, compression: Compression::Off, extras: None }
     }
 
-    /// The request line and `Host` header of an Engine.IO request.
+    /// The request line and the common headers of an Engine.IO request.
     pub(super) fn request_start(&self, method: &str, transport: &str, sid: Option<&str>) -> String {
         let Endpoint { host, path, .. } = self;
         let sid = sid.map(|sid| format!("&sid={sid}")).unwrap_or_default();
-        format!("{method} {path}?EIO=4&transport={transport}{sid} HTTP/1.1\r\nHost: {host}\r\n")
+        let target = format!("{path}?EIO=4&transport={transport}{sid}");
+        match &self.extras {
+            Some(extras) => extras.request_start(method, &target, &[("Host", host)]),
+            None => format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\n"),
+        }
+    }
+
+    /// Stores the cookies of an Engine.IO response for a journey's user. A balancer may route by them.
+    pub(super) fn store_cookies(&self, headers: &[String]) {
+        if let Some(extras) = &self.extras {
+            extras.cookies().store(headers, &self.path);
+        }
     }
 }
 

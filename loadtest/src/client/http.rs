@@ -25,6 +25,8 @@ pub(super) struct Head {
     pub(super) extensions: String,
     /// Whether the server closes the connection after this response.
     pub(super) closes: bool,
+    /// The values of `Set-Cookie`.
+    pub(super) cookies: Vec<String>,
     content_length: Option<usize>,
     chunked: bool,
     gzip: bool,
@@ -51,6 +53,8 @@ impl Head {
                 head.chunked = value().contains("chunked");
             } else if is("content-encoding") {
                 head.gzip = value() == "gzip";
+            } else if is("set-cookie") {
+                head.cookies.push(String::from_utf8_lossy(field.value).into_owned());
             } else if is("connection") {
                 head.closes = value().contains("close");
             } else if is("sec-websocket-extensions") {
@@ -74,6 +78,21 @@ impl Head {
         Ok(Some((if self.gzip { gunzip(&body)? } else { body }, self.length + length)))
     }
 
+    /// The decoded body of a connection's last response. Without a length, it lasts until the connection has `ended`.
+    pub(super) fn last_body(&self, bytes: &[u8], ended: bool) -> Result<Option<Vec<u8>>, ClientError> {
+        if matches!(self.status, 204 | 304) {
+            return Ok(Some(Vec::new()));
+        }
+        if self.chunked || self.content_length.is_some() {
+            return Ok(self.body(bytes)?.map(|(body, _)| body));
+        }
+        let body = &bytes[self.length..];
+        if body.len() > MESSAGE_MAX {
+            return Err(invalid("response body too large"));
+        }
+        ended.then(|| if self.gzip { gunzip(body) } else { Ok(body.to_vec()) }).transpose()
+    }
+
     /// The error for a response with an unwanted status; `None` while its body, which names the cause, is incomplete.
     pub(super) fn refusal(&self, bytes: &[u8]) -> Option<ClientError> {
         let body = match self.body(bytes) {
@@ -87,6 +106,16 @@ impl Head {
         let text = cause.map_or_else(|| status.to_string(), |cause| format!("{status}: {cause}"));
         Some(ClientError::Http(text.chars().filter(|letter| !letter.is_control()).take(EXCERPT_CHARS).collect()))
     }
+}
+
+/// The names and values of all headers of the response in `bytes`.
+pub(super) fn headers(bytes: &[u8]) -> Vec<(String, String)> {
+    let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
+    let mut response = httparse::Response::new(&mut fields);
+    if response.parse(bytes).is_err() {
+        return Vec::new();
+    }
+    response.headers.iter().map(|it| (it.name.to_owned(), String::from_utf8_lossy(it.value).into_owned())).collect()
 }
 
 fn invalid(why: &str) -> ClientError {

@@ -7,19 +7,25 @@
 //! - After an error the client is unusable, and the worker closes its sockets.
 
 pub(crate) mod advice;
+mod cookies;
 mod deflate;
 mod dialect;
 mod endpoint;
 mod http;
 mod msgpack;
 mod nats;
+mod packet;
 mod polling;
+mod request;
 mod session;
 mod upgrading;
 mod websocket;
 
-pub(crate) use dialect::{Ack, Dialect, JoinOptions, PublishTemplate};
+pub(crate) use cookies::Cookies;
+pub(crate) use dialect::{Ack, Dialect, JoinOptions, PublishTemplate, prefix};
 pub(crate) use endpoint::{Compression, DEFAULT_PATH, Endpoint};
+pub(crate) use packet::ServerEvent;
+pub(crate) use request::{Call, Extras, Request, Response, encode_form, encode_value};
 pub(crate) use session::{RecoveryState, Script};
 pub(crate) use websocket::{MASK, upgrade_request};
 

@@ -101,14 +101,14 @@ impl Polling {
     ) -> Result<(), ClientError> {
         match channel {
             Channel::Main => {
-                if let Some(body) = self.poll.read_response(bytes)? {
+                if let Some(body) = self.poll.read_response(bytes, &self.endpoint)? {
                     self.get_in_flight = false;
                     self.handle_body(&body, session, on_event)?;
                     self.send_get();
                 }
             }
             Channel::Post => {
-                if self.post.read_response(bytes)?.is_some() {
+                if self.post.read_response(bytes, &self.endpoint)?.is_some() {
                     self.posting = false;
                 }
             }
@@ -199,7 +199,7 @@ impl Polling {
 
 impl Exchange {
     /// Buffers response bytes, and returns the body once it is complete.
-    fn read_response(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
+    fn read_response(&mut self, bytes: &[u8], endpoint: &Endpoint) -> Result<Option<Vec<u8>>, ClientError> {
         self.rest.extend_from_slice(bytes);
         let Some(head) = Head::parse(&self.rest)? else { return Ok(None) };
         if head.status != 200 {
@@ -207,6 +207,7 @@ impl Exchange {
         }
         let Some((body, length)) = head.body(&self.rest)? else { return Ok(None) };
         self.spent = head.closes;
+        endpoint.store_cookies(&head.cookies);
         self.rest.drain(..length);
         if self.rest.is_empty() {
             self.rest = Vec::new();

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use serde::Deserialize;
 
 use super::dialect::{Dialect, JoinOptions};
-use super::{ClientError, Event, msgpack};
+use super::{ClientError, Event, msgpack, packet};
 
 /// The ack id of a join request. A client publishes only after it has joined, so publishes can use the same id.
 const JOIN_ID: u64 = 0;
@@ -51,6 +51,10 @@ impl Script {
     /// Selects the msgpack or JSON parser.
     pub(crate) fn with_msgpack(self, msgpack: bool) -> Script {
         Script { msgpack, ..self }
+    }
+
+    fn is_for_journey(&self) -> bool {
+        matches!(self.dialect, Dialect::Journey)
     }
 
     /// Whether the script is for a NATS server.
@@ -176,8 +180,9 @@ impl Session {
         outbox: Outbox<'_>,
         on_event: &mut impl FnMut(Event<'_>),
     ) -> Result<(), ClientError> {
-        // A recoverable session must decode events to read their recovery offset.
-        if !self.script.msgpack || (self.recovery.is_none() && msgpack::is_event(bytes)) {
+        // A recoverable session must decode events to read their recovery offset, and a journey to match them.
+        let decodes = self.recovery.is_some() || self.script.is_for_journey();
+        if !self.script.msgpack || (!decodes && msgpack::is_event(bytes)) {
             on_event(Event::Message(bytes));
             return Ok(());
         }
@@ -198,13 +203,15 @@ impl Session {
         on_event: &mut impl FnMut(Event<'_>),
     ) -> Result<(), ClientError> {
         match packet {
-            [b'4', b'2', ..] => {
+            // Only a journey needs the header of a binary packet.
+            [b'4', b'5' | b'6', ..] if !self.script.is_for_journey() => {}
+            [b'4', b'2' | b'5', ..] => {
                 if let Some(recovery) = &mut self.recovery {
                     recovery.record_offset(packet);
                 }
                 on_event(Event::Message(packet));
             }
-            [b'4', b'3', ack @ ..] => self.handle_ack(ack, on_event)?,
+            [b'4', b'3' | b'6', ..] => self.handle_ack(packet, on_event)?,
             [b'2', rest @ ..] => (outbox.put)(outbox.out, &[b"3", rest]),
             b"3probe" => self.probed = true,
             [b'0', ..] if self.stage == Stage::Opening => {
@@ -233,8 +240,8 @@ impl Session {
                 return Err(ClientError::Refused(String::from_utf8_lossy(reason).into_owned()));
             }
             [b'1', ..] | [b'4', b'1', ..] => return Err(ClientError::Closed),
-            // Binary packet headers and noops need no handling.
-            [b'4', b'5' | b'6', ..] | [b'6', ..] => {}
+            // A noop needs no handling.
+            [b'6', ..] => {}
             _ => return Err(ClientError::Packet),
         }
         Ok(())
@@ -255,7 +262,7 @@ impl Session {
     }
 
     fn handle_ack(&mut self, ack: &[u8], on_event: &mut impl FnMut(Event<'_>)) -> Result<(), ClientError> {
-        let (id, body) = split_ack(ack).ok_or(ClientError::Packet)?;
+        let Some((Some(id), body)) = packet::split(ack) else { return Err(ClientError::Packet) };
         if self.stage != Stage::Joining || id != JOIN_ID {
             on_event(Event::Ack { id, body });
             return Ok(());
@@ -270,15 +277,4 @@ impl Session {
             }
         }
     }
-}
-
-/// Splits `[/namespace,]id[…]` into the ack id and the array.
-fn split_ack(ack: &[u8]) -> Option<(u64, &[u8])> {
-    let ack = match ack.first()? {
-        b'/' => &ack[memchr::memchr(b',', ack)? + 1..],
-        _ => ack,
-    };
-    let digits = ack.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let id = std::str::from_utf8(&ack[..digits]).ok()?.parse().ok()?;
-    Some((id, &ack[digits..]))
 }

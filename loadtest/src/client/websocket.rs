@@ -1,5 +1,7 @@
 //! The WebSocket transport: an HTTP upgrade, then frames.
 
+use std::rc::Rc;
+
 use protocol::engine::frame::{FrameError, Opcode, next_frame, put_masked, put_masked_text};
 
 use super::deflate::{self, Deflate};
@@ -16,6 +18,7 @@ const KEY: &str = "bG9hZHRlc3Qta2V5LTAwMQ==";
 /// One WebSocket connection.
 #[derive(Debug)]
 pub(super) struct WebSocket {
+    endpoint: Rc<Endpoint>,
     upgraded: bool,
     /// The compression that the server accepted.
     deflate: Option<Box<Deflate>>,
@@ -26,8 +29,14 @@ pub(super) struct WebSocket {
 
 impl WebSocket {
     /// A connection whose upgrade request is ready to be written. It upgrades the polling session `sid`, if given.
-    pub(super) fn new(endpoint: &Endpoint, sid: Option<&str>) -> WebSocket {
-        WebSocket { upgraded: false, deflate: None, rest: Vec::new(), out: upgrade_request(endpoint, sid).into_bytes() }
+    pub(super) fn new(endpoint: &Rc<Endpoint>, sid: Option<&str>) -> WebSocket {
+        WebSocket {
+            endpoint: Rc::clone(endpoint),
+            upgraded: false,
+            deflate: None,
+            rest: Vec::new(),
+            out: upgrade_request(endpoint, sid).into_bytes(),
+        }
     }
 
     /// Whether the server has accepted the HTTP upgrade.
@@ -89,6 +98,7 @@ impl WebSocket {
             if head.status != 101 {
                 return head.refusal(bytes).map_or(Ok(0), Err);
             }
+            self.endpoint.store_cookies(&head.cookies);
             (self.upgraded, self.deflate, used) =
                 (true, Deflate::accepted(&head.extensions).map(Box::new), head.length);
         }

@@ -1,6 +1,8 @@
 //! `loadtest find`: searches for the highest publish rate that meets all expectations, and names the bottleneck.
 //!
-//! Members connect once for the whole search. A failed rate is tried a second time before it counts, so that a
+//! For a journey it searches for the largest number of users, in whole groups. Otherwise members connect once.
+//!
+//! A failed rate is tried a second time before it counts, so that a
 //! transient stall of the machine is not mistaken for the server's limit. Reported rates are measured, never
 //! interpolated.
 
@@ -11,16 +13,17 @@ use tokio_util::task::TaskTracker;
 
 use super::{Coordinator, RunError};
 use crate::monitor::machine::machine;
-use crate::results::outcome::{Found, Run};
+use crate::results::outcome::{Found, FoundUsers, Run};
 use crate::results::step::Step;
+use crate::scenario::Load;
 use crate::scenario::expect::{Expectation, Metric};
 use crate::scenario::plan::{Pace, Segment};
-use crate::settings::Settings;
 use crate::settings::args::RunArgs;
+use crate::settings::{Settings, UsageError};
 use crate::view::View;
 
-/// The latency expectation that applies if the user gives none.
-const SLO: &str = "deliver.p99<50ms";
+/// The bound on the latency that applies if the user gives none.
+const SLO: &str = "p99<50ms";
 /// The first rate to try if the scenario has no rate.
 const START_RATE: f64 = 10.0;
 /// The search gives up below this many messages per second.
@@ -36,7 +39,7 @@ pub(crate) struct FindArgs {
     /// A condition to meet, as in --expect [deliver.p99<50ms]; no lost, duplicated or reordered messages is implied.
     #[arg(long, value_name = "EXPR")]
     pub(crate) slo: Vec<Expectation>,
-    /// How long to try every rate.
+    /// How long to try every rate, or every number of users.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = crate::util::input::duration)]
     pub(crate) each: Duration,
     /// Precision: stop when the lowest failing rate is within this factor of the highest passing rate.
@@ -45,14 +48,22 @@ pub(crate) struct FindArgs {
 }
 
 impl FindArgs {
-    /// Returns the run arguments with the `--slo` expectations added.
-    pub(crate) fn into_run(mut self) -> RunArgs {
+    /// Returns the settings with the `--slo` expectations added.
+    pub(crate) fn check(mut self, open_files: u64) -> Result<Settings, UsageError> {
         self.run.load.expect.append(&mut self.slo);
-        let is_latency = |it: &Expectation| matches!(it.metric, Metric::Latency(..));
-        if !self.run.load.expect.iter().any(is_latency) {
-            self.run.load.expect.extend(SLO.parse::<Expectation>());
+        let has_latency = |all: &[Expectation]| all.iter().any(|it| matches!(it.metric, Metric::Latency(..)));
+        let objective = |series: &str| format!("{series}.{SLO}").parse::<Expectation>();
+        if !has_latency(&self.run.load.expect) && Load::read(&self.run.scenario)?.journey.is_none() {
+            self.run.load.expect.extend(objective("deliver"));
         }
-        self.run
+        let mut settings = self.run.check(open_files)?;
+        if let Some(journey) = settings.journey.as_ref().filter(|_| !has_latency(&settings.expectations)) {
+            // Without probes, the last step that has a reply is measured.
+            let last = journey.compiled.steps.iter().rev().find_map(|step| step.action.series());
+            let series = last.filter(|_| journey.compiled.lanes.is_empty()).unwrap_or("deliver");
+            settings.expectations.extend(objective(series));
+        }
+        Ok(settings)
     }
 }
 
@@ -66,6 +77,9 @@ pub(crate) async fn search(
     view: &mut View,
 ) -> Result<(Run, Found), RunError> {
     let mut coordinator = Coordinator::start(settings, interrupt, tasks, view).await?;
+    if let Some(journey) = &settings.journey {
+        return search_users(coordinator, journey.group, each, within).await;
+    }
     for segment in &settings.plan.segments {
         let Segment::Ramp { to, over } = segment else { break };
         coordinator.ramp(*to, *over).await?;
@@ -90,7 +104,56 @@ pub(crate) async fn search(
             break;
         }
     }
-    let found = found(&search, &steps);
+    let at = |rate: Option<f64>| steps.iter().rev().find(|step| rate_of(step) == rate);
+    let found = found(at(search.good), at(search.bad));
+    Ok((coordinator.finish(steps).await, found))
+}
+
+/// Measures different numbers of a journey's users. They arrive at the speed of the plan's first ramp.
+async fn search_users(
+    mut coordinator: Coordinator<'_>,
+    group: u32,
+    each: Duration,
+    within: f64,
+) -> Result<(Run, Found), RunError> {
+    let settings = coordinator.settings;
+    let (first, interval) = match settings.plan.segments.first() {
+        Some(Segment::Ramp { to, over }) if *to > 0 => (*to, *over / *to),
+        _ => (group, Duration::ZERO),
+    };
+    #[expect(clippy::cast_possible_truncation, reason = "the search yields whole numbers up to the capacity")]
+    let users_of = |groups: f64| groups as u32 * group;
+    let mut search = Search::of_whole_numbers(first.div_ceil(group), settings.capacity / group, within);
+    let mut steps: Vec<Step> = Vec::new();
+    while let Some(users) = search.next().map(users_of) {
+        // After a failure all users start anew, because some may have given up.
+        if steps.last().is_some_and(|step| !step.passes()) {
+            coordinator.ramp(0, interval * coordinator.ramp.to).await?;
+        } else {
+            coordinator.await_reconnects().await?;
+        }
+        if !coordinator.is_interrupted() {
+            coordinator.ramp(users, interval * users.abs_diff(coordinator.ramp.to)).await?;
+        }
+        if coordinator.is_interrupted() {
+            break;
+        }
+        if steps.is_empty() {
+            coordinator.require_members()?;
+        }
+        let step = coordinator.measure(each, settings.pace).await?;
+        if coordinator.is_interrupted() {
+            break;
+        }
+        search.record(step.passes());
+        steps.push(step);
+    }
+    let users = FoundUsers { passed: search.good.map(users_of), failed: search.bad.map(users_of) };
+    let at = |users: Option<u32>| steps.iter().rev().find(|step| Some(step.members) == users);
+    let mut found = Found { users: Some(users), ..found(at(users.passed), at(users.failed)) };
+    if users.failed.is_none() && !coordinator.is_interrupted() {
+        found.limit = "the generator's open files or local ports; add --procs or --source-ips".to_owned();
+    }
     Ok((coordinator.finish(steps).await, found))
 }
 
@@ -105,17 +168,25 @@ struct Search {
     bad: Option<f64>,
     /// Whether the current rate has already failed once.
     failed_once: bool,
+    /// The largest value, if the search is for a whole number instead of a rate.
+    whole_max: Option<f64>,
 }
 
 impl Search {
     fn new(begin: f64, within: f64) -> Search {
-        Search { rate: begin, within: within.max(1.01), good: None, bad: None, failed_once: false }
+        Search { rate: begin, within: within.max(1.01), good: None, bad: None, failed_once: false, whole_max: None }
+    }
+
+    /// A search among the numbers from 1 to `max`.
+    fn of_whole_numbers(begin: u32, max: u32, within: f64) -> Search {
+        Search { whole_max: Some(max.into()), ..Search::new(begin.min(max).into(), within) }
     }
 
     /// The next rate to try, or `None` when the search is complete.
     fn next(&self) -> Option<f64> {
         let near = matches!((self.good, self.bad), (Some(good), Some(bad)) if bad / good <= self.within);
-        (!near && self.rate >= MIN_RATE).then_some(self.rate)
+        let is_known = [self.good, self.bad].contains(&Some(self.rate));
+        (!near && !is_known && self.rate >= MIN_RATE).then_some(self.rate)
     }
 
     /// Records the result of the current rate and selects the next rate.
@@ -131,23 +202,27 @@ impl Search {
             (None, Some(bad)) => bad / 2.0,
             (None, None) => self.rate,
         };
+        if let Some(max) = self.whole_max {
+            self.rate = self.rate.round().min(max);
+        }
     }
 }
 
-fn found(search: &Search, steps: &[Step]) -> Found {
-    let at = |rate: Option<f64>| {
-        let has = |step: &&Step| matches!(step.pace, Pace::Open { per_second } if Some(per_second) == rate);
-        steps.iter().rev().find(has)
-    };
-    let (good, bad) = (at(search.good), at(search.bad));
+fn rate_of(step: &Step) -> Option<f64> {
+    if let Pace::Open { per_second } = step.pace { Some(per_second) } else { None }
+}
+
+/// The result for the highest measurement that passed and the lowest that failed.
+fn found(good: Option<&Step>, bad: Option<&Step>) -> Found {
     let failed = bad.into_iter().flat_map(|step| step.checks.iter().filter(|check| !check.passed)).map(|check| {
         let value = check.value.map_or_else(|| "not measured".to_owned(), |value| format!("{value:.1}"));
         format!("{} ({value})", check.expectation)
     });
     Found {
-        rate: search.good,
+        users: None,
+        rate: good.and_then(rate_of),
         deliveries_per_second: good.map_or(0.0, |step| step.deliveries_per_second),
-        failed_at: search.bad,
+        failed_at: bad.and_then(rate_of),
         failed: failed.collect(),
         limit: bad
             .map_or_else(|| "nothing: the search was interrupted".to_owned(), |step| limit(step, machine().cores)),
@@ -196,6 +271,17 @@ mod tests {
             let (good, bad) = (search.good.unwrap(), search.bad.unwrap());
             assert!(good <= limit && limit < bad && bad / good <= 1.1, "{good}..{bad} for {limit}");
             assert!(tries < 30, "{tries} tries");
+        }
+    }
+
+    #[test]
+    fn a_search_for_a_whole_number_ends_at_neighbours_or_at_a_bound() {
+        for (limit, expected) in [(0.0, (None, Some(1.0))), (5.0, (Some(5.0), Some(6.0))), (99.0, (Some(20.0), None))] {
+            let mut search = Search::of_whole_numbers(3, 20, 1.0);
+            while let Some(number) = search.next() {
+                search.record(number <= limit);
+            }
+            assert_eq!((search.good, search.bad), expected);
         }
     }
 

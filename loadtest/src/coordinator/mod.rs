@@ -223,7 +223,9 @@ impl<'a> Coordinator<'a> {
     /// # Errors
     /// No member joined; the error lists the connection failures.
     pub(crate) fn require_members(&self) -> Result<(), RunError> {
-        if self.ramp.to > 0 && self.arrival.joined == 0 && !self.is_interrupted() {
+        // If users connected and failed at a later step, the report shows that step.
+        let has_report = self.settings.journey.is_some() && self.arrival.has_connected();
+        if self.ramp.to > 0 && self.arrival.joined == 0 && !has_report && !self.is_interrupted() {
             return Err(RunError::NoConnection(self.arrival.reasons_text()));
         }
         Ok(())
@@ -242,6 +244,8 @@ impl<'a> Coordinator<'a> {
     /// join and the measurement starts again.
     pub(crate) async fn measure(&mut self, duration: Duration, pace: Pace) -> Result<Step, RunError> {
         let arrival = std::mem::take(&mut self.arrival);
+        let is_deserted = self.settings.journey.is_some() && arrival.has_connected() && arrival.joined == 0;
+        let duration = if is_deserted { Duration::ZERO } else { duration };
         let mut step = self.measure_once(duration, pace, arrival.clone()).await?;
         if self.alerts.contains(&Alert::NotMember) && !self.publishers_joined && !self.is_interrupted() {
             self.view.note("only members may publish: the publishers join their rooms, and the measurement restarts");
@@ -268,6 +272,7 @@ impl<'a> Coordinator<'a> {
         let before = self.servers.usage().ok().flatten();
         let start_ns = clock::now_ns() + LEAD_NS;
         self.mark(match pace {
+            _ if self.settings.journey.is_some() => "the users act".to_owned(),
             Pace::Open { per_second } => format!("{per_second} messages/s"),
             Pace::Closed { outstanding } => format!("{outstanding} outstanding"),
         });
@@ -339,6 +344,7 @@ impl<'a> Coordinator<'a> {
                 match event {
                     WorkerEvent::Tick(tick) => self.recorder.handle_tick(worker, *tick),
                     WorkerEvent::Alert(alert) => self.handle_alert(alert).await?,
+                    WorkerEvent::Trace(line) => self.view.trace(&line),
                     event @ (WorkerEvent::Clock { .. }
                     | WorkerEvent::Grown(_)
                     | WorkerEvent::Armed

@@ -53,5 +53,6 @@ pub(super) fn spec(settings: &Settings, worker: u32) -> Spec {
         churn_s: settings.churn_s,
         storm: settings.storm,
         reconnect: settings.reconnect,
+        journey: settings.journey.as_ref().map(|journey| journey.source.clone()),
     }
 }

@@ -16,6 +16,14 @@ pub(super) fn causes(settings: &Settings, step: &Step) -> Vec<String> {
     if causes.is_empty() && step.sent > 0 && step.delivered == 0 && step.lost + step.unanswered > 0 {
         causes.push(settings.dialect.undelivered_error());
     }
+    if settings.journey.is_some() && step.delivered > 0 && step.lost == step.sent {
+        causes.push("each probe is missing once; if its sender gets no copy, add `to = \"others\"`".to_owned());
+    }
+    let mut steps = step.journey.iter().filter(|journey| journey.failed == 0).flat_map(|journey| &journey.steps);
+    // Without a ramp before it, a measurement has no arrivals.
+    if let Some(unused) = steps.find(|it| it.done == 0).filter(|_| step.ramp.is_some()) {
+        causes.push(format!("no user completed line {} before the hold ended; raise --duration", unused.line));
+    }
     causes.extend(rate_limit(settings, step));
     causes
 }

@@ -29,7 +29,7 @@ pub(crate) struct CompareArgs {
 }
 
 /// Error counters that should be zero. A change in them is never treated as noise.
-const FAULTS: [&str; 4] = ["lost", "duplicated", "reordered", "disconnects"];
+const FAULTS: [&str; 5] = ["lost", "duplicated", "reordered", "disconnects", "journey/failed"];
 
 /// How a metric changed between the runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,8 +63,11 @@ pub(crate) fn command(args: &CompareArgs) -> anyhow::Result<bool> {
             passed &= print_metric(metric, &before, &after, step, args.fail_over);
         }
         for fault in FAULTS {
-            let sum =
-                |side: &[&Value]| side.iter().filter_map(|report| step_at(report, step)[fault].as_u64()).sum::<u64>();
+            let sum = |side: &[&Value]| {
+                side.iter()
+                    .filter_map(|report| step_at(report, step).pointer(&format!("/{fault}"))?.as_u64())
+                    .sum::<u64>()
+            };
             let (was, is) = (sum(&before), sum(&after));
             if was + is > 0 {
                 println!("  {fault:<36} {was:>12} {is:>12}");

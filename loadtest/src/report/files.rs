@@ -149,6 +149,7 @@ fn table(report: &JsonReport) -> String {
             cell("/server/cores", |cores| format!("{cores:.2}")),
         );
     }
+    out += &super::journey::markdown(report);
     let command: Vec<&str> = report["command"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     out + &format!("\n`{}`\n", command.join(" "))
 }

@@ -4,6 +4,7 @@ mod causes;
 pub(crate) mod compare;
 mod figures;
 mod files;
+mod journey;
 mod json;
 mod preview;
 mod text;

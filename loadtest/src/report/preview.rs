@@ -24,6 +24,7 @@ pub(crate) fn preview(settings: &Settings) -> String {
             Segment::Hold { duration } => at += *duration,
         }
     }
+    out.extend(settings.journey.as_ref().map(|journey| super::journey::outline(&journey.compiled)));
     let total = humantime::format_duration(Duration::from_secs(at.as_secs()));
     let expected: Vec<String> = settings.expectations.iter().map(ToString::to_string).collect();
     let _ = writeln!(out, "\nabout {total}, {} generator process(es)", settings.procs);
@@ -45,6 +46,7 @@ fn describe_segment(settings: &Settings, segment: Segment, members: u32) -> Stri
         Segment::Hold { duration } => {
             let time = humantime::format_duration(duration);
             let load = match settings.pace {
+                _ if settings.journey.is_some() => "the users act".to_owned(),
                 Pace::Open { per_second } if per_second > 0.0 => {
                     let each = f64::from(members) / f64::from(settings.rooms);
                     let deliveries = count(per_second * each);

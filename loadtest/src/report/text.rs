@@ -37,10 +37,15 @@ pub(crate) fn heading(settings: &Settings) -> String {
     let machine = machine();
     let build = if cfg!(debug_assertions) { " (debug build: results are not representative)" } else { "" };
     let zipf = if settings.zipf > 0.0 { format!(" (zipf {})", settings.zipf) } else { String::new() };
+    let load = match &settings.journey {
+        Some(journey) => format!("journey in groups of {}  plan {plan}  transport {transport}", journey.group),
+        None => format!(
+            "rooms {rooms}{zipf}  publishers {publishers}  {pace}  payload {payload} B  plan {plan}  \
+             transport {transport}  dialect {dialect}  history {history}"
+        ),
+    };
     format!(
-        "loadtest {}{build} {preset}  targets {}  rooms {rooms}{zipf}  publishers {publishers}  {pace}  \
-         payload {payload} B  plan {plan}  transport {transport}  dialect {dialect}  history {history}{}  \
-         procs {procs}  |  {} cores, {} GiB, Linux {}",
+        "loadtest {}{build} {preset}  targets {}  {load}{}  procs {procs}  |  {} cores, {} GiB, Linux {}",
         env!("CARGO_PKG_VERSION"),
         targets.join(","),
         behavior(settings),
@@ -60,7 +65,7 @@ fn behavior(settings: &Settings) -> String {
     let tls = settings.tls.then(|| "  TLS".to_owned());
     let path = settings.path.as_ref().map(|path| format!("  path {path}"));
     let compression = (!settings.compression.is_off()).then(|| format!("  compression {}", settings.compression));
-    let content = (!settings.content.is_padding()).then(|| "  JSON payloads".to_owned());
+    let content = (!settings.content.is_padding() && settings.journey.is_none()).then(|| "  JSON payloads".to_owned());
     let join = settings.publishers_join.then(|| "  publishers join".to_owned());
     [tls, path, compression, content, join, msgpack, presence, slow, churn, storm].into_iter().flatten().collect()
 }
@@ -190,16 +195,8 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
         different => format!("{different} DIFFERENT ORDERS in one room"),
     };
     writeln!(out, "  order       {order}  offsets back {}  epochs changed {}", step.offsets_back, step.epochs_changed)?;
-    write_latency(out, "deliver", &step.latency.deliver)?;
-    if settings.targets.len() > 1 {
-        write_latency(out, "local", &step.latency.local)?;
-        write_latency(out, "cross-node", &step.latency.remote)?;
-    }
-    write_latency(out, "last member", &step.latency.last)?;
-    write_latency(out, "publish", &step.latency.publish)?;
-    write_latency(out, "connect", &step.latency.connect)?;
-    write_latency(out, "join", &step.latency.join)?;
-    write_latency(out, "reconnect", &step.latency.reconnect)?;
+    write_latencies(out, settings, step)?;
+    step.journey.iter().try_for_each(|journey| super::journey::write_text(out, journey))?;
     write_churn(out, step)?;
     write_connections(out, step)?;
     let history = step.history.map_or_else(String::new, |(fewest, most)| format!("  history items {fewest}-{most}"));
@@ -226,6 +223,19 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
     writeln!(out, "{}", if step.stalls > 0 { format!("  stalls {}", step.stalls) } else { String::new() })?;
     write_checks(out, step)?;
     causes(settings, step).iter().try_for_each(|cause| writeln!(out, "  cause       {cause}"))
+}
+
+fn write_latencies(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::Result {
+    write_latency(out, "deliver", &step.latency.deliver)?;
+    if settings.targets.len() > 1 {
+        write_latency(out, "local", &step.latency.local)?;
+        write_latency(out, "cross-node", &step.latency.remote)?;
+    }
+    write_latency(out, "last member", &step.latency.last)?;
+    write_latency(out, "publish", &step.latency.publish)?;
+    write_latency(out, "connect", &step.latency.connect)?;
+    write_latency(out, "join", &step.latency.join)?;
+    write_latency(out, "reconnect", &step.latency.reconnect)
 }
 
 /// Writes the speed of the ramp, the traffic of the members and the reasons for disconnects, where they apply.

@@ -36,18 +36,35 @@ pub(crate) struct Found {
     pub(crate) failed: Vec<String>,
     /// The bottleneck at the lowest failing rate.
     pub(crate) limit: String,
+    /// The result for a journey, whose search varies the users. The rates are then those of their probes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) users: Option<FoundUsers>,
+}
+
+/// The numbers of users between which the limit lies.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
+pub(crate) struct FoundUsers {
+    /// The largest number that passed; null if none did.
+    pub(crate) passed: Option<u32>,
+    /// The smallest number that failed; null if none did.
+    pub(crate) failed: Option<u32>,
 }
 
 impl fmt::Display for Found {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rate = |rate: f64| if rate < 100.0 { format!("{rate:.1}") } else { count(rate) };
         let deliveries = count(self.deliveries_per_second);
-        match self.rate {
-            Some(good) => write!(f, "FOUND: passes at {} messages/s ({deliveries} deliveries/s)", rate(good))?,
-            None => write!(f, "FOUND NOTHING: no rate passes")?,
+        let users = |users: u32| count(users.into());
+        let (good, bad, unit, varied) = match self.users {
+            Some(found) => (found.passed.map(users), found.failed.map(users), "users", "number of users"),
+            None => (self.rate.map(rate), self.failed_at.map(rate), "messages/s", "rate"),
+        };
+        match good {
+            Some(good) => write!(f, "FOUND: passes at {good} {unit} ({deliveries} deliveries/s)")?,
+            None => write!(f, "FOUND NOTHING: no {varied} passes")?,
         }
-        if let Some(bad) = self.failed_at {
-            write!(f, "; fails at {}", rate(bad))?;
+        if let Some(bad) = bad {
+            write!(f, "; fails at {bad}")?;
         }
         if !self.failed.is_empty() {
             write!(f, ": {}", self.failed.join(", "))?;

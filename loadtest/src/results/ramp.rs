@@ -64,6 +64,11 @@ impl RampTotals {
         arrival
     }
 
+    /// Whether any client connected to its namespace.
+    pub(crate) fn has_connected(&self) -> bool {
+        self.connect.count() > 0
+    }
+
     /// The connection failures, one per line, with the advice for each.
     pub(crate) fn reasons_text(&self) -> String {
         let reasons = self.reasons.keys().map(|reason| advice::explain(reason).unwrap_or_else(|| reason.clone()));

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::journey::JourneyFigures;
 use super::ramp::{RampFigures, RampTotals};
 use crate::monitor::server::Usage;
 use crate::scenario::expect::{Counter, Expectation, Metric, Quantile, Series};
@@ -19,6 +20,8 @@ use crate::worker::messages::{PublishResult, ReceiveResult, SlowReaders};
 
 /// A measurement is invalid if the load generator sends later than scheduled by more than this, at the 99th percentile.
 const SLIP_MAX_MS: f64 = 5.0;
+/// The same for a journey that meets its expectations of time. Its pauses are random, so a small delay changes no load.
+const JOURNEY_SLIP_MAX_MS: f64 = 250.0;
 /// A measurement is invalid if a worker uses more than this share of a core, because the worker may be the bottleneck.
 const CORE_MAX: f64 = 0.95;
 
@@ -48,7 +51,7 @@ pub(crate) struct Measured<'a> {
 pub(crate) struct Step {
     /// Time of the first message and of the final count, in seconds since the run began.
     pub(crate) span_s: (f64, f64),
-    /// The publish rate or closed-loop window.
+    /// The publish rate or closed-loop window. For a journey, it is the achieved rate of probes.
     pub(crate) pace: Pace,
     pub(crate) members: u32,
     /// Members that stayed for the whole measurement. Lost messages are counted only for these.
@@ -113,6 +116,9 @@ pub(crate) struct Step {
     /// The ramp before this measurement; null if no client connected in it.
     pub(crate) ramp: Option<RampFigures>,
     pub(crate) latency: Latencies,
+    /// Omitted if the scenario has no journey.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) journey: Option<JourneyFigures>,
     pub(crate) generator: Generator,
     pub(crate) server: Option<ServerFigures>,
     pub(crate) checks: Vec<Check>,
@@ -144,7 +150,7 @@ pub(crate) struct Latencies {
 }
 
 /// Health of the load generator during a step.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct Generator {
     /// Intended to actual send time.
     pub(crate) slip: Summary,
@@ -211,7 +217,6 @@ impl Step {
         let delivered = sum_settled(|one| one.delivered);
         let stayed = settled.iter().map(|one| one.members).sum();
         let connections = f64::from(stayed) + f64::from(settings.publishers);
-        let slip = series.get("slip").map(Latency::summary).unwrap_or_default();
         let curve = |name| Some((name, series.get(name)?.spectrum())).filter(|(_, curve)| !curve.is_empty());
         let mut step = Step {
             span_s,
@@ -259,14 +264,32 @@ impl Step {
             history: arrival.history.filter(|_| settings.history > 0 && settings.dialect.is_starling()),
             ramp: arrival.figures,
             latency: Latencies::of(&series),
-            generator: generator(pace, &published, slip),
+            journey: None,
+            generator: Generator::default(),
             server: server(usage, seconds, delivered, connections),
             checks: Vec::new(),
             spectrum: ["deliver", "local", "remote"].into_iter().filter_map(curve).collect(),
             series,
         };
-        step.checks = settings.expectations.iter().map(|expectation| step.check(expectation)).collect();
+        step.evaluate(settings, &published, &settled);
         step
+    }
+
+    /// Adds the results of a journey, the checks and the generator's health.
+    fn evaluate(&mut self, settings: &Settings, published: &[&PublishResult], settled: &[&ReceiveResult]) {
+        if let Some(journey) = &settings.journey {
+            self.journey = Some(JourneyFigures::new(&journey.compiled, settled, &mut self.series));
+            self.pace = Pace::Open { per_second: self.sent as f64 / self.seconds.max(1e-9) };
+        }
+        self.checks = settings.expectations.iter().map(|expectation| self.check(expectation)).collect();
+        let is_in_time = self.checks.iter().all(|check| check.passed || !check.about_time);
+        let slip_max_ms = if self.journey.is_some() && is_in_time { JOURNEY_SLIP_MAX_MS } else { SLIP_MAX_MS };
+        let slip = self.series.get("slip").map(Latency::summary).unwrap_or_default();
+        self.generator = generator(self.pace, published, slip, slip_max_ms);
+        // `try` checks the steps, and measures nothing.
+        if settings.is_try() {
+            self.generator.invalid.clear();
+        }
     }
 
     /// Whether every expectation is met.
@@ -290,6 +313,7 @@ impl Step {
             Metric::Count(Counter::Disconnects) => count(self.disconnects),
             Metric::Count(Counter::Refused) => count(self.refused + self.unanswered),
             Metric::Count(Counter::OffsetsBack) => count(self.offsets_back),
+            Metric::Count(Counter::Failed) => count(self.journey.as_ref()?.failed),
             Metric::Count(Counter::Rate) => Some(self.deliveries_per_second),
             Metric::Count(Counter::CpuPerMillion) => self.server.map(|server| server.cpu_seconds_per_million),
             Metric::Count(Counter::RssPerConnection) => self.server.map(|server| server.rss_bytes_per_connection),
@@ -305,6 +329,9 @@ impl Step {
             Series::Join => "join",
             Series::Reconnect => "reconnect",
             Series::Slip => "slip",
+            Series::Request => "request",
+            Series::Ack => "ack",
+            Series::Wait => "wait",
         };
         let latency = self.series.get(name).filter(|latency| latency.count() > 0)?;
         Some(match quantile {
@@ -331,13 +358,13 @@ fn per_second(number: u64, window_ns: u64) -> f64 {
     if window_ns == 0 { 0.0 } else { number as f64 * 1e9 / window_ns as f64 }
 }
 
-fn generator(pace: Pace, published: &[&PublishResult], slip: Summary) -> Generator {
+fn generator(pace: Pace, published: &[&PublishResult], slip: Summary, slip_max_ms: f64) -> Generator {
     let cores: Vec<f64> = published.iter().map(|one| per_second(one.cpu_ns, one.window_ns) / 1e9).collect();
     let mut invalid = Vec::new();
     // Send delays matter only in an open loop, because a closed loop has no send schedule.
-    if matches!(pace, Pace::Open { .. }) && slip.p99_ms > SLIP_MAX_MS {
+    if matches!(pace, Pace::Open { .. }) && slip.p99_ms > slip_max_ms {
         invalid
-            .push(format!("the generator published late: slip p99 {:.1} ms, more than {SLIP_MAX_MS} ms", slip.p99_ms));
+            .push(format!("the generator published late: slip p99 {:.1} ms, more than {slip_max_ms} ms", slip.p99_ms));
     }
     for (worker, cores) in cores.iter().enumerate().filter(|(_, cores)| **cores > CORE_MAX) {
         invalid.push(format!(

@@ -53,6 +53,12 @@ pub(crate) enum Series {
     Reconnect,
     /// Intended to actual send time: how late the generator was.
     Slip,
+    /// A journey's HTTP request to its response.
+    Request,
+    /// A journey's `emit` to its ack.
+    Ack,
+    /// The start of a journey's `wait` to its event.
+    Wait,
 }
 
 /// The percentiles that an expectation can refer to.
@@ -91,6 +97,8 @@ pub(crate) enum Counter {
     CpuPerMillion,
     /// Server memory per connection, in bytes.
     RssPerConnection,
+    /// Steps of a journey that failed.
+    Failed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +130,7 @@ const COMPARISONS: [(&str, Comparison); 5] = [
     (">", Comparison::Greater),
 ];
 
-const SERIES: [(&str, Series); 7] = [
+const SERIES: [(&str, Series); 10] = [
     ("deliver", Series::Deliver),
     ("last", Series::Last),
     ("publish", Series::Publish),
@@ -130,6 +138,9 @@ const SERIES: [(&str, Series); 7] = [
     ("join", Series::Join),
     ("reconnect", Series::Reconnect),
     ("slip", Series::Slip),
+    ("request", Series::Request),
+    ("ack", Series::Ack),
+    ("wait", Series::Wait),
 ];
 
 const QUANTILES: [(&str, Quantile); 6] = [
@@ -141,7 +152,7 @@ const QUANTILES: [(&str, Quantile); 6] = [
     ("max", Quantile::Max),
 ];
 
-const COUNTERS: [(&str, Counter); 14] = [
+const COUNTERS: [(&str, Counter); 15] = [
     ("lost", Counter::Lost),
     ("lost_silently", Counter::LostSilently),
     ("gaps", Counter::Gaps),
@@ -153,6 +164,7 @@ const COUNTERS: [(&str, Counter); 14] = [
     ("disconnects", Counter::Disconnects),
     ("refused", Counter::Refused),
     ("offsets_back", Counter::OffsetsBack),
+    ("failed", Counter::Failed),
     ("rate", Counter::Rate),
     ("cpu_per_million", Counter::CpuPerMillion),
     ("rss_per_connection", Counter::RssPerConnection),
@@ -162,6 +174,7 @@ const COUNTERS: [(&str, Counter); 14] = [
 pub(crate) fn with_implied(dialect: &Dialect, requested: Vec<Expectation>) -> Vec<Expectation> {
     let ordered = matches!(dialect, Dialect::Room | Dialect::Unacked);
     let implied = ALWAYS.into_iter().chain(ORDERED.into_iter().filter(|_| ordered));
+    let implied = implied.chain((*dialect == Dialect::Journey).then_some("failed==0"));
     let implied: Vec<Expectation> = implied.filter_map(|text| text.parse().ok()).collect();
     // An explicit expectation such as `lost<10` replaces the implied one for the same metric.
     let metrics: Vec<Metric> = requested.iter().map(|it| it.metric).collect();

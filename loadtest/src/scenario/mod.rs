@@ -5,11 +5,12 @@
 
 pub(crate) mod behavior;
 pub(crate) mod expect;
+pub(crate) mod journey;
 pub(crate) mod plan;
 pub(crate) mod rooms;
 mod values;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -45,7 +46,22 @@ pub(crate) struct Load {
     /// What the scenario is for, in a sentence.
     #[arg(skip)]
     pub(crate) about: Option<String>,
-    /// Total number of members [1000]. A list such as "1000,2000,4000" is measured step by step until one fails.
+    /// The steps of each user. They are compiled from `text`, where they have line numbers.
+    #[arg(skip)]
+    pub(crate) journey: Option<toml::Value>,
+    /// The text of the scenario file.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) text: String,
+    /// CSV file with a row for each user of a journey. Its columns become variables.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) users: Option<PathBuf>,
+    /// Number of users of a journey that meet, share values and receive each other's probes [1].
+    #[arg(long, value_name = "N")]
+    #[serde(deserialize_with = "written")]
+    pub(crate) group: Option<u32>,
+    /// Total number of members, or of a journey's users [1000].
+    /// A list such as "1000,2000,4000" is measured step by step until one fails.
     #[arg(long, value_name = "N")]
     #[serde(deserialize_with = "written")]
     pub(crate) members: Option<Steps>,
@@ -154,6 +170,8 @@ pub(crate) struct Load {
 pub(crate) enum ScenarioError {
     #[error("`{name}` is neither a preset ({presets}) nor a file that can be read: {error}", presets = names())]
     Missing { name: String, error: std::io::Error },
+    #[error("{0}: the scenario is empty; `loadtest scenario chat` prints one to start from")]
+    Empty(String),
     /// The file is not a valid scenario.
     #[error("{name}: {error}")]
     Unreadable { name: String, error: toml::de::Error },
@@ -170,7 +188,13 @@ impl Load {
             None => crate::util::input::read_text(Path::new(name))
                 .map_err(|error| ScenarioError::Missing { name: name.to_owned(), error })?,
         };
-        toml::from_str(&text).map_err(|error| ScenarioError::Unreadable { name: name.to_owned(), error })
+        let load: Load =
+            toml::from_str(&text).map_err(|error| ScenarioError::Unreadable { name: name.to_owned(), error })?;
+        if load == Load::default() {
+            return Err(ScenarioError::Empty(name.to_owned()));
+        }
+        let folder = Path::new(name).parent().unwrap_or(Path::new(""));
+        Ok(Load { text, users: load.users.map(|users| folder.join(users)), ..load })
     }
 
     /// Merges two scenarios. Fields set in `self` override those of `base`.
@@ -181,6 +205,10 @@ impl Load {
         let kept = base.expect.into_iter().filter(|it| !overridden.contains(&it.metric));
         Load {
             about: self.about.or(base.about),
+            journey: base.journey,
+            text: base.text,
+            users: self.users.or(base.users),
+            group: self.group.or(base.group),
             members: self.members.or(base.members.filter(|_| !planned)),
             duration: self.duration.or(base.duration.filter(|_| !planned)),
             plan: self.plan.or(base.plan),
@@ -255,6 +283,8 @@ mod tests {
             let error = Load::read(file.to_str().unwrap()).unwrap_err().to_string();
             assert!(error.contains(fragment) && error.contains("line"), "{error}");
         }
+        std::fs::write(&file, "# nothing\n").unwrap();
+        assert!(matches!(Load::read(file.to_str().unwrap()), Err(ScenarioError::Empty(_))));
         assert!(Load::read("brodcast").unwrap_err().to_string().contains("broadcast"));
     }
 

@@ -82,6 +82,13 @@ pub(crate) struct Outputs {
     pub(crate) hgrm: Option<PathBuf>,
 }
 
+impl Outputs {
+    /// Whether the JSON report goes to stdout, so that all text must go to stderr.
+    pub(crate) fn is_json_on_stdout(&self) -> bool {
+        self.json.as_ref().is_some_and(|path| path.as_os_str() == "-")
+    }
+}
+
 /// Source addresses. A newtype, so that clap parses one option value into many addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sources(pub(crate) Vec<IpAddr>);

@@ -14,6 +14,9 @@ pub(crate) enum UsageError {
     Url(String),
     #[error("cannot use --ca {file}: {reason}")]
     Authorities { file: PathBuf, reason: String },
+    /// A mistake in a journey or in its users' file.
+    #[error("{file}: {reason}")]
+    File { file: PathBuf, reason: String },
     #[error("cannot resolve `{0}`")]
     Resolve(String),
     #[error("{0} is not a loopback address; add --allow-remote if you are allowed to load-test it")]

@@ -29,6 +29,18 @@ pub(crate) fn process_count(
     }
 }
 
+/// The most users that one process holds, in whole groups.
+pub(crate) fn users_per_process(group: u32, sockets: u32, open_files: u64) -> u32 {
+    let users = open_files.saturating_sub(SPARE_DESCRIPTORS) / u64::from(sockets);
+    u32::try_from(users).unwrap_or(u32::MAX) / group * group
+}
+
+/// The most members for which there are local ports; see [`check_ports`].
+pub(crate) fn port_capacity(sockets: u32, targets: usize, sources: usize, ports: u32) -> u32 {
+    let ranges = u32::try_from(if sources > 0 { sources } else { targets }).unwrap_or(u32::MAX);
+    (ports.saturating_sub(SPARE_PORTS) / sockets).max(1).saturating_mul(ranges)
+}
+
 /// Checks that there are enough local ports. An unbound socket can reuse a port for each target; a socket bound to a
 /// source address cannot.
 pub(crate) fn check_ports(
@@ -38,11 +50,10 @@ pub(crate) fn check_ports(
     sources: usize,
     ports: u32,
 ) -> Result<(), UsageError> {
-    let ports = (ports.saturating_sub(SPARE_PORTS) / sockets).max(1);
-    let port_ranges = if sources > 0 { sources } else { targets };
-    if u64::from(members) <= u64::from(ports) * port_ranges as u64 {
+    if members <= port_capacity(sockets, targets, sources, ports) {
         return Ok(());
     }
+    let ports = port_capacity(sockets, 1, 1, ports);
     let needed = members.div_ceil(ports);
     Err(UsageError::Ports { members, ports, needed, last: needed + 1 })
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod args;
 mod error;
+mod journey;
 mod limits;
 mod target;
 
@@ -16,7 +17,8 @@ use serde::Serialize;
 
 use self::args::RunArgs;
 pub(crate) use self::error::UsageError;
-use self::limits::{check_ports, local_ports, process_count};
+use self::journey::JourneySettings;
+use self::limits::{check_ports, local_ports, port_capacity, process_count, users_per_process};
 use crate::client::{Compression, DEFAULT_PATH, Dialect, Endpoint};
 use crate::scenario::Load;
 use crate::scenario::behavior::{Content, Reconnect, Slow, Storm, TransportMix};
@@ -74,6 +76,12 @@ pub(crate) struct Settings {
     pub(crate) binary: bool,
     pub(crate) msgpack: bool,
     pub(crate) procs: u32,
+    /// The most members that these processes and the local ports can hold.
+    #[serde(skip)]
+    pub(crate) capacity: u32,
+    /// Omitted if the scenario has no journey.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) journey: Option<JourneySettings>,
     /// Addresses of remote workers. If there are any, no local worker is started.
     #[schemars(with = "Vec<String>")]
     pub(crate) workers: Vec<SocketAddr>,
@@ -116,13 +124,32 @@ pub(crate) struct Settings {
     pub(crate) marks: Option<PathBuf>,
 }
 
+impl Settings {
+    /// Whether the command is `loadtest try`.
+    pub(crate) fn is_try(&self) -> bool {
+        self.journey.as_ref().is_some_and(|journey| journey.source.is_try)
+    }
+}
+
+/// The clients at the peak of a run.
+struct Clients {
+    members: u32,
+    publishers: u16,
+    /// The number of members that must be in the same process.
+    group: u32,
+    /// The connections of each client.
+    sockets: u32,
+}
+
 impl RunArgs {
     /// Merges the arguments with their scenario and validates the result. `open_files` is the per-process limit.
     ///
     /// # Errors
     /// The error names the option or scenario key to change.
     pub(crate) fn check(self, open_files: u64) -> Result<Settings, UsageError> {
-        let load = self.merged_load()?;
+        let mut load = self.merged_load()?;
+        let plan = plan(&load);
+        let journey = JourneySettings::read(&self.scenario, &mut load, plan.peak())?;
         let rooms = load.rooms.unwrap_or(1);
         let publishers = load.publishers.unwrap_or(u16::try_from(rooms).unwrap_or(u16::MAX));
         check_numbers(&load, rooms, publishers, self.procs)?;
@@ -131,12 +158,12 @@ impl RunArgs {
         let admins = self.admins.iter().map(|url| target::admins(url)).collect::<Result<Vec<_>, _>>()?.concat();
         let compression = load.compression.unwrap_or_default();
         let stops_at_failure = load.members.as_ref().is_some_and(|steps| steps.members.len() > 1);
-        let plan = plan(&load);
-        let (sources, transport) =
-            (self.source_ips.map(|it| it.0).unwrap_or_default(), load.transport.unwrap_or_default());
-        check_ports(plan.peak(), transport.sockets(), targets.len(), sources.len(), local_ports())?;
-        let requested = u32::try_from(self.workers.len()).ok().filter(|workers| *workers > 0).or(self.procs);
-        let procs = process_count(plan.peak(), publishers, transport.sockets(), open_files, requested)?;
+
+        let publishers = if journey.is_some() { 0 } else { publishers };
+        let transport = load.transport.unwrap_or_default();
+        let sockets = transport.sockets() + u32::from(journey.as_ref().is_some_and(|it| it.requests_while_connected()));
+        let clients = Clients { members: plan.peak(), publishers, group: load.group.unwrap_or(1), sockets };
+        let (procs, capacity) = self.fit(&clients, targets.len(), open_files)?;
         let dialect = load.dialect.unwrap_or(Dialect::Room);
         Ok(Settings {
             preset: self.scenario,
@@ -160,9 +187,11 @@ impl RunArgs {
             binary: load.binary.unwrap_or(false),
             msgpack: load.msgpack.unwrap_or(false),
             procs,
+            capacity,
+            journey,
             workers: self.workers,
             worker_key_file: self.worker_key_file,
-            sources,
+            sources: self.source_ips.map(|it| it.0).unwrap_or_default(),
             transport,
             expectations: expect::with_implied(&dialect, load.expect),
             dialect,
@@ -181,6 +210,40 @@ impl RunArgs {
             admins,
             marks: self.marks,
         })
+    }
+
+    /// The settings of `loadtest try`: one group, whatever the scenario's plan, faults and expectations are.
+    pub(crate) fn check_try(mut self, open_files: u64) -> Result<Settings, UsageError> {
+        let group = self.load.group.or(Load::read(&self.scenario)?.group).unwrap_or(1);
+        self.load.plan = Some(Plan::stairs(&[group], ARRIVALS, self.load.duration.take().unwrap_or(DURATION)));
+        self.load.members = None;
+        let mut settings = self.check(open_files)?;
+        let journey =
+            settings.journey.as_mut().ok_or(UsageError::Invalid("`try` needs a scenario with a `journey`"))?;
+        journey.source.is_try = true;
+        let expectations = expect::with_implied(&settings.dialect, Vec::new());
+        Ok(Settings { churn_s: None, storm: None, reconnect: Reconnect::Never, expectations, ..settings })
+    }
+
+    /// The number of processes for these clients, and the most members that they can hold.
+    fn fit(&self, clients: &Clients, targets: usize, open_files: u64) -> Result<(u32, u32), UsageError> {
+        let Clients { members, publishers, group, sockets } = *clients;
+        let (sources, ports) = (self.source_ips.as_ref().map_or(0, |it| it.0.len()), local_ports());
+        check_ports(members, sockets, targets, sources, ports)?;
+        let each = users_per_process(group, sockets, open_files);
+        if each == 0 {
+            return Err(UsageError::Invalid(
+                "the open-file limit of a process is too low for one group; raise `ulimit -n`",
+            ));
+        }
+        let requested = u32::try_from(self.workers.len()).ok().filter(|workers| *workers > 0).or(self.procs);
+        let needed = members.div_ceil(each);
+        let procs = process_count(members, publishers, sockets, open_files, requested)?;
+        if procs < needed && requested.is_some() {
+            return Err(UsageError::Descriptors { members, procs, limit: open_files, needed });
+        }
+        let procs = procs.max(needed);
+        Ok((procs, each.saturating_mul(procs).min(port_capacity(sockets, targets, sources, ports))))
     }
 
     /// The scenario, overridden by the command line.

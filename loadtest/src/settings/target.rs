@@ -26,6 +26,7 @@ pub(super) fn endpoints(text: &str, path: Option<&str>, compression: Compression
         path: path.clone(),
         tls_name: tls.then(|| host_name(&url).to_owned()),
         compression,
+        extras: None,
     };
     Ok(resolve(&url)?.into_iter().map(endpoint).collect())
 }

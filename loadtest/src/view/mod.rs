@@ -20,18 +20,22 @@ pub(crate) struct View {
     /// The full-screen view, or `None` when printing lines to stderr.
     live: Option<Live>,
     newest: watch::Sender<Second>,
+    /// Whether the lines of `loadtest try` take the place of those for each second.
+    is_try: bool,
+    /// Whether stdout is reserved for a report.
+    keeps_stdout: bool,
 }
 
 impl View {
     /// Opens the live view if there is a terminal and `plain` is not set; otherwise prints the heading.
-    pub(crate) fn open(settings: &Settings, plain: bool) -> View {
+    pub(crate) fn open(settings: &Settings, plain: bool, keeps_stdout: bool) -> View {
         let terminal = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
         let heading = report::heading(settings);
-        let live = if terminal && !plain { Live::open(&heading).ok() } else { None };
+        let live = if terminal && !plain && !settings.is_try() { Live::open(&heading).ok() } else { None };
         if live.is_none() {
             eprintln!("{heading}");
         }
-        View { live, newest: watch::Sender::default() }
+        View { live, newest: watch::Sender::default(), is_try: settings.is_try(), keeps_stdout }
     }
 
     /// Subscribes to the measurements of the latest second, for the Prometheus exporter.
@@ -53,7 +57,7 @@ impl View {
     pub(crate) fn second(&mut self, timeline: &Timeline) {
         let Some(second) = timeline.seconds.last() else { return };
         self.newest.send_replace(second.clone());
-        if !self.is_live() {
+        if !self.is_live() && !self.is_try {
             eprintln!("{}", second_line(second));
         }
     }
@@ -63,6 +67,15 @@ impl View {
         if !self.is_live() {
             eprintln!("{text}");
         }
+    }
+
+    /// Prints a line of `loadtest try`.
+    pub(crate) fn trace(&self, line: &str) {
+        if self.keeps_stdout {
+            return eprintln!("{line}");
+        }
+        // If stdout is closed, writing the report fails too, and that error is shown.
+        let _ = report::write_all(&mut std::io::stdout(), &format!("{line}\n"));
     }
 
     /// Shows a message that is not part of the timeline.

@@ -39,8 +39,8 @@ impl Worker {
 
     pub(super) fn add_member(&mut self) {
         let own = u32::try_from(self.peers.len() - self.own_publishers).unwrap_or(u32::MAX);
-        let index = self.spec.worker + self.spec.workers * own;
-        let placement = Placement {
+        let index = self.spec.member(own);
+        let mut placement = Placement {
             room: self.rooms.of(self.spec.room_position(index)),
             target: self.spec.target(index),
             slow: self.spec.slow.is_some_and(|slow| slow.includes(index)),
@@ -52,6 +52,10 @@ impl Worker {
             let options = JoinOptions { room: &room, history: *history, presence: *presence };
             Rc::new(Script::member(dialect, namespace, &options).with_auth(auth).with_msgpack(*msgpack))
         });
+        if let Some(users) = &mut self.users {
+            users.add(index);
+            placement.room = index / self.spec.group();
+        }
         if placement.slow {
             self.slow.push(self.peers.len());
         }

@@ -37,6 +37,18 @@ impl Marker {
         out.resize(end, PADDING);
     }
 
+    /// The same bytes as text.
+    pub(crate) fn text(&self, payload: usize) -> String {
+        let mut bytes = Vec::new();
+        self.put(&mut bytes, payload);
+        String::from_utf8(bytes).unwrap_or_default()
+    }
+
+    /// All markers in `packet`.
+    pub(crate) fn all(packet: &[u8]) -> impl Iterator<Item = Marker> {
+        memchr::memchr_iter(TAG[0], packet).filter_map(|at| Marker::read(packet, at))
+    }
+
     /// Reads the marker that begins at `at`, if there is one.
     fn read(packet: &[u8], at: usize) -> Option<Marker> {
         let text = packet.get(at..at + LEN)?.strip_prefix(&TAG)?;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{Dialect, Endpoint};
 use crate::scenario::behavior::{Content, Reconnect, Slow, Storm, TransportMix};
+use crate::scenario::journey::Source;
 use crate::scenario::plan::Pace;
 use crate::util::stats::Latency;
 
@@ -64,6 +65,8 @@ pub(crate) enum WorkerEvent {
     Settled(Box<ReceiveResult>),
     /// A problem that needs attention before the run ends.
     Alert(Alert),
+    /// A line of `loadtest try`.
+    Trace(String),
     /// The worker failed and is exiting.
     Fatal(String),
 }
@@ -86,7 +89,7 @@ pub(crate) struct Spec {
     pub(crate) worker: u32,
     /// The offset to add to this worker's clock to get the coordinator's; 0 on the same machine.
     pub(crate) clock_offset_ns: i64,
-    /// How many workers there are. Member and publisher `i` belong to worker `i % workers`.
+    /// How many workers there are. Member, publisher or a journey's group `i` belongs to worker `i % workers`.
     pub(crate) workers: u32,
     /// Resolved server addresses. Member and publisher `i` connect to target `i % targets`.
     pub(crate) targets: Vec<Endpoint>,
@@ -132,6 +135,9 @@ pub(crate) struct Spec {
     pub(crate) storm: Option<Storm>,
     /// How clients reconnect.
     pub(crate) reconnect: Reconnect,
+    /// The journey that the members follow, if any.
+    #[serde(default)]
+    pub(crate) journey: Option<Source>,
 }
 
 impl Spec {
@@ -170,9 +176,21 @@ impl Spec {
         if self.rooms <= 1 { self.room.clone() } else { format!("{}-{index}", self.room) }
     }
 
-    /// How many of the first `total` members or publishers belong to this worker.
+    /// How many of the first `total` members belong to this worker.
     pub(crate) fn share(&self, total: u32) -> u32 {
-        (total + self.workers - 1 - self.worker) / self.workers
+        let (group, turn) = (self.group(), self.group() * self.workers);
+        total / turn * group + (total % turn).saturating_sub(self.worker * group).min(group)
+    }
+
+    /// The index across all workers of this worker's member number `own`.
+    pub(crate) fn member(&self, own: u32) -> u32 {
+        let group = self.group();
+        (own / group * self.workers + self.worker) * group + own % group
+    }
+
+    /// The number of consecutive members that belong to the same worker.
+    pub(crate) fn group(&self) -> u32 {
+        self.journey.as_ref().map_or(1, |journey| journey.group)
     }
 }
 
@@ -349,5 +367,28 @@ pub(crate) struct ReceiveResult {
     pub(crate) orders: BTreeMap<u32, BTreeMap<u64, u32>>,
     /// For each publisher and sequence number, the message's latency to the slowest of this worker's members, in
     /// microseconds.
-    pub(crate) slowest: BTreeMap<u16, Vec<u32>>,
+    pub(crate) slowest: BTreeMap<u64, Vec<u32>>,
+    /// Empty without a journey.
+    #[serde(default)]
+    pub(crate) journey: JourneyResult,
+}
+
+/// What one worker's users did in a measurement and the ramp before it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct JourneyResult {
+    /// How often a user reached the end of the journey.
+    pub(crate) finished: u64,
+    /// The steps by their position.
+    pub(crate) steps: BTreeMap<usize, StepResult>,
+}
+
+/// How one step of a journey ended for a worker's users.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StepResult {
+    /// How often it succeeded.
+    pub(crate) done: u64,
+    /// The time until it succeeded.
+    pub(crate) latency: Latency,
+    /// Its failures by reason.
+    pub(crate) failures: BTreeMap<String, u64>,
 }

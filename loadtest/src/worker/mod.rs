@@ -4,11 +4,13 @@
 //! - The publish schedule is checked between socket reads, so that a large incoming fan-out does not delay publishing.
 //! - The state machines (`Ramp`, `Churn`, `Publishing`, `Receiving`, `Client`) have no clock and do no I/O. `clients`
 //!   creates the peers, `traffic` moves bytes, and `timers` runs timed work.
+//! - With a journey there are no publishers. Each member is one of `Users`, whose I/O is in `journeys`.
 
 mod alerts;
 mod churn;
 mod clients;
 mod content;
+mod journeys;
 mod link;
 mod marker;
 pub(crate) mod messages;
@@ -22,6 +24,7 @@ mod timers;
 mod tls;
 mod tracker;
 mod traffic;
+mod users;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -41,7 +44,9 @@ use self::peer::{Peer, State};
 use self::publishing::Publishing;
 use self::ramp::Ramp;
 use self::receiving::Receiving;
-use crate::client::{Ack, Endpoint, PublishTemplate, Script};
+use self::stream::Stream;
+use self::users::Users;
+use crate::client::{Ack, Call, Endpoint, PublishTemplate, Script};
 use crate::scenario::plan::Pace;
 use crate::scenario::rooms::Rooms;
 use crate::util::clock;
@@ -108,6 +113,10 @@ struct Worker {
     templates: Vec<PublishTemplate>,
     /// The connect and join packets that members share, keyed by room.
     member_scripts: BTreeMap<u32, Rc<Script>>,
+    /// `None` without a journey.
+    users: Option<Users>,
+    /// The users' HTTP requests in flight.
+    requests: BTreeMap<usize, (Stream, Call)>,
     ramp: Option<Ramp>,
     churn: Churn,
     publishing: Option<Publishing>,
@@ -157,6 +166,8 @@ impl Worker {
             slow: Vec::new(),
             templates: Vec::new(),
             member_scripts: BTreeMap::new(),
+            users: spec.journey.clone().map(|source| Users::new(source, spec.payload)).transpose()?,
+            requests: BTreeMap::new(),
             ramp: None,
             churn: Churn::new(&spec),
             publishing: None,
@@ -189,7 +200,9 @@ impl Worker {
                     self.handle_commands(commands)?;
                     continue;
                 }
-                if let Some((index, channel)) = peer::of_token(data.u64()) {
+                if let Some(index) = data.u64().checked_sub(journeys::FIRST_REQUEST) {
+                    self.handle_request_ready(usize::try_from(index)?);
+                } else if let Some((index, channel)) = peer::of_token(data.u64()) {
                     self.handle_ready(index, channel, flags);
                 }
                 if number % SOCKETS_BETWEEN_PUBLISHES == 0 {
@@ -233,22 +246,24 @@ impl Worker {
         while self.peers.len() < to {
             self.add_member();
         }
+        self.users.iter_mut().for_each(|users| users.plan(to));
         self.cpu_at_start_ns = clock::cpu_ns();
         self.ramp = Some(Ramp::new(from, to, over_ns, now_ns));
     }
 
     fn begin(&mut self, phase: Phase) {
-        let publishers = self.spec.publishers_per_room();
-        let mut audience = vec![0; self.spec.rooms.max(1) as usize];
+        let publishers = self.users.as_mut().map_or(self.spec.publishers_per_room(), |users| users.begin(phase.run));
+        let mut audience: BTreeMap<u32, u32> = BTreeMap::new();
         self.present = self.joined();
         for peer in self.peers.iter_mut().skip(self.own_publishers) {
             peer.stayed = peer.state == State::Ready && !peer.placement.slow;
             peer.tracker.reset(publishers);
-            audience[peer.placement.room as usize] += u32::from(peer.stayed);
+            *audience.entry(peer.placement.room).or_default() += u32::from(peer.stayed);
         }
         let acked = self.templates.iter().any(|template| template.acked);
         let open = matches!(phase.pace, Pace::Open { .. });
-        self.publishing = Some(Publishing::new(&self.spec, phase, acked, |room| audience[room as usize]));
+        self.publishing =
+            Some(Publishing::new(&self.spec, phase, acked, |room| audience.get(&room).copied().unwrap_or(0)));
         self.receiving = Receiving::new(Some(phase.run), open);
         self.settling = None;
         self.alerts.begin_measurement();
@@ -259,6 +274,7 @@ impl Worker {
         self.cpu_at_start_ns = clock::cpu_ns();
         if let Some(publishing) = &mut self.publishing {
             publishing.start(start_ns);
+            self.users.iter_mut().for_each(|users| users.start_hold(start_ns, publishing.end_ns()));
             self.churn.start(self.present, start_ns, publishing.end_ns());
         }
     }
@@ -266,6 +282,7 @@ impl Worker {
     fn halt(&mut self, now_ns: u64) -> io::Result<()> {
         self.churn.halt();
         self.publishing.iter_mut().for_each(|publishing| publishing.halt(now_ns));
+        self.users.iter_mut().for_each(Users::halt);
         self.finish_ramp(now_ns)
     }
 
@@ -316,6 +333,7 @@ mod tests {
             churn_s: None,
             storm: None,
             reconnect: Reconnect::Official,
+            journey: None,
         }
     }
 

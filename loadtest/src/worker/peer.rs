@@ -15,7 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::receiving::Placement;
 use super::stream::Stream;
 use super::tracker::Tracker;
-use crate::client::{Channel, Client, ClientError, Endpoint, Event, RecoveryState, Script, Transport};
+use crate::client::{Channel, Client, ClientError, Endpoint, Event, Extras, RecoveryState, Script, Transport};
 use crate::util::clock;
 
 /// The lifecycle of a connection.
@@ -135,6 +135,12 @@ impl Peer {
         self.client = Some(Client::new(*transport, target, Rc::clone(&self.script), self.recovery.clone()));
         self.enter(State::Connecting, clock::now_ns());
         self.open(epoll, Channel::Main)
+    }
+
+    /// Gives the next connection the handshake of a journey's user.
+    pub(super) fn personalize(&mut self, script: Rc<Script>, extras: Extras) {
+        self.script = script;
+        Rc::make_mut(&mut self.route.target).extras = Some(extras);
     }
 
     /// Makes a publisher follow a member's `script` from now on. If it is ready, it sends the join request.
@@ -281,7 +287,12 @@ impl Peer {
     }
 
     fn open(&mut self, epoll: &OwnedFd, channel: Channel) -> io::Result<()> {
-        let Route { index, source, .. } = self.route;
+        self.streams[channel.index()] = Some(self.dial(epoll, token(self.route.index, channel))?);
+        Ok(())
+    }
+
+    /// Starts a connection to the peer's server, whose epoll events have this `token`.
+    pub(super) fn dial(&self, epoll: &OwnedFd, token: u64) -> io::Result<Stream> {
         let target = self.route.target.address;
         let socket = Socket::new(Domain::for_address(target), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_nonblocking(true)?;
@@ -289,7 +300,7 @@ impl Peer {
         if self.placement.slow {
             socket.set_recv_buffer_size(SLOW_RECEIVE_BUFFER)?;
         }
-        if let Some(source) = source {
+        if let Some(source) = self.route.source {
             socket.bind(&SocketAddr::new(source, 0).into())?;
         }
         match socket.connect(&target.into()) {
@@ -298,13 +309,12 @@ impl Peer {
             Err(error) => return Err(error),
         }
         let stream = TcpStream::from(socket);
-        let token = epoll::EventData::new_u64(token(index, channel));
+        let token = epoll::EventData::new_u64(token);
         let everything =
             epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::RDHUP | epoll::EventFlags::ET;
         epoll::add(epoll, &stream, token, everything)?;
         let tls = self.route.tls.as_ref().zip(self.route.target.tls_name.as_deref());
-        self.streams[channel.index()] = Some(Stream::new(stream, tls)?);
-        Ok(())
+        Stream::new(stream, tls)
     }
 }
 

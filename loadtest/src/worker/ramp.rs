@@ -6,7 +6,7 @@
 //! server.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::messages::RampResult;
 use crate::client::advice;
@@ -39,6 +39,8 @@ pub(super) struct Ramp {
     /// The number of peers that have started to connect or have left.
     done: usize,
     handshakes: usize,
+    /// The users whose arrival has paused. They do not count towards the limit, or a large group could never meet.
+    paused: BTreeSet<usize>,
     retry_queue: BinaryHeap<Reverse<(u64, usize)>>,
     result: RampResult,
     abandoned: bool,
@@ -53,7 +55,7 @@ impl Ramp {
     /// When [`Ramp::poll_action`] next returns an action; `u64::MAX` if none is scheduled or the handshake limit
     /// is reached.
     pub(super) fn next_due(&self) -> u64 {
-        if self.handshakes >= HANDSHAKES_MAX || self.abandoned {
+        if self.handshakes >= HANDSHAKES_MAX + self.paused.len() || self.abandoned {
             return u64::MAX;
         }
         let again = self.retry_queue.peek().map_or(u64::MAX, |Reverse((due, _))| *due);
@@ -118,6 +120,24 @@ impl Ramp {
         }
         let is_unreachable = attempts >= ATTEMPTS_MAX && self.result.connect.count() == 0;
         self.abandoned |= self.awaits_first_join() && (is_unreachable || advice::is_permanent(reason));
+    }
+
+    /// Records that the arrival of a journey's user has paused, or is over.
+    pub(super) fn set_paused(&mut self, peer: usize, is_paused: bool) {
+        if is_paused {
+            self.paused.insert(peer);
+        } else {
+            self.paused.remove(&peer);
+        }
+    }
+
+    /// Records that the arrival of a journey's user has failed. The ramp ends if many fail before any succeeds.
+    pub(super) fn handle_gave_up(&mut self, peer: usize, reason: &str) {
+        self.set_paused(peer, false);
+        self.handshakes = self.handshakes.saturating_sub(1);
+        self.result.failed += 1;
+        count_reason(&mut self.result.reasons, reason);
+        self.abandoned |= self.awaits_first_join() && self.result.failed as usize >= HANDSHAKES_MAX;
     }
 
     /// Whether this is the first ramp and no join has been acknowledged yet.

@@ -75,30 +75,50 @@ impl Receiving {
             }
             return None;
         };
-        self.last_ns = now_ns;
         match tracker.observe(spec.rank_in_room(marker.publisher), marker.publisher, marker.seq) {
-            Some(Receipt::Duplicate) => {
-                self.result.duplicated += 1;
-                return None;
+            Some(Receipt::Duplicate) => self.count_duplicate(now_ns),
+            None => self.count_foreign(),
+            Some(receipt) => {
+                let is_local = spec.target(u32::from(marker.publisher)) == placement.target;
+                self.count_delivery(marker.publisher.into(), &marker, receipt, is_local, now_ns);
+                return Some(marker);
             }
-            None => {
-                self.result.foreign += 1;
-                return None;
-            }
-            Some(Receipt::Late) => self.result.reordered += 1,
-            Some(Receipt::InOrder | Receipt::Ahead) => {}
         }
+        None
+    }
+
+    /// Counts a message that the member had already received.
+    pub(super) fn count_duplicate(&mut self, now_ns: u64) {
+        self.last_ns = now_ns;
+        self.result.duplicated += 1;
+    }
+
+    /// Counts a message that is not owed to the member.
+    pub(super) fn count_foreign(&mut self) {
+        self.result.foreign += 1;
+    }
+
+    /// Counts a message that is new to the member. `sender` identifies its sequence across all workers.
+    #[inline]
+    pub(super) fn count_delivery(
+        &mut self,
+        sender: u64,
+        marker: &Marker,
+        receipt: Receipt,
+        is_local: bool,
+        now_ns: u64,
+    ) {
+        self.last_ns = now_ns;
+        self.result.reordered += u64::from(receipt == Receipt::Late);
         self.result.delivered += 1;
         let latency = now_ns.saturating_sub(marker.intended_ns);
         self.slowest_ns = self.slowest_ns.max(latency);
-        let is_local = spec.target(u32::from(marker.publisher)) == placement.target;
         let series = if is_local { &mut self.result.local } else { &mut self.result.remote };
         series.record_ns(latency);
         if self.keeps_slowest {
             self.recent.record_ns(latency);
-            self.keep_slowest(&marker, latency);
+            self.keep_slowest(sender, marker, latency);
         }
-        Some(marker)
     }
 
     /// Counts an unexpected disconnect of a member or publisher.
@@ -168,12 +188,12 @@ impl Receiving {
             && spec.room_of_publisher(marker.publisher) == placement.room
     }
 
-    fn keep_slowest(&mut self, marker: &Marker, latency_ns: u64) {
+    fn keep_slowest(&mut self, sender: u64, marker: &Marker, latency_ns: u64) {
         if marker.seq >= SLOWEST_MAX {
             return;
         }
         let microseconds = u32::try_from(latency_ns / 1000).unwrap_or(u32::MAX);
-        let messages = self.result.slowest.entry(marker.publisher).or_default();
+        let messages = self.result.slowest.entry(sender).or_default();
         let index = marker.seq as usize;
         if messages.len() <= index {
             messages.resize(index + 1, 0);

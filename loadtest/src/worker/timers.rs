@@ -3,11 +3,12 @@
 
 use super::alerts::{SILENCE_MAX_NS, SILENCE_WARNING_NS};
 use super::churn::ChurnAction;
-use super::messages::{Alert, Tick, WorkerEvent};
+use super::messages::{Alert, PublisherTotals, Tick, WorkerEvent};
 use super::peer::{Peer, Reason, State};
 use super::publishing::Publishing;
 use super::ramp::{Ramp, RampAction};
 use super::receiving::missing;
+use super::users::Users;
 use super::{Worker, link};
 use crate::util::clock;
 
@@ -37,7 +38,8 @@ impl Worker {
         let ramp = self.ramp.as_ref().map_or(u64::MAX, Ramp::next_due);
         let publishing = self.publishing.as_ref().map_or(u64::MAX, Publishing::next_due);
         let moves = self.churn.next_due();
-        ramp.min(publishing).min(moves).min(self.next_tick_ns).min(self.next_housekeeping_ns)
+        let users = self.users.as_ref().map_or(u64::MAX, Users::next_due);
+        ramp.min(publishing).min(moves).min(users).min(self.next_tick_ns).min(self.next_housekeeping_ns)
     }
 
     /// Runs the work that is due at `now_ns`.
@@ -54,6 +56,7 @@ impl Worker {
                 }
                 RampAction::Leave(index) => {
                     self.peers[index].wanted = false;
+                    self.users.iter_mut().for_each(|users| users.leave(index));
                     self.peers[index].close();
                 }
             }
@@ -88,6 +91,7 @@ impl Worker {
                 let is_ready = |index: &usize| self.peers.get(*index).is_some_and(|peer| peer.state == State::Ready);
                 if let Some(index) = picks.into_iter().find(is_ready) {
                     self.churn.handle_replaced();
+                    self.users.iter_mut().for_each(|users| users.handle_dropped(index, now_ns));
                     self.peers[index].close();
                     self.connect(index, Reason::Replacement);
                 }
@@ -96,13 +100,16 @@ impl Worker {
                 for index in self.own_publishers..self.peers.len() {
                     if self.peers[index].state == State::Ready && self.churn.storm_hits() {
                         self.peers[index].handle_lost(now_ns);
+                        self.users.iter_mut().for_each(|users| users.handle_dropped(index, now_ns));
                         self.churn.handle_lost(index, 0, now_ns);
                     }
                 }
             }
             ChurnAction::Reconnect(index) => {
                 let reason = self.peers[index].reason;
-                if self.peers[index].wanted && self.peers[index].state == State::Disconnected {
+                if let Some(users) = &mut self.users {
+                    users.reconnect(index, now_ns);
+                } else if self.peers[index].wanted && self.peers[index].state == State::Disconnected {
                     self.connect(index, reason);
                 }
             }
@@ -122,19 +129,26 @@ impl Worker {
     fn connect(&mut self, index: usize, reason: Reason) {
         let peer = &mut self.peers[index];
         peer.reason = reason;
-        if let Err(error) = peer.connect(&self.epoll) {
+        if let Some(users) = &mut self.users {
+            users.start(index, clock::now_ns());
+        } else if let Err(error) = peer.connect(&self.epoll) {
             self.handle_closed(index, &error.to_string(), clock::now_ns());
         }
     }
 
     fn housekeeping(&mut self, now_ns: u64) -> anyhow::Result<()> {
         // Scanning ten thousand peers takes half a millisecond, so skip it when no handshake can be pending.
-        if self.ramp.is_some() || now_ns.saturating_sub(self.churn.last_ns()) < 2 * HANDSHAKE_NS {
+        let may_be_pending = self.ramp.is_some() || now_ns.saturating_sub(self.churn.last_ns()) < 2 * HANDSHAKE_NS;
+        // The steps of a journey have their own timeouts.
+        if may_be_pending && self.users.is_none() {
             self.check_handshakes(now_ns);
         }
         self.read_slowly(HOUSEKEEPING_NS);
         if let Some(publishing) = &mut self.publishing {
             publishing.handle_timeout(now_ns);
+            if self.users.as_ref().is_some_and(Users::is_try_over) {
+                publishing.halt(now_ns);
+            }
             if self.alerts.watches_first_publish() && publishing.published() > 0 {
                 let unanswered = publishing.is_unanswered(self.receiving.counts().delivered);
                 let refused = publishing.has_refusals() || self.disconnects > 0;
@@ -144,9 +158,16 @@ impl Worker {
         for alert in self.alerts.take() {
             link::send(&WorkerEvent::Alert(alert))?;
         }
-        if let Some(publishing) = self.publishing.take_if(|publishing| publishing.is_finished(now_ns)) {
+        let is_over = |it: &mut Publishing| it.is_finished(now_ns) && self.users.as_mut().is_none_or(Users::end_hold);
+        if let Some(publishing) = self.publishing.take_if(is_over) {
             let cpu_ns = clock::cpu_ns().saturating_sub(self.cpu_at_start_ns);
-            let published = publishing.finish(cpu_ns, self.receiving.counts().delivered, now_ns);
+            let mut published = publishing.finish(cpu_ns, self.receiving.counts().delivered, now_ns);
+            if let Some(users) = &mut self.users {
+                // The coordinator needs only the sum, because this worker holds all receivers of these probes.
+                let sent = u32::try_from(users.sent()).unwrap_or(u32::MAX);
+                published.accounts = vec![PublisherTotals { publisher: 0, sent, refused: Vec::new() }];
+                published.slip = users.take_slip();
+            }
             link::send(&WorkerEvent::Published(Box::new(published)))?;
         }
         self.settle_when_quiet(now_ns)
@@ -192,15 +213,22 @@ impl Worker {
         // A disconnected member may still recover its session, so it counts as away instead of as having lost messages.
         let is_ready = |peer: &&Peer| peer.stayed && peer.state == State::Ready;
         let stayed = || self.peers.iter().filter(is_ready).map(|peer| (peer.placement, &peer.tracker));
-        let complete =
-            stayed().all(|(placement, tracker)| missing(&self.spec, placement, tracker, &settling.accounts) == 0);
+        let accounts = if self.users.is_some() { &[][..] } else { &settling.accounts };
+        let missing_probes: u64 = self.users.as_ref().map_or(0, |users| {
+            let stayed = self.peers.iter().enumerate().filter(|(_, peer)| is_ready(peer));
+            stayed.map(|(index, peer)| users.missing(index, &peer.tracker)).sum()
+        });
+        let complete = missing_probes == 0
+            && stayed().all(|(placement, tracker)| missing(&self.spec, placement, tracker, accounts) == 0);
         let limit = QUIET_INCOMPLETE_NS.saturating_add(self.receiving.slowest_ns().saturating_mul(2));
         if !complete && quiet < limit.min(SETTLE_MAX_NS) {
             return Ok(());
         }
         let away = self.peers.iter().skip(self.own_publishers).filter(|peer| peer.wanted && peer.state != State::Ready);
         let slow = self.slow.iter().filter(|index| self.peers[**index].wanted);
-        let mut settled = std::mem::take(&mut self.receiving).settle(&self.spec, stayed(), &settling.accounts);
+        let mut settled = std::mem::take(&mut self.receiving).settle(&self.spec, stayed(), accounts);
+        settled.lost += missing_probes;
+        settled.journey = self.users.as_mut().map(Users::take_result).unwrap_or_default();
         settled.present = self.present;
         settled.away = u32::try_from(away.count()).unwrap_or(u32::MAX);
         settled.slow.members = u32::try_from(slow.count()).unwrap_or(u32::MAX);
@@ -214,7 +242,8 @@ impl Worker {
         Tick {
             at_ns: now_ns,
             joined: self.joined(),
-            published: self.publishing.as_ref().map_or(0, Publishing::published),
+            published: self.publishing.as_ref().map_or(0, Publishing::published)
+                + self.users.as_ref().map_or(0, Users::sent),
             delivered: self.receiving.counts().delivered,
             disconnects: self.disconnects,
             duplicated: self.receiving.counts().duplicated,

@@ -62,12 +62,17 @@ impl Tracker {
     /// Records message `seq` from the room's `publisher`-th publisher, whose global `id` goes into the order hash.
     /// Returns `None` if there is no such publisher.
     pub(crate) fn observe(&mut self, publisher: usize, id: u16, seq: u32) -> Option<Receipt> {
-        let receipt = self.streams.get_mut(publisher)?.observe(seq);
+        let receipt = self.observe_unordered(publisher, seq)?;
         if receipt != Receipt::Duplicate {
             let message = u64::from(id) << 32 | u64::from(seq);
             self.order = (self.order ^ message).wrapping_mul(MIX).rotate_left(29);
         }
         Some(receipt)
+    }
+
+    /// The same for a message that is not part of the order.
+    pub(crate) fn observe_unordered(&mut self, publisher: usize, seq: u32) -> Option<Receipt> {
+        Some(self.streams.get_mut(publisher)?.observe(seq))
     }
 
     /// Ignores the next gap of every publisher, after a join with a new session. Duplicates are still detected.

@@ -44,37 +44,50 @@ impl Worker {
     }
 
     fn read(&mut self, index: usize, channel: Channel, mode: ReadMode, bytes: usize) {
-        let Worker { spec, scratch, receiving, publishing, outcomes, peers, own_publishers, .. } = self;
+        let Worker { spec, scratch, receiving, publishing, outcomes, peers, own_publishers, users, .. } = self;
         let is_member = index >= *own_publishers;
         let peer = &mut peers[index];
         let placement = peer.placement;
         let mut publishing = publishing.as_mut().filter(|publishing| publishing.awaits_deliveries());
         let length = scratch.len().min(bytes);
-        let read = peer.read(channel, mode, &mut scratch[..length], |tracker, event, now_ns| match event {
-            // A publisher in a room receives messages too, but only those of members are measured.
-            Event::Message(_) if !is_member => {}
-            Event::Message(packet) => {
-                let marker = receiving.handle_message(spec, placement, tracker, packet, now_ns);
-                if let (Some(publishing), Some(marker)) = (&mut publishing, marker) {
-                    publishing.handle_delivery(marker.publisher, marker.seq);
+        let read =
+            peer.read(channel, mode, &mut scratch[..length], |tracker, event, now_ns| match (event, &mut *users) {
+                (Event::Message(packet), Some(users)) => {
+                    users.receive_probes(index, packet, spec, tracker, receiving, now_ns);
+                    users.handle_event(index, packet, now_ns);
                 }
-            }
-            Event::Connected { recovered } => outcomes.push(Outcome::Connected(now_ns, recovered)),
-            Event::Joined { history } => outcomes.push(Outcome::Joined(now_ns, history)),
-            Event::Ack { id, body } => outcomes.push(Outcome::Ack(now_ns, id, spec.dialect.parse_ack(body))),
-        });
+                // A publisher in a room receives messages too, but only those of members are measured.
+                (Event::Message(_), None) if !is_member => {}
+                (Event::Message(packet), None) => {
+                    let marker = receiving.handle_message(spec, placement, tracker, packet, now_ns);
+                    if let (Some(publishing), Some(marker)) = (&mut publishing, marker) {
+                        publishing.handle_delivery(marker.publisher, marker.seq);
+                    }
+                }
+                (Event::Connected { recovered }, users) => {
+                    outcomes.push(Outcome::Connected(now_ns, recovered));
+                    users.iter_mut().for_each(|users| users.handle_connected(index, recovered, now_ns));
+                }
+                (Event::Joined { history }, _) => outcomes.push(Outcome::Joined(now_ns, history)),
+                (Event::Ack { id, body }, Some(users)) => users.handle_ack(index, id, body, now_ns),
+                (Event::Ack { id, body }, None) => {
+                    outcomes.push(Outcome::Ack(now_ns, id, spec.dialect.parse_ack(body)));
+                }
+            });
         let result = read.and_then(|bytes| {
             receiving.handle_bytes(if is_member && !placement.slow { bytes } else { 0 });
             peer.flush(&self.epoll)
         });
         self.handle_outcomes(index);
+        self.perform_effects();
         if let Err(error) = result {
             self.handle_closed(index, &error.to_string(), clock::now_ns());
         }
     }
 
-    /// Publishes all messages that are due.
+    /// Publishes all messages that are due, and takes the users' steps.
     pub(super) fn publish_due(&mut self) {
+        self.run_users();
         let Some(publishing) = &self.publishing else { return };
         if publishing.next_due() == u64::MAX {
             return;
@@ -92,6 +105,7 @@ impl Worker {
     /// Handles a lost connection or failed attempt. [`Ramp`](super::ramp::Ramp) retries peers that are connecting for
     /// the first time; all others follow the reconnect policy.
     pub(super) fn handle_closed(&mut self, index: usize, reason: &str, now_ns: u64) {
+        let Some(reason) = &self.close_user(index, reason, now_ns) else { return };
         let Some(peer) = self.peers.get_mut(index).filter(|peer| peer.state != State::Disconnected) else { return };
         if !(peer.placement.slow && peer.state == State::Ready) {
             self.alerts.handle_failure(reason);
@@ -167,7 +181,7 @@ impl Worker {
         }
     }
 
-    fn handle_joined(&mut self, index: usize, history: u32, now_ns: u64) {
+    pub(super) fn handle_joined(&mut self, index: usize, history: u32, now_ns: u64) {
         let peer = &mut self.peers[index];
         let elapsed = now_ns.saturating_sub(peer.since_ns);
         peer.enter(State::Ready, now_ns);

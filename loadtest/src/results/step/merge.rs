@@ -37,7 +37,7 @@ pub(super) fn series(
 
 /// The distribution of each message's latency to its slowest member across all workers.
 fn last(settled: &[&ReceiveResult]) -> Latency {
-    let mut slowest: BTreeMap<u16, Vec<u32>> = BTreeMap::new();
+    let mut slowest: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
     for (publisher, messages) in settled.iter().flat_map(|one| &one.slowest) {
         let all = slowest.entry(*publisher).or_default();
         all.resize(all.len().max(messages.len()), 0);
