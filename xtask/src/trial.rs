@@ -4,6 +4,7 @@ mod autobahn;
 mod backend;
 mod idle;
 mod instances;
+mod journeys;
 mod leave_redis;
 mod load;
 mod reloads;
@@ -26,6 +27,8 @@ pub(crate) enum Trial {
     /// Deploy, kill and restart real applications behind a node; none may be worse off than on a stock server.
     #[command(disable_help_flag = true)]
     Apps(apps::Options),
+    /// Run the `loadtest` journey of each application and example; no step may fail, and no probe may be lost.
+    Journeys,
     /// Scale and replace the instances of `starling start`, and rotate their secret; checks that nothing is lost.
     Instances(instances::Options),
     /// Take three stock instances and a job from Redis to a cluster by rolling deploys; checks that nothing is lost.
@@ -85,6 +88,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Reloads(options) => reloads::command(options),
         Trial::Stock(options) => stock::command(options),
         Trial::Apps(options) => apps::command(options),
+        Trial::Journeys => journeys::command(),
         Trial::Instances(options) => instances::command(options),
         Trial::LeaveRedis(options) => leave_redis::command(options),
         Trial::Rollback => rollback::command(),
