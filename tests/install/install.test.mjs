@@ -16,6 +16,7 @@ const PNPM = ["npx", "--yes", "pnpm@10.18.0"];
 const LAUNCHER = "node_modules/.bin/starling";
 const NODE_CHAT = ["node", "server.js"];
 const SERVER = `starling-gateway-${process.platform}-${process.arch}`;
+const ONLY_LINUX = { skip: process.platform !== "linux" };
 const FROM_SOURCE = /has no server for .*\n[^]*cargo install --locked --path node/;
 const WSL = /has no server for .*\n[^]*wsl --install[^]*docs\/how-to\/windows\.md/;
 const GUIDE = readFileSync(new URL("../../docs/how-to/install.md", import.meta.url), "utf8");
@@ -109,6 +110,8 @@ test("npm", async (t) => {
     }
   });
 
+  await t.test("Linux gets loadtest", ONLY_LINUX, () => project.check("node_modules/.bin/loadtest", "--version"));
+
   await t.test("npx starling runs and reloads a chat, and Ctrl-C ends every process", async () => {
     await deploy(project, ["npx", "--no", "--", "starling"]);
     project.signalGroup("SIGINT");
@@ -184,6 +187,8 @@ test("pip", async (t) => {
     await project.check("sh", "-ec", `${inVenv}\n${documented("pip")}`);
     await deploy(project, ["venv/bin/starling"], ["venv/bin/python", "-B", "-m", "uvicorn", "app:app"]);
   });
+
+  await t.test("Linux gets loadtest", ONLY_LINUX, () => project.check("venv/bin/loadtest", "--version"));
 
   await t.test("a Mac gets its own wheel", { skip: !tarballs["starling-gateway-darwin-arm64"] }, async () => {
     await project.check(...own, "--platform", "macosx_14_0_arm64", "--target", "mac", "starling-gateway");

@@ -19,10 +19,11 @@ const FROM_SOURCE: &str = include_str!("../../../packaging/from-source.txt");
 const WINDOWS: &str = include_str!("../../../packaging/windows.txt");
 /// The ends of `pyproject.toml`. Without a server the command is an entry point, because Windows runs no other script.
 const WITH_SERVER: &str = "shared-scripts = { starling = 'starling' }";
+const WITH_LOADTEST: &str = "shared-scripts = { starling = 'starling', loadtest = 'loadtest' }";
 const WITHOUT_SERVER: &str =
     "force-include = { unsupported = 'starling_gateway' }\n[project.scripts]\nstarling = 'starling_gateway:main'";
 
-/// A `starling` program to pack.
+/// A `starling` program to pack. For Linux, the `loadtest` beside it is packed too.
 pub(super) struct Server {
     file: PathBuf,
     platform: Platform,
@@ -37,10 +38,18 @@ impl Server {
         format!("{NAME}-{}-{}", self.platform.npm_os(), self.platform.architecture.npm)
     }
 
-    /// A program that was downloaded from another machine may have lost its permissions.
-    fn copy(&self, folder: &Path, path: &str) -> Result<()> {
-        archive::copy(&self.file, folder, path)?;
-        Ok(std::fs::set_permissions(folder.join(path), PermissionsExt::from_mode(0o755))?)
+    fn has_loadtest(&self) -> bool {
+        self.platform.npm_os() == "linux"
+    }
+
+    /// Copies the programs into `folder`. One that was downloaded from another machine may have lost its permissions.
+    fn copy(&self, folder: &Path) -> Result<()> {
+        let loadtest = self.has_loadtest().then(|| ("loadtest", self.file.with_file_name("loadtest")));
+        for (name, file) in [("starling", self.file.clone())].into_iter().chain(loadtest) {
+            archive::copy(&file, folder, name)?;
+            std::fs::set_permissions(folder.join(name), PermissionsExt::from_mode(0o755))?;
+        }
+        Ok(())
     }
 }
 
@@ -48,11 +57,13 @@ impl Server {
 pub(super) fn write(servers: &[Server], out: &Path) -> Result<()> {
     npm_command(servers, out)?;
     for server in servers {
-        let notices = notices::for_target(&["node"], &server.platform.rust_target())?;
+        let (crates, settings): (&[&str], _) =
+            if server.has_loadtest() { (&["node", "loadtest"], WITH_LOADTEST) } else { (&["node"], WITH_SERVER) };
+        let notices = notices::for_target(crates, &server.platform.rust_target())?;
         npm_server(server, &notices, out)?;
-        wheel(&server.platform.wheel_tags(), WITH_SERVER, out, |folder| {
+        wheel(&server.platform.wheel_tags(), settings, out, |folder| {
             archive::put(folder, "NOTICES", &notices)?;
-            server.copy(folder, "starling")
+            server.copy(folder)
         })?;
     }
     // pip takes this wheel only if no other one fits.
@@ -104,13 +115,16 @@ fn npm_server(server: &Server, notices: &str, out: &Path) -> Result<()> {
         // Yarn would keep the program in a zip file.
         "preferUnplugged": true,
     });
+    if server.has_loadtest() {
+        manifest["bin"] = json!({"loadtest": "bin/loadtest"});
+    }
     if matches!(server.platform.system, System::Glibc(..)) {
         manifest["libc"] = json!(["glibc"]);
     }
     archive::put(&folder, "package.json", format!("{manifest:#}\n"))?;
     archive::put(&folder, "LICENSE", licence()?)?;
     archive::put(&folder, "NOTICES", notices)?;
-    server.copy(&folder, "bin/starling")?;
+    server.copy(&folder.join("bin"))?;
     compress(work.path(), "package", &out.join(format!("{name}-{VERSION}.tgz")))
 }
 
