@@ -190,7 +190,7 @@ impl<'a, G: Host> Membership<'a, G> {
             Range { since: Some(after), epoch, .. } => {
                 Want::Since { after: *after, lineage: epoch.as_deref().and_then(envelope::lineage) }
             }
-            Range { last, .. } => Want::Last(last.unwrap_or(0).saturating_add(LOOK_BACK)),
+            Range { last, .. } => Want::Last(last.unwrap_or(0).saturating_add(join.look_back)),
         };
         self.subscribe(room, want, Purpose::Join(join));
     }
@@ -261,6 +261,9 @@ impl<'a, G: Host> Membership<'a, G> {
                 let _ = to.send(history);
             }
             Purpose::Probe(join) => self.complete_probe(room, join, &history),
+            Purpose::Join(join) if join.needs_older(history.frames.len(), past) => {
+                self.join_with_history(room, HistoryJoin { look_back: join.look_back.saturating_mul(4), ..join });
+            }
             Purpose::Join(join) => self.replay(&room, &join, &history, past),
         }
     }

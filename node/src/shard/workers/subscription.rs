@@ -57,8 +57,18 @@ pub(super) struct HistoryJoin {
     pub(super) link: Arc<Link>,
     pub(super) request: u32,
     pub(super) range: Range,
+    /// How many messages it reads in addition to the last ones that were requested.
+    pub(super) look_back: u32,
     /// Dropping it lets the worker's later operations run.
     pub(super) _share: Option<Share>,
+}
+
+impl HistoryJoin {
+    /// Whether so many of the `read` messages will follow live that the `past` ones are fewer than requested.
+    pub(super) fn needs_older(&self, read: usize, past: usize) -> bool {
+        let last = self.range.last.unwrap_or(0);
+        self.range.since.is_none() && past < last as usize && read >= last.saturating_add(self.look_back) as usize
+    }
 }
 
 /// The subscriptions that are repeated at the next tick.
