@@ -27,7 +27,7 @@ use super::{
     resume::{Departures, Phase},
     selection::{audience, room_key},
     sequencer::Release,
-    subscription::{HistoryJoin, LOOK_BACK},
+    subscription::HistoryJoin,
     tracker::Tracker,
 };
 use crate::{
@@ -129,14 +129,7 @@ impl<G: Host> Executor<'_, G> {
             }
             Action::JoinHistory { request, namespace, room, range } => match socket_in(&namespace) {
                 Some(socket) => {
-                    let join = HistoryJoin {
-                        socket,
-                        link: self.link.clone(),
-                        request,
-                        range,
-                        look_back: LOOK_BACK,
-                        _share: share,
-                    };
+                    let join = HistoryJoin::new(socket, self.link.clone(), request, range, share);
                     Membership::new(self.gateway, self.now).join_with_history(room_key(&namespace, &room), join);
                 }
                 None => self.link.send_error(request, "not_found", "the socket has disconnected"),

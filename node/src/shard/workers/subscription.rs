@@ -64,6 +64,10 @@ pub(super) struct HistoryJoin {
 }
 
 impl HistoryJoin {
+    pub(super) fn new(socket: SocketRef, link: Arc<Link>, request: u32, range: Range, share: Option<Share>) -> Self {
+        HistoryJoin { socket, link, request, range, look_back: LOOK_BACK, _share: share }
+    }
+
     /// Whether so many of the `read` messages will follow live that the `past` ones are fewer than requested.
     pub(super) fn needs_older(&self, read: usize, past: usize) -> bool {
         let last = self.range.last.unwrap_or(0);
