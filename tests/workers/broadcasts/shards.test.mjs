@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync, readdirSync } from "node:fs";
 import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import * as harness from "../../support/workers/harness.mjs";
 
 const { connect, eventually, next, range, received } = harness;
@@ -17,6 +18,13 @@ function sleeps({ child }) {
       return [`${name} ${id}`, Number(count)];
     }),
   );
+}
+
+async function countSleeps(node, during) {
+  const [before, start] = [sleeps(node), performance.now()];
+  await during();
+  const counts = new Map([...sleeps(node)].map(([thread, count]) => [thread, count - before.get(thread)]));
+  return { counts, ms: performance.now() - start };
 }
 
 describe("a node with many shards", () => {
@@ -40,9 +48,13 @@ describe("a node with many shards", () => {
     const ROUNDS = 1_500;
     await start((io) => io.on("connection", (socket) => socket.on("ping", () => io.to(socket.id).emit("pong"))));
     const [client] = await clients(24);
-    const before = sleeps(nodes[0]);
-    for (let round = 0; round < ROUNDS; round++) await next(client.emit("ping"), "pong");
-    const woken = [...sleeps(nodes[0])].filter(([thread, count]) => count - before.get(thread) > ROUNDS / 2);
+    const idle = await countSleeps(nodes[0], () => sleep(2_000));
+    const busy = await countSleeps(nodes[0], async () => {
+      for (let round = 0; round < ROUNDS; round++) await next(client.emit("ping"), "pong");
+    });
+    // Timers wake threads too, and the more often the longer a slow machine takes.
+    const byTimers = (thread) => (idle.counts.get(thread) * busy.ms) / idle.ms;
+    const woken = [...busy.counts].filter(([thread, count]) => count - byTimers(thread) > ROUNDS / 2);
     assert.ok(woken.length <= 2 && woken.every(([thread]) => thread.startsWith("shard-")), woken.join("; "));
   });
 

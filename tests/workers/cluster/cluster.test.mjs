@@ -14,7 +14,7 @@ import { JOBS, newSecret, received, Service } from "./service.mjs";
 await isolate();
 
 // Most of the time passes in the node's own waits.
-describe("instances", { concurrency: 4 }, () => {
+describe("instances", { concurrency: 2 }, () => {
   for (const [protocol, port] of [["udp", 17946], ["tcp", 17947]]) {
     test(`with blocked ${protocol} serve, report the port, and merge later`, async (t) => {
       const service = new Service(t);

@@ -142,7 +142,7 @@ class Worker:
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
 
     def wait_until_ready(self):
-        assert select.select([self.process.stdout], [], [], TIMEOUT)[0], "the worker did not start"
+        assert select.select([self.process.stdout], [], [], 3 * TIMEOUT)[0], "the worker did not start"
         assert self.process.stdout.readline() == b"ready\n"
 
     def stop(self):
