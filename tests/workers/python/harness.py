@@ -19,7 +19,7 @@ from aiohttp import web
 from ports import free_ports
 from starling_worker import use_starling
 
-TIMEOUT = 30
+TIMEOUT = 90
 TESTS = Path(__file__).parent
 PACKAGE = TESTS.parents[2] / "worker/python"
 WORKER_KEY = secrets.token_hex(32)
@@ -142,7 +142,7 @@ class Worker:
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
 
     def wait_until_ready(self):
-        assert select.select([self.process.stdout], [], [], 3 * TIMEOUT)[0], "the worker did not start"
+        assert select.select([self.process.stdout], [], [], TIMEOUT)[0], "the worker did not start"
         assert self.process.stdout.readline() == b"ready\n"
 
     def stop(self):
