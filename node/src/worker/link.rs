@@ -63,6 +63,7 @@ pub(crate) struct Link {
     ready: AtomicBool,
     profile: Mutex<Option<Profile>>,
     serving: AtomicBool,
+    has_served: AtomicBool,
     foreign: AtomicBool,
     /// The client packets that were queued after the worker last sent anything.
     unconfirmed: AtomicU64,
@@ -82,6 +83,7 @@ impl Link {
             credit: AtomicI64::new(i64::try_from(hello.window).unwrap_or(CREDIT_MAX).min(CREDIT_MAX)),
             profile: Mutex::new(hello.profile.clone()),
             serving: AtomicBool::new(hello.profile.is_none()),
+            has_served: AtomicBool::new(hello.profile.is_none()),
             last: AtomicU64::new(if let Start::Continued { after, .. } = hello.start { after } else { hello.position }),
             hello,
             ..Link::default()
@@ -323,6 +325,12 @@ impl Link {
 
     pub(crate) fn set_serving(&self, serving: bool) {
         self.serving.store(serving, Relaxed);
+        self.has_served.fetch_or(serving, Relaxed);
+    }
+
+    /// Stays true after the application has closed its server.
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served.load(Relaxed)
     }
 
     /// Whether the worker may have clients, unlike a job that only emits.

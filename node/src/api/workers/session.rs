@@ -128,7 +128,7 @@ fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
     Vetting(context).review();
     context.metrics.workers.dec();
     match causes::departure(context, link) {
-        Some(cause) if cause.class() == CauseClass::Crash && link.is_serving() => {
+        Some(cause) if cause.class() == CauseClass::Crash && link.has_served() => {
             context.metrics.worker_crashes.inc();
             context.trace.add(Note::caused(Kind::Crash, Subject::default(), &cause));
         }
