@@ -30,7 +30,7 @@ pub(crate) struct Options {
     /// Run what CI runs after the quick part: most other tests, and the linters.
     #[arg(long, group = "part")]
     rest: bool,
-    /// Run the system tests that take too long for CI.
+    /// Run the fault trials and the system tests that take too long for CI.
     #[arg(long, group = "part")]
     long: bool,
     /// Run all three parts.
@@ -249,14 +249,14 @@ fn packages() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// The quick part deploys all workers once. The rest runs the short trials, which also inject faults.
+/// The quick part deploys all workers once. The long part runs the short trials, which also inject faults.
 fn worker_chaos(parts: &[Part]) -> Result<Count> {
     let mut sum = Count::default();
     for part in parts {
         sum += chaos::workers::short(match part {
             Part::Quick => &["--level", "recover", "--kinds", "deploy"],
-            Part::Rest => &[],
-            Part::Long => continue,
+            Part::Rest => continue,
+            Part::Long => &[],
         })?;
     }
     Ok(sum)
@@ -293,7 +293,8 @@ mod tests {
                         [Part::Quick, Part::Rest, Part::Long].map(|part| Files::of(step.name, &[part], &[]).is_ok());
                     assert_eq!(runs, has_files.map(usize::from), "{}", step.name);
                 }
-                Split(_) | Build(_) => assert_eq!(runs[..2], [1, 1], "{}", step.name),
+                Split(_) => assert!(matches!(runs, [1, 0 | 1, 1]), "{}", step.name),
+                Build(_) => assert_eq!(runs, [1, 1, 1], "{}", step.name),
             }
         }
         for name in Part::ALL.iter().flat_map(|part| part.steps()) {

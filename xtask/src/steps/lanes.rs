@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use std::sync::Barrier;
 
-    /// Runs both parts with one step that fails, and returns the jobs that ran.
+    /// Runs all parts with one step that fails, and returns the jobs that ran.
     fn jobs(failing: &str, keep_going: bool, before: impl Fn(Job) + Sync) -> Vec<Job> {
         let outcomes = run_all(Part::ALL, keep_going, |job| {
             before(job);
