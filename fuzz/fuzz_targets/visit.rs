@@ -42,30 +42,35 @@ fuzz_target!(|data: &[u8]| {
     let remote = |address| RemoteAddr { address, secure: connection.contains(&b's'), ends: None };
     check_untrusted_peer(remote(UNTRUSTED), &headers, &trusted);
     check_trusted_proxy(remote(PROXY), &headers, &trusted);
-    for client in
-        [ClientInfo::of(remote(UNTRUSTED), &headers, &trusted), ClientInfo::of(remote(PROXY), &headers, &trusted)]
-    {
+    for client in [believed(remote(UNTRUSTED), &headers, &trusted), believed(remote(PROXY), &headers, &trusted)] {
         check_origins(&client, &origins);
     }
 });
 
+/// Leaves out what only the trace uses, because a client can forge that.
+fn believed(remote: RemoteAddr, headers: &HeaderMap, trusted: &Networks) -> ClientInfo {
+    let mut client = ClientInfo::of(remote, headers, trusted);
+    client.forwarded_for = None;
+    client
+}
+
 fn check_untrusted_peer(remote: RemoteAddr, headers: &HeaderMap, trusted: &Networks) {
     let mut own = headers.clone();
     ["x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"].iter().for_each(|name| drop(own.remove(*name)));
-    let client = ClientInfo::of(remote, headers, trusted);
+    let client = believed(remote, headers, trusted);
     assert_eq!((client.address, client.is_secure()), (remote.address, remote.secure));
     assert_eq!(client.peer(), remote.address, "a header has chosen the peer");
-    assert_eq!(client, ClientInfo::of(remote, &own, trusted), "the headers of an untrusted peer were used");
+    assert_eq!(client, believed(remote, &own, trusted), "the headers of an untrusted peer were used");
     assert!(client.host().is_none() || headers.contains_key(http::header::HOST), "the host is not from `Host`");
 }
 
 fn check_trusted_proxy(remote: RemoteAddr, headers: &HeaderMap, trusted: &Networks) {
-    let client = ClientInfo::of(remote, headers, trusted);
+    let client = believed(remote, headers, trusted);
     assert!(client.is_proxied() && client.ends().is_none());
     let behind = |address: &'static str| {
         let mut headers = headers.clone();
         headers.append(FORWARDED_FOR, HeaderValue::from_static(address));
-        ClientInfo::of(remote, &headers, trusted)
+        believed(remote, &headers, trusted)
     };
     assert_eq!(behind("1.1.1.1").address.to_string(), "1.1.1.1", "the entry of the nearest proxy counts");
     if client.address != remote.address {
@@ -77,7 +82,7 @@ fn check_trusted_proxy(remote: RemoteAddr, headers: &HeaderMap, trusted: &Networ
         forged.append(name.clone(), value.clone());
     });
     if !trusted.contains(client.address) {
-        assert_eq!(ClientInfo::of(remote, &forged, trusted), client, "an entry forged by the client is ignored");
+        assert_eq!(believed(remote, &forged, trusted), client, "an entry forged by the client is ignored");
     }
 }
 

@@ -186,7 +186,7 @@ async fn handle_request(
         }
     }
     let trusted = &settings.config.server.trusted_proxies;
-    let stray = Stray::of(&request, || ClientInfo::of(remote, request.headers(), trusted).subject())
+    let stray = Stray::of(&request, || refusals::subject(&ClientInfo::of(remote, request.headers(), trusted)))
         .filter(|_| delegation.is_none_or(|delegation| delegation.other_path));
     let forwarded = match site.upstream {
         Some(upstream) => {

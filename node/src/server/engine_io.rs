@@ -239,7 +239,7 @@ async fn open_polling(
 ) -> Response<Body> {
     let mut new_session = match admit(shard, client, request) {
         Ok(new_session) => new_session,
-        Err(why) => return refusal_response(shard, client.subject(), why),
+        Err(why) => return refusal_response(shard, refusals::subject(client), why),
     };
     let (offer, headers) = match worker_handshake::offer(shard, client, delegation, request, &mut new_session).await {
         Ok(accepted) => accepted.unzip(),
@@ -260,7 +260,7 @@ async fn open_polling(
 
 fn admit(shard: &Shard, client: &ClientInfo, request: &Request<Incoming>) -> Result<NewSession, AdmissionError> {
     let new_session = shard.context().admit(client.address, request, clock::now())?;
-    Ok(NewSession { forwarded_for: client.subject().forwarded_for, ..new_session })
+    Ok(NewSession { forwarded_for: refusals::subject(client).forwarded_for, ..new_session })
 }
 
 pub(super) fn refusal_response(shard: &Rc<Shard>, client: Subject<'static>, why: AdmissionError) -> Response<Body> {
@@ -306,7 +306,7 @@ async fn upgrade(
         },
         None => match admit(shard, client, request) {
             Ok(new_session) => UpgradeTarget::Local(LocalSession::New(new_session)),
-            Err(why) => return refusal_response(shard, client.subject(), why),
+            Err(why) => return refusal_response(shard, refusals::subject(client), why),
         },
     };
     let mut offer = None;

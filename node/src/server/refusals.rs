@@ -29,6 +29,12 @@ const QUEUED_BYTES_MAX: usize = 64 * 1024;
 /// A client that could read its handshake polls within this time.
 const FIRST_POLL_WAIT: Duration = Duration::from_secs(5);
 
+/// The client, as the trace names it.
+pub(super) fn subject(client: &ClientInfo) -> Subject<'static> {
+    let forwarded_for = client.forwarded_for.filter(|visitor| *visitor != client.address);
+    Subject { forwarded_for, ..client.address.into() }
+}
+
 /// Counts and records a refusal for one of the node's limits.
 pub(super) fn note_limit(node: &NodeState, client: impl Into<Subject<'static>>, reason: RejectReason) {
     node.metrics.rejected.of(reason).inc();
@@ -65,7 +71,7 @@ pub(super) fn trace_invalid<B>(node: &NodeState, client: &ClientInfo, request: &
     };
     let connection = sid.as_ref().map(ConnectionId::of);
     let cause = Cause::new(Actor::Node, code, format!("{}: {text}", refusal.message));
-    node.trace.add_refusal(Subject { connection, ..client.subject() }, &cause);
+    node.trace.add_refusal(Subject { connection, ..subject(client) }, &cause);
     context
 }
 

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderName, header};
 
-use crate::{config::Networks, trace::Subject};
+use crate::config::Networks;
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -45,7 +45,7 @@ pub(super) struct ClientInfo {
     /// The other end of the connection.
     caller: IpAddr,
     /// The visitor according to the headers, unless a trusted proxy has named it.
-    forwarded_for: Option<IpAddr>,
+    pub(super) forwarded_for: Option<IpAddr>,
     ends: Option<Ends>,
 }
 
@@ -96,11 +96,6 @@ impl ClientInfo {
     /// Present if the application gets the request unchanged.
     pub(super) fn ends(&self) -> Option<Ends> {
         self.ends
-    }
-
-    /// The client, as the trace names it.
-    pub(super) fn subject(&self) -> Subject<'static> {
-        Subject { forwarded_for: self.forwarded_for.filter(|visitor| *visitor != self.address), ..self.address.into() }
     }
 
     /// Whether the request came from a trusted proxy.

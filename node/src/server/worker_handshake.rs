@@ -97,7 +97,7 @@ pub(super) async fn offer<B>(
     let count = |result| _ = shard.context().metrics.worker_handshakes.of(result).inc();
     let refuse = |result: WorkerHandshake, cause: Cause| {
         count(result);
-        shard.context().trace.add_refusal(client.subject(), &cause);
+        shard.context().trace.add_refusal(refusals::subject(client), &cause);
     };
     let give_up =
         |result: WorkerHandshake| refuse(result, Cause::new(Actor::Node, result.as_str(), result.description()));
@@ -153,7 +153,7 @@ pub(super) async fn offer<B>(
 fn note_deferred(shard: &Shard, client: &ClientInfo) {
     shard.context().metrics.worker_handshakes_deferred.inc();
     let text = "more clients wait than `workers.connect_rate` admits in time; the client received 503";
-    shard.context().trace.add_refusal(client.subject(), &Cause::new(Actor::Node, "connect_rate", text));
+    shard.context().trace.add_refusal(refusals::subject(client), &Cause::new(Actor::Node, "connect_rate", text));
 }
 
 /// Adds a worker's headers to a response. Where both have a header, the node's stays.
