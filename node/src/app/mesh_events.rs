@@ -40,7 +40,7 @@ use crate::{
         context::Context,
         counters::note_dropped,
         message::{
-            AdminMessage, HandlerMessage, Message, PeerMessage,
+            HandlerMessage, Message, PeerMessage,
             broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
         },
         room_users,
@@ -172,8 +172,7 @@ impl Peers {
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     crate::state::old_peers::KIND => {
-                        let notify = || self.to_all_shards(|| Message::Admin(AdminMessage::OldPeer));
-                        Some(self.context.old_peers.reply(from, update, notify))
+                        Some(self.context.old_peers.reply(from, update, || self.context.announce_old_peer()))
                     }
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),
@@ -265,12 +264,14 @@ impl Handler for Peers {
                         self.context.metrics.member_changes.of(event).inc();
                     });
                 }
+                self.context.old_peers.note_change();
                 self.to_all_shards(|| Message::Peer(PeerMessage::View(view.clone())));
             }
             Event::LinkUp { node, generation } => {
                 tracing::info!(%node, generation, "link up");
                 self.context.workers.external().note_link_up(node);
                 self.context.workers.journal().note_peer_linked(clock::wall_us());
+                self.context.old_peers.note_change();
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkUp { node, generation }));
             }
             Event::LinkDown { node, generation, reason } => {
@@ -280,6 +281,7 @@ impl Handler for Peers {
                     tracing::warn!(%node, generation, reason, "link down");
                 }
                 self.context.workers.external().note_link_down(node, clock::now());
+                self.context.old_peers.note_change();
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkDown(node)));
             }
             Event::Frame { from, lane: _, frame } => {

@@ -18,6 +18,7 @@ use std::{
 
 use futures_util::future::join_all;
 use mesh::{NodeId, RequestError, wire::request::Request};
+use tokio::sync::Notify;
 
 use super::{Mesh, view::running_peers};
 
@@ -25,7 +26,7 @@ use super::{Mesh, view::running_peers};
 pub(crate) const KIND: &str = "hashed-session-ids";
 /// The body of the request and of its reply.
 const KNOWS_MASKED_IDS: &[u8] = &[1];
-const INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +43,7 @@ pub(crate) struct OldPeers {
     replies: Mutex<BTreeMap<NodeId, (u64, Age)>>,
     any: AtomicBool,
     need_plain_ids: AtomicBool,
+    peers_changed: Notify,
 }
 
 impl OldPeers {
@@ -55,7 +57,8 @@ impl OldPeers {
         self.need_plain_ids.load(Relaxed)
     }
 
-    /// Replies to a peer's request, and calls `on_old` if that needs plain ids. A peer sends it before it serves.
+    /// Replies to a peer's request, and calls `on_old` if that needs plain ids. A new peer sends it before it
+    /// serves, but a restarted one can serve before it has found this node.
     pub(crate) fn reply(&self, from: NodeId, body: &[u8], on_old: impl FnOnce()) -> Vec<u8> {
         if body.is_empty() {
             // No process has generation 0, so the peer is still queried.
@@ -63,43 +66,81 @@ impl OldPeers {
             replies.insert(from, (0, Age::PlainSocketIds));
             self.need_plain_ids.store(true, Relaxed);
             on_old();
+            self.note_change();
         }
         KNOWS_MASKED_IDS.to_vec()
     }
 
-    /// Queries the running peers that have not replied since they started.
-    pub(crate) async fn update(&self, mesh: Option<&Mesh>, own: NodeId) {
-        let Some(mesh) = mesh else { return };
-        let view = mesh.view();
-        let running = running_peers(&view, own);
-        let unknown = running.clone().filter(|it| self.replies().get(&it.node).is_none_or(|at| at.0 != it.generation));
-        join_all(unknown.map(|peer| async move {
-            let request = Request::Facts { kind: KIND, said: KNOWS_MASKED_IDS }.encode();
-            let age = match mesh.request(peer.node, request, TIMEOUT).await {
-                Ok(body) if body.is_empty() => Age::PlainSocketIds,
-                Ok(_) => Age::Current,
-                Err(RequestError::Refused) => Age::UnhashedSessions,
-                Err(_) => return,
-            };
-            self.replies().insert(peer.node, (peer.generation, age));
-        }))
-        .await;
-        let replies = self.replies();
-        let oldest = running.filter_map(|peer| Some(replies.get(&peer.node)?.1)).max().unwrap_or(Age::Current);
-        self.any.store(oldest == Age::UnhashedSessions, Relaxed);
-        self.need_plain_ids.store(oldest > Age::Current, Relaxed);
+    /// Makes [`OldPeers::watch`] look at the peers again.
+    pub(crate) fn note_change(&self) {
+        self.peers_changed.notify_one();
+    }
+
+    /// Queries the running peers that have not replied since they started, and calls `on_old` when plain ids become
+    /// necessary. Returns whether all have replied.
+    pub(crate) async fn update(&self, mesh: Option<&Mesh>, own: NodeId, on_old: &impl Fn()) -> bool {
+        let Some(mesh) = mesh else { return true };
+        let is_unknown =
+            |(peer, generation): &(NodeId, u64)| self.replies().get(peer).is_none_or(|at| at.0 != *generation);
+        self.conclude(mesh, own, on_old);
+        let queries = generations(mesh, own).into_iter().filter(is_unknown).map(|(peer, generation)| async move {
+            let Some(age) = query(mesh, peer).await else { return false };
+            self.replies().insert(peer, (generation, age));
+            self.conclude(mesh, own, on_old);
+            true
+        });
+        !join_all(queries).await.contains(&false)
     }
 
     /// Keeps the result current. Never returns.
-    pub(crate) async fn watch(&self, mesh: Option<&Mesh>, own: NodeId) {
-        while mesh.is_some() {
-            tokio::time::sleep(INTERVAL).await;
-            self.update(mesh, own).await;
+    pub(crate) async fn watch(&self, mesh: Option<&Mesh>, own: NodeId, on_old: impl Fn()) {
+        loop {
+            let query_all = async {
+                while !self.update(mesh, own, &on_old).await {
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            // A change interrupts the queries, so that a silent peer does not delay the one to a new peer.
+            tokio::select! {
+                biased;
+                () = query_all => {}
+                () = self.peers_changed.notified() => {}
+            }
         }
-        std::future::pending::<()>().await;
+    }
+
+    /// Derives what the running peers need from their replies.
+    fn conclude(&self, mesh: &Mesh, own: NodeId, on_old: &impl Fn()) {
+        let peers = generations(mesh, own);
+        let replies = self.replies();
+        let ages = peers.keys().filter_map(|peer| Some(replies.get(peer)?.1));
+        let oldest = ages.max().unwrap_or(Age::Current);
+        self.any.store(oldest == Age::UnhashedSessions, Relaxed);
+        let needed_before = self.need_plain_ids.swap(oldest > Age::Current, Relaxed);
+        if oldest > Age::Current && !needed_before {
+            on_old();
+        }
     }
 
     fn replies(&self) -> MutexGuard<'_, BTreeMap<NodeId, (u64, Age)>> {
         self.replies.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The generation of each running peer. A peer publishes as soon as it has a link, which is before the view lists it.
+fn generations(mesh: &Mesh, own: NodeId) -> BTreeMap<NodeId, u64> {
+    let view = mesh.view();
+    let listed = running_peers(&view, own).map(|peer| (peer.node, peer.generation));
+    let linked = mesh.links().into_iter().filter_map(|link| Some((link.node, mesh.generation(link.node)?)));
+    listed.chain(linked).collect()
+}
+
+async fn query(mesh: &Mesh, peer: NodeId) -> Option<Age> {
+    match mesh.request(peer, Request::Facts { kind: KIND, said: KNOWS_MASKED_IDS }.encode(), TIMEOUT).await {
+        Ok(body) if body.is_empty() => Some(Age::PlainSocketIds),
+        Ok(_) => Some(Age::Current),
+        Err(RequestError::Refused) => Some(Age::UnhashedSessions),
+        Err(_) => None,
     }
 }
