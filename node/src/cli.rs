@@ -1,4 +1,4 @@
-//! The command line: `starling serve` and the operator commands.
+//! The command line: the commands that run a node, and those of its operators.
 //!
 //! Each command has a module of its name. `target` finds a running node, and `admin_client` calls it. `sources` and
 //! `launch` collect the configuration, `fatal` formats the reason why a node failed, and
@@ -20,6 +20,7 @@ mod doctor;
 mod drain;
 mod explain;
 mod fatal;
+mod help;
 mod history;
 mod launch;
 mod publish;
@@ -48,7 +49,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::admin_client::AdminArgs;
 use crate::app::ApplicationExit;
@@ -92,7 +93,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a node (the default). Without a configuration file it serves development defaults on loopback.
+    /// Run only a node. Without a configuration file it serves development defaults on loopback.
     Serve(ServeArgs),
     /// Run a Socket.IO application with its own ports, headers and adapter, as in `starling start -- node server.js`.
     Start(start::StartArgs),
@@ -350,7 +351,7 @@ pub fn run(serve: Serve) -> ExitCode {
 /// Like [`run`], with configuration keys that the program sets. Every command that loads the configuration applies
 /// `overrides`, as [`NodeConfig::load`] describes.
 pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::from_arg_matches(&help::grouped(Cli::command()).get_matches()).unwrap_or_else(|error| error.exit());
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
         Command::Serve(arguments) => return run_serve(sources::load(&arguments, overrides), serve),
         Command::Start(arguments) => return run_serve(start::load(arguments, overrides), serve),

@@ -48,12 +48,13 @@ fn add_command(binaries: &Path, words: &[&str], released: &Surface, surface: &mu
 fn names(help: &str) -> Vec<&str> {
     let mut names = Vec::new();
     for section in help.split("\n\n") {
+        let has_commands = section.lines().next().is_some_and(|heading| heading.to_lowercase().contains("commands"));
         // An entry is indented by two spaces, or by six if its flag has no short form.
         for entry in section.lines().filter_map(|line| line.strip_prefix("      ").or(line.strip_prefix("  "))) {
             let words = entry.split("  ").next().unwrap_or(entry).split([' ', ',', '[', '.']);
             if entry.starts_with('-') {
                 names.extend(words.filter(|word| word.starts_with('-')));
-            } else if section.starts_with("Commands:") {
+            } else if has_commands {
                 names.extend(words.take(1).filter(|word| !["", "help"].contains(word)));
             }
         }
