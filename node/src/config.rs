@@ -27,6 +27,7 @@ mod key;
 mod launch;
 mod limits;
 mod loading;
+mod mistaken_variable;
 mod namespace;
 pub(crate) mod namespace_table;
 mod node_config;

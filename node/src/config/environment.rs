@@ -1,10 +1,10 @@
 //! Environment variables: which key a name sets, and what a value means.
 //!
 //! Invariants: a value gives the same result whether or not a shell removed its quotes, because `docker --env-file` and
-//! Kubernetes pass them on; a name that differs from a key's variable only in underscores or letter case is reported.
+//! Kubernetes pass them on; a name that resembles a known variable is reported.
 
 use super::key::{self, KEYS, Key};
-use super::{Code, Origin, Problem, Raw};
+use super::{Code, Origin, Problem, Raw, mistaken_variable};
 
 const PREFIX: &str = "STARLING_";
 /// A second variable for `cluster.zone`. Manifests use it because versions without that key ignore it.
@@ -21,35 +21,19 @@ fn key_of(name: &str) -> Result<Option<&'static Key>, Problem> {
     let origin = Origin::Environment(name.to_owned());
     let Some(rest) = name.strip_prefix(PREFIX).filter(|rest| rest.contains("__")) else {
         let warning = |hint| Problem::new(Code::Ignored, format!("the variable {name} is ignored")).hint(hint);
-        return ignored_hint(name).map(warning).map_or(Ok(None), Err);
+        return mistaken_variable::hint(name).map(warning).map_or(Ok(None), Err);
     };
     let path = rest.replace("__", ".").to_lowercase();
     let hint = if let Some(table) = KEYS.iter().find(|key| key.repeats && path.starts_with(key.path)) {
         Some(format!("[[{}]] is written in the file only", table.path))
     } else if let Some(key) = key::find(KEYS, &path) {
         return Ok(Some(key));
-    } else if let Some(key) = resembled(name) {
+    } else if let Some(key) = mistaken_variable::resembled(name) {
         Some(format!("did you mean {}?", key.variable()))
     } else {
         key::suggestion(KEYS, &path).map(|nearest| format!("did you mean \"{nearest}\"?"))
     };
     Err(Problem { hint, ..Problem::new(Code::UnknownKey, format!("unknown key \"{path}\"")).at(Some(&origin)) })
-}
-
-fn ignored_hint(name: &str) -> Option<String> {
-    if ["STARLING_CONFIG", "STARLING_CONFIG_FILE"].contains(&name) {
-        return Some("name the file with --config".to_owned());
-    }
-    resembled(name).map(|key| format!("did you mean {}, with two underscores?", key.variable()))
-}
-
-/// Finds the key whose environment variable equals `name` when separators and letter case are ignored.
-fn resembled(name: &str) -> Option<&'static Key> {
-    let letters = |text: &str| text.replace(['_', '.', '-', ' '], "").to_ascii_lowercase();
-    let name = letters(name);
-    let wanted = name.strip_prefix("starling")?;
-    let renamed = key::OTHER_NAMES.iter().find(|(other, _)| letters(other) == wanted).map(|(_, path)| *path);
-    KEYS.iter().find(|key| !key.repeats && (letters(key.path) == wanted || Some(key.path) == renamed))
 }
 
 /// Returns the key that a variable sets, and its value. `None` if the variable is not configuration or is empty, which

@@ -102,6 +102,13 @@ fn a_variable_that_resembles_a_key_is_reported_with_the_right_name() {
         ("starling_auth__anonymous", "STARLING_AUTH__ANONYMOUS"),
         ("STARLING_LOG_LEVEL", "STARLING_LOG__FILTER"),
         ("STARLING_CONFIG", "--config"),
+        ("STARLING_COMPRESSION", "STARLING_COMPRESSION__ENABLED"),
+        ("STARLING_CONNECT_RATE", "STARLING_WORKERS__CONNECT_RATE"),
+        ("STARLING_REDIS_URL", "STARLING_BRIDGE__REDIS__URL"),
+        ("STARLING_CLUSTR", "STARLING_CLUSTER?"),
+        ("STARLING_RECOVERY", "STARLING_RECOVER?"),
+        ("STARLING_LOG_FROMAT", "STARLING_LOG__FORMAT"),
+        ("STARLING_ADAPTER", "--adapter"),
     ] {
         let warnings = lines(&from_environment(name, "false").unwrap().warnings);
         assert!(warnings[0].starts_with("warning[C031]") && warnings[0].contains(meant), "{warnings:?}");
@@ -110,7 +117,9 @@ fn a_variable_that_resembles_a_key_is_reported_with_the_right_name() {
     assert!(problems[0].contains("STARLING_AUTH__JWT__KEY_FILE"), "{problems:?}");
     // No warning for variables that users set for shell commands, or that Kubernetes sets for a service named
     // "starling".
-    for name in ["STARLING_API", "STARLING_KEY", "STARLING_PORT", "STARLING_SERVICE_HOST"] {
+    for name in
+        ["STARLING_API", "STARLING_KEY", "STARLING_URL", "STARLING_VERSION", "STARLING_PORT", "STARLING_SERVICE_HOST"]
+    {
         assert_eq!(from_environment(name, "x").unwrap().warnings, [], "{name}");
     }
 }

@@ -1,0 +1,64 @@
+//! Suggests what an unknown `STARLING_` variable was meant to be.
+//!
+//! Invariant: a name that resembles nothing gets no hint, because applications and platforms can use the prefix too.
+
+use super::key::{KEYS, Key, OTHER_NAMES};
+
+/// What users set for clusters, commands and worker packages, without the prefix. These set no key by their name.
+const KNOWN: [&str; 11] =
+    ["API", "CLUSTER", "KEY", "NODES", "READY_PORT", "RECOVER", "RESUME", "SECRET", "SECRET_FILE", "URL", "ZONE"];
+/// A shorter name that differs from a known one by a typing error is more probably another word.
+const SHORTEST_TYPO: usize = 5;
+const MOST_SUGGESTIONS: usize = 3;
+
+/// The advice for a variable that sets no key; `None` if it does not look like a mistake.
+pub(super) fn hint(name: &str) -> Option<String> {
+    if name.strip_prefix("STARLING_").is_some_and(|rest| KNOWN.contains(&rest)) {
+        return None;
+    }
+    if let Some(key) = resembled(name) {
+        return Some(format!("did you mean {}, with two underscores?", key.variable()));
+    }
+    let meant = match letters(name).strip_prefix("starling")? {
+        "config" | "configfile" => return Some("name the file with --config".to_owned()),
+        "adapter" => "--adapter".to_owned(),
+        "datadir" => "STARLING_STORE__DIR".to_owned(),
+        "workers" => "--workers or STARLING_WORKERS__ENABLED".to_owned(),
+        word => abbreviated(word).or_else(|| mistyped(word))?,
+    };
+    Some(format!("did you mean {meant}?"))
+}
+
+/// Finds the key whose variable equals `name` when separators and letter case are ignored.
+pub(super) fn resembled(name: &str) -> Option<&'static Key> {
+    let name = letters(name);
+    let wanted = name.strip_prefix("starling")?;
+    let renamed = OTHER_NAMES.iter().find(|(other, _)| letters(other) == wanted).map(|(_, path)| *path);
+    keys().find(|key| letters(key.path) == wanted || Some(key.path) == renamed)
+}
+
+/// The variables of the keys of which `word` is the start or the end, such as a section or a key without its section.
+fn abbreviated(word: &str) -> Option<String> {
+    let is_part = |path: &str| {
+        let mut halves = path.match_indices('.').flat_map(|(at, _)| [&path[..at], &path[at..]]);
+        halves.any(|half| letters(half) == word)
+    };
+    let variables: Vec<_> = keys().filter(|key| is_part(key.path)).take(MOST_SUGGESTIONS).map(Key::variable).collect();
+    (!variables.is_empty()).then(|| variables.join(" or "))
+}
+
+/// The variable from which `word` differs by at most one wrong, missing, extra or swapped letter.
+fn mistyped(word: &str) -> Option<String> {
+    let known = KNOWN.iter().map(|name| (letters(name), format!("STARLING_{name}")));
+    let mut all = known.chain(keys().map(|key| (letters(key.path), key.variable())));
+    let allowed = usize::from(word.len() >= SHORTEST_TYPO);
+    all.find(|(name, _)| strsim::osa_distance(word, name) <= allowed).map(|(_, variable)| variable)
+}
+
+fn keys() -> impl Iterator<Item = &'static Key> {
+    KEYS.iter().filter(|key| !key.repeats)
+}
+
+fn letters(text: &str) -> String {
+    text.replace(['_', '.', '-', ' '], "").to_ascii_lowercase()
+}
