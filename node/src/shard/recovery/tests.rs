@@ -246,3 +246,14 @@ fn a_session_from_release_0_3_0_is_read_whole_and_accepts_only_its_own_client() 
     };
     assert_eq!(["session=s", "session=other"].map(difference), [None, Some(Credential::Cookie)]);
 }
+
+#[test]
+fn a_session_from_release_0_4_0_is_read_whole_and_names_a_changed_cookie() {
+    let stored = include_str!("tests/worker-record-0.4.0.json").trim_end();
+    let record = Record::decode(stored.as_bytes()).unwrap();
+    assert_eq!(record.encode(), stored);
+    // The session began with `session=s; theme=dark`.
+    let request = http::Request::get("/socket.io/").header("cookie", "session=s; theme=light").body(()).unwrap();
+    let client = HandshakeCredentials::of(&request, &[]);
+    assert_eq!(client.changed_cookies(&record.credentials.unwrap(), "bkblWUbb6Z86YN9BYhpzkw").unwrap(), ["theme"]);
+}
