@@ -98,6 +98,20 @@ describe("a journey", { concurrency: 3 }, () => {
     });
   }
 
+  test("does not end a wait with an event that an earlier hold left", async (t) => {
+    const [{ io, run }, taken] = [await chat(t), []];
+    let requests = 0;
+    io.on("connection", (socket) => socket.on("request", (ack) => {
+      const request = requests++;
+      for (const part of [1, 2]) socket.emit("part", part, () => taken.push({ request, part }));
+      ack();
+    }));
+    const steps = `{ emit = "request", ack = true, timeout = "60s" }, { wait = "part", reply = [] }`;
+    const { code, output } = await run("run --members 1,1 --duration 1s", `${JOIN}, { repeat = 1, steps = [${steps}] }`);
+    assert.ok(PASSED.includes(code), output);
+    assert.deepEqual(taken.filter(({ part }) => part !== 1), []);
+  });
+
   test("counts lost, repeated and reordered probes", async (t) => {
     const [{ io, run }, probes] = [await chat(t), []];
     io.on("connection", (socket) => socket.on("faulty", (probe) => probes.push(probe) === 4 && [1, 0, 2, 2].forEach((at) => io.emit("m", probes[at]))));

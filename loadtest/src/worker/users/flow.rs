@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{Effect, Status, Users};
+use super::{Effect, Inbox, Status, Users};
 use crate::scenario::journey::{Action, Step};
 
 /// A user lets others run after this many steps without a pause.
@@ -20,8 +20,13 @@ impl Users {
         self.groups.iter_mut().for_each(|group| group.is_interrupted = false);
         for index in 0..self.planned {
             if self.users[index].status == Status::Idle {
-                self.users[index].position = self.journey.activity;
-                self.users[index].rounds.clear();
+                let user = &mut self.users[index];
+                // An event that the previous hold left would end the wrong `wait`, and so shift all later ones.
+                if user.position > self.journey.activity {
+                    user.inbox = Inbox::default();
+                }
+                user.position = self.journey.activity;
+                user.rounds.clear();
                 let delay_ns = fastrand::u64(..=self.shorten(self.journey.round_ns(self.seat(index))));
                 self.enter(index, Status::Due, Some(start_ns.saturating_add(delay_ns)));
             }
