@@ -4,9 +4,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { Session } from "node:inspector/promises";
-import { pause } from "../../tests/support/wait.mjs";
 import { now } from "../../tests/chaos/workers/clock.mjs";
-import { ROOM, timeQueries } from "./presence.mjs";
 import { createIo } from "./setup.mjs";
 
 const PAYLOAD = "x".repeat(128);
@@ -15,14 +13,8 @@ const { server, backend, port, rooms } = JSON.parse(process.argv[2]);
 const http = createServer();
 const level = { recover: ["streams", "recover"].includes(server), resume: server === "resume" };
 const { io, starling, close } = await createIo(http, { [backend.startsWith("redis:") ? "redis" : "starling"]: backend, ...level });
-const report = { handled: [], broadcasts: [], connections: [], disconnects: [], sizes: undefined };
+const report = { handled: [], broadcasts: [], connections: [], disconnects: [] };
 let timer;
-const online = new Set();
-
-function sizesOf({ handshake: { url, headers, auth }, data }) {
-  const handshake = [url, ...Object.entries(headers).flat()].join("").length;
-  return { handshake, connect: `0${JSON.stringify(auth)}`.length, data: JSON.stringify(data).length };
-}
 
 io.on("connection", (socket) => {
   const { client } = socket.handshake.auth;
@@ -30,7 +22,6 @@ io.on("connection", (socket) => {
   if (!socket.recovered) {
     socket.join(`room:${client % rooms}`);
     socket.data = { user: `user-${client}`, requests: 0 };
-    report.sizes = sizesOf(socket);
   }
   socket.on("request", (id, ack) => {
     report.handled.push(id);
@@ -50,43 +41,24 @@ function broadcast() {
   io.to(`room:${room}`).emit("event", id, PAYLOAD);
 }
 
-/** Broadcasts to each of these users in turn, at a steady rate. Returns the number of broadcasts. */
-async function notify({ users, perSecond, ms }) {
-  const [start, total] = [now(), Math.round((perSecond * ms) / 1000)];
-  for (let sent = 0; sent < total; await pause(1)) {
-    const due = Math.min(total, (perSecond * (now() - start)) / 1000);
-    for (; sent < due; sent += 1) io.to(`user-${users[sent % users.length]}`).emit("notice", PAYLOAD);
-  }
-  return total;
-}
-
 const commands = {
   broadcast: () => void (timer = setInterval(broadcast, 200)),
   quiet() {},
   greet: () => void io.emit("notice", PAYLOAD),
-  joinUsers: () => io.sockets.sockets.forEach((socket) => socket.join(socket.data.user)),
-  notify,
   close: async () => void (await close()),
   report: () => report,
-  gather: () => io.sockets.sockets.forEach((socket) => socket.join(ROOM)),
-  listen: () => void starling?.on("online", ({ user }) => online.add(user)),
-  identify: () => io.sockets.sockets.forEach((socket) => starling?.identify(socket, socket.data.user, { name: "Ada Lovelace" })),
-  online: () => online.size,
-  async heap() {
-    online.clear();
+  async collect() {
     // Unlike `gc()`, this also returns the free pages to the system, which V8 otherwise does some seconds later.
     const inspector = new Session();
     inspector.connect();
     await inspector.post("HeapProfiler.collectGarbage");
     inspector.disconnect();
-    return process.memoryUsage().heapUsed;
   },
-  time: (size) => timeQueries(io, starling, size),
 };
 
-process.on("message", async ([command, argument]) => {
+process.on("message", async (command) => {
   clearInterval(timer);
-  process.send((await commands[command](argument)) ?? "done");
+  process.send((await commands[command]()) ?? "done");
 });
 process.once("disconnect", () => process.exit(1));
 process.send("ready");

@@ -5,7 +5,7 @@ import { parseArgs } from "node:util";
 import { createIo } from "./setup.mjs";
 
 const [text, flag] = [{ type: "string" }, { type: "boolean" }];
-const { listen, ...settings } = parseArgs({ options: { listen: text, redis: text, starling: text, recover: flag, resume: flag } }).values;
+const { listen, ...settings } = parseArgs({ options: { listen: text, redis: text, starling: text, recover: flag } }).values;
 const http = createServer();
 const { io } = await createIo(http, settings);
 

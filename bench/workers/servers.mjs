@@ -26,8 +26,8 @@ async function replyOf(child, what) {
   return reply;
 }
 
-function command({ child }, name, argument) {
-  child.send([name, argument]);
+function command({ child }, name) {
+  child.send(name);
   return replyOf(child, name);
 }
 
@@ -48,16 +48,16 @@ export class Servers {
   /**
    * @param {"redis" | "streams" | "worker" | "resume" | "recover"} server the first two are stock servers
    * @param {number} count of application processes
-   * @param {number[]} shards of each node
+   * @param {number} nodes how many, unless the servers are stock
    */
-  async start(server, count, shards = [1]) {
+  async start(server, count, nodes = 1) {
     this.#server = server;
     const folder = mkdtempSync(join(tmpdir(), "starling-bench-"));
     process.once("exit", () => {
       this.#children.forEach((child) => child.kill("SIGKILL"));
       rmSync(folder, { recursive: true, force: true });
     });
-    this.#backend = await (["redis", "streams"].includes(server) ? this.#startRedis(folder) : this.#startNodes(folder, shards));
+    this.#backend = await (["redis", "streams"].includes(server) ? this.#startRedis(folder) : this.#startNodes(folder, nodes));
     await Promise.all(Array.from({ length: count }, () => this.#add()));
     await Promise.all(this.#nodes.map((node) => node.waitUntilReady()));
   }
@@ -69,15 +69,15 @@ export class Servers {
     return `redis://${at(port)}`;
   }
 
-  async #startNodes(folder, shards) {
-    const [all, key] = [await freePorts(shards.length), join(folder, "cluster.key")];
+  async #startNodes(folder, nodes) {
+    const [all, key] = [await freePorts(nodes), join(folder, "cluster.key")];
     writeFileSync(key, randomBytes(32).toString("hex"), { mode: 0o600 });
     const env = { ...process.env, STARLING_WORKERS__ENABLED: "true", STARLING_LOG__FILTER: "warn" };
     this.#nodes = all.map((ports, index) => {
       const [name, others] = [`bench-${index}`, all.filter((other) => other !== ports)];
       const flags = ["--listen", at(ports.client), "--admin-listen", at(ports.admin), "--mesh-listen", at(ports.mesh)];
       if (all.length > 1) flags.push("--cluster-key-file", key, ...others.flatMap(({ mesh }) => ["--seed", at(mesh)]));
-      const child = this.#spawn([starling(), "--node", name, "--data-dir", join(folder, name), "--shards", shards[index], ...flags], { env });
+      const child = this.#spawn([starling(), "--node", name, "--data-dir", join(folder, name), ...flags], { env });
       return Object.assign(new Node(name, flags, ports), { child });
     });
     await Promise.all(all.map(({ client }) => until(() => isListening(client), WAIT_MS, () => "a node to listen")));
@@ -111,13 +111,12 @@ export class Servers {
 
   /** The address for a new connection, as a round-robin balancer would choose it. */
   nextUrl() {
-    const targets = this.#nodes.length > 0 ? this.#nodes : this.#applications;
+    const targets = this.hasNodes ? this.#nodes : this.#applications;
     return targets[this.#turn++ % targets.length].url;
   }
 
-  /** The allocated bytes of all nodes. */
-  async heap() {
-    return sum(await Promise.all(this.#nodes.map((node) => node.metric("starling_heap_allocated_bytes"))));
+  get hasNodes() {
+    return this.#nodes.length > 0;
   }
 
   /** The resident bytes and the CPU milliseconds of the application processes, and of the nodes or Redis. */
@@ -127,17 +126,8 @@ export class Servers {
     return { applications: total(applications), others: total([...this.#children].filter((child) => !applications.includes(child))) };
   }
 
-  /** The CPU milliseconds of each node. */
-  nodesCpuMs() {
-    return this.#nodes.map(({ pid }) => cpuMs(pid));
-  }
-
-  commandOne(name, argument) {
-    return command(this.#applications[0], name, argument);
-  }
-
-  commandAll(name, argument) {
-    return Promise.all(this.#applications.map((application) => command(application, name, argument)));
+  commandAll(name) {
+    return Promise.all(this.#applications.map((application) => command(application, name)));
   }
 
   /** Starts an application process, and then stops the oldest gracefully. */

@@ -1,9 +1,9 @@
-// One application over TLS, behind nginx or under `starling run`, and the loads that an ordinary site has.
+// One application over TLS, behind nginx or under `starling start`, and the loads that an ordinary site has.
 
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { copyFileSync, mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { Agent, get } from "node:https";
 import { join } from "node:path";
 import { createSecureContext } from "node:tls";
@@ -12,18 +12,12 @@ import { io } from "socket.io-client";
 import { issue, table } from "../../tests/support/certificates.mjs";
 import { freePort } from "../../tests/support/ports.mjs";
 import { freshFolder } from "../../tests/support/scratch.mjs";
-import { cpuMs } from "../../tests/support/usage.mjs";
+import { cpuMs, descendants } from "../../tests/support/usage.mjs";
 import { until } from "../../tests/support/wait.mjs";
 import { WAIT_MS, sum } from "./servers.mjs";
 
 const ROOM_SIZE = 10;
 const PAYLOAD = "x".repeat(128);
-
-/** @type {(pid: number) => number[]} */
-function descendants(pid) {
-  const lists = readdirSync(`/proc/${pid}/task`).map((thread) => readFileSync(`/proc/${pid}/task/${thread}/children`, "utf8"));
-  return (lists.join(" ").match(/\d+/g) ?? []).map(Number).flatMap((child) => [child, ...descendants(child)]);
-}
 
 export class Site {
   #folder = freshFolder();
@@ -72,10 +66,9 @@ export class Site {
 
   /** @param {string} starling the program */
   async startStarling(starling) {
-    const [port, admin] = [await freePort(), await freePort()];
-    const server = `listen = "127.0.0.1:${port}"\nadmin_listen = "127.0.0.1:${admin}"\ntls = ${table(this.#certificate)}`;
-    writeFileSync(join(this.#folder, "starling.toml"), `log.filter = "error"\n[server]\n${server}\n`);
-    this.#spawn(starling, ["run", "--config", "starling.toml", "--", process.execPath, "server.cjs"]);
+    const port = await freePort();
+    writeFileSync(join(this.#folder, "starling.toml"), `log.filter = "error"\n[server]\ntls = ${table(this.#certificate)}\n`);
+    this.#spawn(starling, ["start", "--config", "starling.toml", "--", process.execPath, "server.cjs"], { PORT: String(port) });
     await this.#waitForPages(port);
   }
 

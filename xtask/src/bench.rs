@@ -1,30 +1,25 @@
 //! `cargo xtask bench`: measures Starling and other servers alternately, in one run on this machine.
 //!
 //! Absolute results vary with the machine, so only results of one run are compared and the peers alternate in every
-//! round. `suite` defines and runs a comparison. `single`, `cluster` and `workers` hold the scenarios for one
-//! server, a cluster and a worker; `peers` and `servers` start the servers.
+//! round. `suite` defines and runs a comparison. `applications` and `rooms` hold the scenarios of the two
+//! pages; `peers` and `servers` start the servers.
 //!
 //! Invariants: Starling is built with the `dist` profile; a measurement that the generator reports as invalid is marked, never dropped;
-//! the page is generated from the measurements and states the method.
+//! a page's tables are generated, and each is written as soon as its scenario has ended.
 
+mod applications;
 mod background;
 mod before;
 mod chart;
-mod cluster;
 mod comparison;
 pub(crate) mod crowd;
-mod http;
 mod peers;
 mod report;
+mod rooms;
 mod script;
 mod servers;
-mod shares;
-mod single;
-mod slices;
 mod suite;
-mod threads;
 mod wire;
-mod workers;
 
 use crate::run;
 use anyhow::{Result, bail};
@@ -32,7 +27,7 @@ use clap::Args;
 use peers::Peer;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use suite::{Measurement, Scenario, Sharing};
+use suite::{Load, Measurement, Scenario, Sharing};
 
 /// A measurement is repeated if other programs used more cores than this during it.
 const BACKGROUND_CORES_MAX: f64 = 0.3;
@@ -56,12 +51,9 @@ pub(crate) struct Options {
     /// Print the result without writing the page.
     #[arg(long)]
     dry_run: bool,
-    /// Measure clusters; writes docs/benchmarks-cluster.md instead of docs/benchmarks.md.
+    /// Measure built-in rooms for docs/benchmarks-rooms.md, instead of applications for docs/benchmarks.md.
     #[arg(long)]
-    cluster: bool,
-    /// Measure one Socket.IO application, stock and behind a node; writes docs/benchmarks-workers.md.
-    #[arg(long, conflicts_with = "cluster")]
-    workers: bool,
+    rooms: bool,
     /// Do not repeat measurements on a busy machine. For testing the command, not for measuring.
     #[arg(long)]
     once: bool,
@@ -81,13 +73,7 @@ pub(crate) struct Options {
 /// Builds the servers, runs the suite, and prints and writes the results. Returns true if every measurement
 /// succeeded, and Starling violated no delivery guarantee. A measurement that fails has no values, and the run goes on.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    let suite = if options.cluster {
-        &cluster::SUITE
-    } else if options.workers {
-        &workers::SUITE
-    } else {
-        &single::SUITE
-    };
+    let suite = if options.rooms { &rooms::SUITE } else { &applications::SUITE };
     let scenarios: Vec<_> =
         suite.scenarios.iter().filter(|one| is_wanted(&format!("{}:", one.name), &options.scenario)).collect();
     let takes_part = |peer: &&Peer| scenarios.iter().any(|scenario| scenario.is_for(peer));
@@ -96,50 +82,62 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     if peers.is_empty() || options.rounds == 0 {
         bail!("nothing to measure");
     }
-    let rounds = if options.smoke { 1 } else { options.rounds };
     let binaries = peers::prepare(&peers, options.binaries.as_deref())?;
     let earlier_build = options.before.as_deref().map(|folder| before::prepare(folder, &peers)).transpose()?;
-    let (mut measurements, mut failures) = (Vec::new(), Vec::new());
-    for round in 1..=rounds {
-        for scenario in &scenarios {
-            let mut peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
-            if let Some(folder) = earlier_build {
-                peers = before::with_earlier(peers, folder);
-            }
-            let one_by_one = matches!(scenario.sharing, Sharing::Alone | Sharing::Cluster);
-            for group in peers.chunks(if one_by_one { 1 } else { peers.len().max(1) }) {
-                let names: Vec<&str> = group.iter().map(|peer| peer.name).collect();
-                println!("--- round {round} of {rounds}: {}, {}", scenario.name, names.join(" and "));
-                measurements.extend(measure_when_quiet(scenario, group, &binaries, options).unwrap_or_else(|error| {
-                    println!("{error:#}");
-                    failures.push(format!("{}, {}, round {round}: {error:#}", scenario.name, names.join(" and ")));
-                    group.iter().map(|peer| Measurement::of(scenario, peer, &Value::Null)).collect()
-                }));
-            }
-        }
-    }
     let earlier: Vec<(&str, String)> = peers.iter().map(|peer| (peer.name, before::name(peer))).collect();
     let pairs = || suite.ratios.iter().copied().chain(earlier.iter().map(|(now, before)| (*now, before.as_str())));
-    for scenario in &scenarios {
-        let lines = pairs().flat_map(|pair| comparison::lines(scenario, &measurements, pair.into()));
-        lines.for_each(|line| println!("{line}"));
+    let origin = report::origin()?;
+    let (mut comparisons, mut failures) = (Vec::new(), Vec::new());
+    for scenario in scenarios {
+        let mut peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
+        if peers.is_empty() {
+            continue;
+        }
+        if let Some(folder) = earlier_build {
+            peers = before::with_earlier(peers, folder);
+        }
+        let mut measurements = measure_rounds(scenario, &peers, &binaries, options, &mut failures);
+        comparisons.extend(pairs().flat_map(|pair| comparison::lines(scenario, &measurements, pair.into())));
+        measurements.retain(|measurement| !before::is_earlier(measurement));
+        let broken = measurements.iter().filter(|measurement| measurement.violates_guarantee);
+        failures.extend(broken.map(|it| format!("{}, {}: a delivery guarantee was violated", scenario.name, it.peer)));
+        let table = report::table(suite, scenario, &measurements, &origin)?;
+        println!("\n{table}");
+        if !options.dry_run && !options.smoke && options.peer.is_empty() {
+            let file = run::root().join(suite.file);
+            std::fs::write(&file, report::insert(&std::fs::read_to_string(&file)?, scenario.name, &table)?)?;
+            println!("written to {}", suite.file);
+        }
     }
-    measurements.retain(|measurement| !before::is_earlier(measurement));
-    let file = run::root().join(suite.file);
-    let old = std::fs::read_to_string(&file).unwrap_or_default();
-    let results = report::results(suite, &measurements, &old)?;
-    println!("\n{}", results.setup);
-    results.tables.iter().for_each(|(_, table)| println!("\n{table}"));
-    if !options.dry_run && !options.smoke && options.peer.is_empty() {
-        std::fs::write(file, report::page(suite, &results, &old))?;
-        println!("written to {}", suite.file);
-    }
-    let broken = measurements.iter().filter(|measurement| measurement.violates_guarantee);
-    failures.extend(broken.map(|it| format!("{}, {}: a delivery guarantee was violated", it.scenario, it.peer)));
+    println!("{}", comparisons.join("\n"));
     for failure in &failures {
         println!("failed: {failure}");
     }
     Ok(failures.is_empty())
+}
+
+/// Measures the peers in turn, in each round. The error of a measurement is added to `failures`.
+fn measure_rounds(
+    scenario: &'static Scenario,
+    peers: &[&'static Peer],
+    binaries: &Path,
+    options: &Options,
+    failures: &mut Vec<String>,
+) -> Vec<Measurement> {
+    let rounds = if options.smoke { 1 } else { options.rounds };
+    let mut measurements = Vec::new();
+    for round in 1..=rounds {
+        for group in peers.chunks(if scenario.sharing == Sharing::Together { peers.len() } else { 1 }) {
+            let names = group.iter().map(|peer| peer.name).collect::<Vec<_>>().join(" and ");
+            println!("--- round {round} of {rounds}: {}, {names}", scenario.name);
+            measurements.extend(measure_when_quiet(scenario, group, binaries, options).unwrap_or_else(|error| {
+                println!("{error:#}");
+                failures.push(format!("{}, {names}, round {round}: {error:#}", scenario.name));
+                group.iter().map(|peer| Measurement::of(scenario, peer, &Value::Null)).collect()
+            }));
+        }
+    }
+    measurements
 }
 
 /// Whether `name` contains one of `parts`; true if `parts` is empty.
@@ -159,11 +157,10 @@ fn measure_when_quiet(
         measurements.iter().map(|measurement| measurement.background_cores).fold(0.0, f64::max)
     };
     let measure = || match scenario.load {
-        [script::SCRIPT, ..] => {
-            peers.iter().map(|peer| script::measure(scenario, peer, binaries, options.smoke)).collect()
+        Load::Script(kind, clients) => {
+            peers.iter().map(|peer| script::measure(scenario, (kind, clients), peer, binaries, options.smoke)).collect()
         }
-        [http::WRK, ..] => peers.iter().map(|peer| http::measure(scenario, peer, binaries, options.smoke)).collect(),
-        _ => suite::measure(scenario, peers, binaries, options.smoke),
+        Load::Generator(line) => suite::measure(scenario, &suite::arguments(line, options.smoke), peers, binaries),
     };
     let mut measurements = measure()?;
     let tries = if options.once || options.smoke { 1 } else { TRIES };

@@ -48,7 +48,7 @@ pub(super) fn is_earlier(measurement: &Measurement) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::{suite::Scenario, workers::SUITE};
+    use crate::bench::{applications::SUITE, suite::Scenario};
 
     fn peers(scenario: &Scenario) -> Vec<&'static Peer> {
         SUITE.peers.iter().filter(|peer| scenario.is_for(peer)).collect()
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn only_starling_has_an_earlier_build_and_that_has_its_own_worker_packages() {
-        let scenario = SUITE.scenarios.iter().find(|scenario| scenario.name == "Recovery deploy").unwrap();
+        let scenario = SUITE.scenarios.iter().find(|scenario| scenario.name == "Deploy").unwrap();
         let all = with_earlier(peers(scenario), Path::new("old"));
         let earlier = all.iter().map(|peer| is_earlier(&Measurement::of(scenario, peer, &().into())));
         assert_eq!(earlier.collect::<Vec<_>>(), [false, false, true]);
@@ -68,7 +68,7 @@ mod tests {
     fn a_folder_without_worker_packages_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("starling"), "").unwrap();
-        let error = prepare(folder.path(), &peers(&SUITE.scenarios[0])).unwrap_err();
+        let error = prepare(folder.path(), &SUITE.peers.iter().collect::<Vec<_>>()).unwrap_err();
         assert!(error.to_string().contains("lacks the `worker` folder"), "{error}");
     }
 }

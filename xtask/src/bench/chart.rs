@@ -1,6 +1,6 @@
 //! Draws the first column of a results table as a Mermaid bar chart.
 //!
-//! Invariant: a chart is read from the table's text, so it shows the same figures, also for a table of an earlier run.
+//! Invariant: a chart is read from the table's text, so it shows the same figures.
 
 /// The chart of the Markdown table in `section`, followed by a blank line. `None` if the table has no values.
 pub(super) fn bars(title: &str, section: &str) -> Option<String> {

@@ -10,7 +10,7 @@ const ROUNDS_MIN: usize = 3;
 
 /// How one peer's values of a metric relate to another's.
 #[derive(Debug, PartialEq)]
-pub(super) enum Comparison {
+enum Comparison {
     TooFewRounds,
     RangesOverlap,
     /// The median of the rounds' ratios.
@@ -19,7 +19,7 @@ pub(super) enum Comparison {
 
 impl Comparison {
     /// Compares the metric at `index`. Each peer has its measurements in the order of the rounds.
-    pub(super) fn of(ours: &[&Measurement], theirs: &[&Measurement], index: usize) -> Comparison {
+    fn of(ours: &[&Measurement], theirs: &[&Measurement], index: usize) -> Comparison {
         let pairs = ours.iter().zip(theirs).filter_map(|(ours, theirs)| ours.value(index).zip(theirs.value(index)));
         let ratios: Vec<f64> = pairs.filter(|(_, theirs)| *theirs > 0.0).map(|(ours, theirs)| ours / theirs).collect();
         let ratio = (ratios.len() >= ROUNDS_MIN).then(|| median(ratios)).flatten();
@@ -43,7 +43,7 @@ impl fmt::Display for Comparison {
 
 /// The lines that compare two peers in a scenario, with one for each metric that both have.
 pub(super) fn lines(scenario: &Scenario, measurements: &[Measurement], [one, other]: [&str; 2]) -> Vec<String> {
-    let all: Vec<&Measurement> = measurements.iter().filter(|it| it.scenario == scenario.name).collect();
+    let all: Vec<&Measurement> = measurements.iter().collect();
     let (ours, theirs) = (of_peer(&all, one), of_peer(&all, other));
     let line = |(index, heading): (usize, &str)| {
         let (our, their) = (spread(&ours, index)?, spread(&theirs, index)?);
@@ -87,7 +87,8 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
 fn short(value: f64) -> String {
     match value {
         v if v >= 999_500.0 => format!("{:.2}M", v / 1e6),
-        v if v >= 9_995.0 => format!("{:.0}k", v / 1e3),
+        v if v >= 99_950.0 => format!("{:.0}k", v / 1e3),
+        v if v >= 9_995.0 => format!("{:.1}k", v / 1e3),
         v if v >= 99.95 => format!("{v:.0}"),
         v if v >= 9.995 => format!("{v:.1}"),
         0.0 => "0".to_owned(),
@@ -98,7 +99,7 @@ fn short(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::single::SUITE;
+    use crate::bench::rooms::SUITE;
 
     /// One measurement of the suite's first scenario for each value.
     fn rounds(peer: &'static str, values: &[f64]) -> Vec<Measurement> {
@@ -147,6 +148,6 @@ mod tests {
     #[test]
     fn values_are_shortened_without_losing_their_magnitude() {
         let shown = [0.0, 0.456, 12.345, 123.4, 9_994.0, 12_345.0, 2_345_678.0].map(short);
-        assert_eq!(shown, ["0", "0.46", "12.3", "123", "9994", "12k", "2.35M"]);
+        assert_eq!(shown, ["0", "0.46", "12.3", "123", "9994", "12.3k", "2.35M"]);
     }
 }

@@ -4,7 +4,7 @@
 //! the two events `join` and `publish`.
 
 use super::wire::{Wire, create_certificate};
-use crate::server::{self, Server, free_port};
+use crate::server::{Server, free_port};
 use crate::{install, run};
 use anyhow::{Context, Result, bail};
 use std::ffi::{OsStr, OsString};
@@ -39,12 +39,24 @@ pub(super) enum Program {
     Python,
     /// A Starling node with that application as its worker, with `recover`.
     PythonWorker,
+    /// Instances of an application, which only a script starts.
+    Service(Instances),
     /// uWebSockets, as a Python extension.
     UWebSockets,
     /// Debian's nats-server.
     Nats,
     /// The same, with a replicated stream that stores each message and then republishes it.
     JetStream,
+}
+
+/// How the instances of a service run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Instances {
+    Stock,
+    /// Under `starling start`, with the application's adapter.
+    Start,
+    /// As a cluster of `starling start`, without an adapter.
+    Mesh,
 }
 
 /// What a worker's clients keep in a deploy.
@@ -61,18 +73,14 @@ pub(super) struct Peer {
     pub(super) program: Program,
     /// The generator options for this server.
     pub(super) generator_options: &'static [&'static str],
-    /// Additional arguments for the server.
-    pub(super) options: &'static [&'static str],
-    /// The number of servers, in a cluster.
-    pub(super) servers: usize,
     /// The folder of an earlier build of Starling, which runs instead of the present one.
     pub(super) earlier_build: Option<&'static Path>,
 }
 
 impl Peer {
-    /// A program with default settings, whose cluster has three servers.
+    /// A program with default settings.
     pub(super) const fn new(name: &'static str, program: Program, generator_options: &'static [&'static str]) -> Peer {
-        Peer { name, program, generator_options, options: &[], servers: 3, earlier_build: None }
+        Peer { name, program, generator_options, earlier_build: None }
     }
 
     /// The folder with the worker packages of this peer's build.
@@ -87,20 +95,12 @@ pub(super) struct Deployment {
     pub(super) servers: Vec<Server>,
     /// The servers' broker or workers, if they need any.
     pub(super) backends: Vec<Server>,
-    /// The admin port of a single node.
-    pub(super) admin_port: Option<u16>,
 }
 
 impl Deployment {
     /// The ids of all processes whose CPU time and memory are measured.
     pub(super) fn pids(&self) -> impl Iterator<Item = String> {
         self.servers.iter().chain(&self.backends).map(Server::pid)
-    }
-
-    /// The bytes that the node has received from its worker; `None` if there is no worker.
-    pub(super) fn link_bytes(&self) -> Result<Option<f64>> {
-        let received = |port| server::metric(port, r#"starling_worker_bytes_total{direction="received"}"#);
-        self.admin_port.filter(|_| !self.backends.is_empty()).map(received).transpose()
     }
 }
 
@@ -124,7 +124,7 @@ impl Program {
         Ok(())
     }
 
-    /// Whether clients connect to a Starling node.
+    /// Whether the program is a Starling node with a command of its own.
     pub(super) fn is_node(self) -> bool {
         self == Program::Starling || self.has_workers()
     }
@@ -155,6 +155,10 @@ impl Program {
                 let version = pinned(&installed, "\"version\": \"")?;
                 Some(format!("socket.io {version} on Node.js {}", version_of("node".as_ref())?))
             }
+            Program::Service(_) => {
+                let python = version_of(install::worker_python()?.as_ref())?;
+                Some(format!("Node.js {}, {python}", version_of("node".as_ref())?))
+            }
             Program::Python => {
                 let version = pinned(&run::root().join("worker/python/requirements-dev.txt"), "python-socketio==")?;
                 Some(format!("python-socketio {version} on {}", version_of(install::worker_python()?.as_ref())?))
@@ -176,9 +180,10 @@ impl Program {
             Program::Python => on_core(core, install::worker_python()?),
             Program::UWebSockets => on_core(core, uwebsockets()?),
             Program::Nats | Program::JetStream => on_core(core, install::nats()?),
+            Program::Service(_) => bail!("a service has no single command"),
         };
         match self {
-            Program::Starling | Program::Rust(_) => {}
+            Program::Starling | Program::Rust(_) | Program::Service(_) => {}
             Program::SocketIo => drop(command.arg(run::root().join("bench/peers/socketio_peer.mjs"))),
             Program::Application { recover } => drop(command.arg(APPLICATION).args(recover.then_some("--recover"))),
             Program::Python => drop(command.args(["-B", PYTHON_APPLICATION])),
@@ -208,7 +213,7 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
     if takes_part(|program| matches!(program, Program::SocketIo | Program::Application { .. })) {
         install::npm()?;
     }
-    if takes_part(|program| matches!(program, Program::Application { .. } | Program::Worker(_))) {
+    if takes_part(|program| matches!(program, Program::Application { .. } | Program::Worker(_) | Program::Service(_))) {
         install::worker_js()?;
     }
     if takes_part(|program| program == Program::UWebSockets) {
@@ -232,10 +237,10 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
         command.args(["--node", "bench-0", "--data-dir"]).arg(folder).env("STARLING_LOG__FILTER", "warn");
     }
     peer.program.configure_wire(wire, &mut command, folder)?;
-    let server = Server::start(command.args(peer.options), port)?;
+    let server = Server::start(&mut command, port)?;
     let worker = peer.program.has_workers().then(|| start_worker(peer, Some(SERVER_CORE), binaries, admin));
     let backends = worker.into_iter().collect::<Result<_>>()?;
-    Ok(Deployment { servers: vec![server], backends, admin_port: peer.program.is_node().then_some(admin) })
+    Ok(Deployment { servers: vec![server], backends })
 }
 
 /// Starts the application behind the node with this admin port. It listens only after it has linked.
@@ -245,7 +250,6 @@ pub(super) fn start_worker(peer: &Peer, core: Option<&str>, binaries: &Path, adm
     let application =
         if peer.program == Program::PythonWorker { Program::Python } else { Program::Application { recover } };
     let mut command = application.command(core, binaries, port)?;
-    command.args((peer.program == Program::Worker(Level::Resume)).then_some("--resume"));
     command.env(WORKER_PACKAGES, peer.worker_packages()).env("PYTHONPATH", peer.worker_packages().join("python/src"));
     Server::start(command.args(["--starling", &format!("http://127.0.0.1:{admin}")]), port)
 }

@@ -14,8 +14,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// The number of workers behind a cluster of any size.
-const WORKERS: usize = 3;
+/// The number of servers in a cluster, and of its workers.
+const SERVERS: usize = 3;
 /// A stream on three servers. It republishes a message to the members once it has replicated and stored it.
 const STREAM: &str = r#"{"name":"rooms","subjects":["in.>"],"storage":"file","num_replicas":3,"republish":{"src":"in.>","dest":"out.>"}}"#;
 const KEY: &str = "cluster.key";
@@ -105,17 +105,17 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
         bail!("clusters are measured without TLS and compression");
     }
     let broker = if peer.program.is_node() || peer.program.is_nats() { None } else { Some(redis()?) };
-    let layout = Layout::new(peer.program, peer.servers, binaries, folder)?;
+    let layout = Layout::new(peer.program, SERVERS, binaries, folder)?;
     let url = broker.as_ref().map(|redis| format!("redis://{}", redis.address()));
-    let options: Vec<&str> = url.iter().flat_map(|url| ["--redis", url]).chain(peer.options.iter().copied()).collect();
-    let servers = (0..peer.servers).map(|number| layout.start(number, &options)).collect::<Result<_>>()?;
+    let options: Vec<&str> = url.iter().flat_map(|url| ["--redis", url]).collect();
+    let servers = (0..SERVERS).map(|number| layout.start(number, &options)).collect::<Result<_>>()?;
     if broker.is_none() {
         layout.wait_until_formed()?;
     }
-    let workers = layout.admin_ports().take(if peer.program.has_workers() { WORKERS } else { 0 });
+    let workers = layout.admin_ports().take(if peer.program.has_workers() { SERVERS } else { 0 });
     let workers = workers.map(|admin| peers::start_worker(peer, None, binaries, admin));
     let backends = broker.into_iter().map(Ok).chain(workers).collect::<Result<_>>()?;
-    Ok(Deployment { servers, backends, admin_port: None })
+    Ok(Deployment { servers, backends })
 }
 
 fn add_mesh_options(command: &mut Command, ports: &Ports, others: &[u16]) {

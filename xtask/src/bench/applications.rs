@@ -1,0 +1,190 @@
+//! The benchmark scenarios for Socket.IO applications, as stock servers and behind Starling.
+//!
+//! Invariant: nodes and workers share the cores that the stock servers and their Redis get, and all are measured.
+
+use super::peers::{Instances, Level, Peer, Program};
+use super::suite::{Load, Metric, SATURATED, Scenario, Sharing, Suite};
+use super::wire::Wire;
+
+const ALONE: &str = "one stock process";
+const ALONE_STARTED: &str = "under `start`";
+const INSTANCES: &str = "stock instances";
+const KEPT: &str = "`start` with Redis";
+const MESH: &str = "`start` on the mesh";
+const STOCK: &str = "stock";
+const WORKER: &str = "node and worker";
+const NGINX: &str = "nginx and stock";
+const START: &str = "`start`";
+const REDIS: &str = "stock with Redis";
+const STREAMS: &str = "stock with Redis Streams and recovery";
+const RECOVER: &str = "with recover";
+const RESUME: &str = "with resume";
+const PYTHON: &str = "python-socketio with Redis";
+const PYTHON_WORKERS: &str = "Python workers with recover";
+
+pub(super) static SUITE: Suite = Suite {
+    file: "docs/benchmarks.md",
+    scenarios: SCENARIOS,
+    peers: &[
+        Peer::new(ALONE, Program::Service(Instances::Stock), &[]),
+        Peer::new(ALONE_STARTED, Program::Service(Instances::Start), &[]),
+        Peer::new(INSTANCES, Program::Service(Instances::Stock), &[]),
+        Peer::new(KEPT, Program::Service(Instances::Start), &[]),
+        Peer::new(MESH, Program::Service(Instances::Mesh), &[]),
+        Peer::new(STOCK, Program::Application { recover: false }, &[]),
+        Peer::new(REDIS, Program::Application { recover: false }, &[]),
+        Peer::new(WORKER, Program::Worker(Level::Default), &[]),
+        Peer::new(NGINX, Program::Application { recover: false }, &[]),
+        Peer::new(START, Program::Worker(Level::Default), &[]),
+        Peer::new(STREAMS, Program::Application { recover: true }, &[]),
+        Peer::new(RECOVER, Program::Worker(Level::Recover), &[]),
+        Peer::new(RESUME, Program::Worker(Level::Resume), &[]),
+        Peer::new(PYTHON, Program::Python, &[]),
+        Peer::new(PYTHON_WORKERS, Program::PythonWorker, &[]),
+    ],
+    ratios: &[
+        (ALONE_STARTED, ALONE),
+        (KEPT, INSTANCES),
+        (MESH, INSTANCES),
+        (WORKER, STOCK),
+        (START, NGINX),
+        (WORKER, REDIS),
+        (RESUME, REDIS),
+        (RECOVER, STREAMS),
+        (PYTHON_WORKERS, PYTHON),
+    ],
+};
+
+/// An application of `bench/applications/catalog.mjs`, whose CPU time is measured with this many users.
+const fn real(name: &'static str, application: &'static str, users: u32) -> Scenario {
+    Scenario {
+        name,
+        peers: &[INSTANCES, KEPT, MESH],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: Load::Script(application, users),
+        metrics: &[
+            Metric { heading: "most users", pointer: "/held" },
+            Metric { heading: "CPU ms per message", pointer: "/ms/total" },
+            Metric { heading: "application", pointer: "/ms/application" },
+            Metric { heading: "nodes", pointer: "/ms/node" },
+            Metric { heading: "Redis", pointer: "/ms/redis" },
+            Metric { heading: "nginx", pointer: "/ms/nginx" },
+        ],
+    }
+}
+
+const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "Baseline",
+        peers: &[ALONE, ALONE_STARTED],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: Load::Script("baseline", 17_500),
+        metrics: &[
+            Metric { heading: "connections held", pointer: "/held" },
+            Metric { heading: "failed at", pointer: "/failed" },
+            Metric { heading: "p99 ms when held", pointer: "/p99" },
+            Metric { heading: "memory when held, B", pointer: "/bytes" },
+        ],
+    },
+    real("Real NestJS", "nest", 400),
+    real("Real Flask", "flask", 200),
+    real("Real Express", "express", 100),
+    real("Real Feathers", "feathers", 80),
+    real("Real boardgame.io", "boardgame", 80),
+    Scenario {
+        name: "Single broadcast",
+        peers: &[STOCK, WORKER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: Load::Generator("broadcast --dialect emit:join,publish --members 3000 --outstanding 1 --duration 5s"),
+        metrics: SATURATED,
+    },
+    Scenario {
+        name: "Sixteen broadcasts",
+        peers: &[STOCK, WORKER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: Load::Generator("broadcast --dialect emit:join,publish --members 3000 --outstanding 16 --duration 5s"),
+        metrics: SATURATED,
+    },
+    Scenario {
+        name: "Python broadcast",
+        peers: &[PYTHON, PYTHON_WORKERS],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: Load::Generator(
+            "broadcast --dialect emit:join,publish --members 1000 --arrivals 2000 --outstanding 1 --duration 3s",
+        ),
+        metrics: SATURATED,
+    },
+    Scenario {
+        name: "Recovery rate",
+        peers: &[STREAMS, RECOVER],
+        sharing: Sharing::Cluster,
+        wire: Wire::Plain,
+        load: Load::Generator(
+            "broadcast --dialect emit:join,publish --members 10000,10000,10000 --arrivals 2000 --rooms 1000 \
+             --publishers 64 --outstanding 1 --duration 3s",
+        ),
+        metrics: SATURATED,
+    },
+    Scenario {
+        name: "Ack latency",
+        peers: &[STOCK, WORKER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        // The generator needs a member, and waits only for the acks if that member is a slow reader.
+        load: Load::Generator("broadcast --members 1 --slow 100%@1MB --publishers 1 --outstanding 1 --duration 4s"),
+        metrics: &[
+            Metric { heading: "p50 ms", pointer: "/step/latency/publish/p50_ms" },
+            Metric { heading: "p99 ms", pointer: "/step/latency/publish/p99_ms" },
+            Metric { heading: "CPU µs per request", pointer: "/message_cpu_us" },
+        ],
+    },
+    Scenario {
+        name: "Site",
+        peers: &[NGINX, START],
+        sharing: Sharing::Cluster,
+        wire: Wire::Tls,
+        load: Load::Script("site", 200),
+        metrics: &[
+            Metric { heading: "µs per page", pointer: "/page/total" },
+            Metric { heading: "of that, proxy", pointer: "/page/proxy" },
+            Metric { heading: "µs per request", pointer: "/request/total" },
+            Metric { heading: "of that, proxy", pointer: "/request/proxy" },
+            Metric { heading: "µs per delivery", pointer: "/delivery/total" },
+            Metric { heading: "of that, proxy", pointer: "/delivery/proxy" },
+        ],
+    },
+    Scenario {
+        name: "Connects",
+        peers: &[REDIS, WORKER, STREAMS, RECOVER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: Load::Script("connects", 10_000),
+        metrics: &[
+            Metric { heading: "memory per connection, B", pointer: "/bytes" },
+            Metric { heading: "in the application, B", pointer: "/applications" },
+            Metric { heading: "in the nodes or Redis, B", pointer: "/others" },
+            Metric { heading: "at once, B", pointer: "/bytesAtOnce" },
+            Metric { heading: "CPU ms per connect", pointer: "/cpuMs" },
+        ],
+    },
+    Scenario {
+        name: "Deploy",
+        peers: &[REDIS, RESUME],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: Load::Script("deploy", 10_000),
+        metrics: &[
+            Metric { heading: "disconnects", pointer: "/disconnects" },
+            Metric { heading: "lost", pointer: "/lost" },
+            Metric { heading: "pause p99 ms", pointer: "/pause/p99" },
+            Metric { heading: "longest pause ms", pointer: "/pause/max" },
+            Metric { heading: "handover p99 ms", pointer: "/handover/p99" },
+            Metric { heading: "longest handover ms", pointer: "/handover/max" },
+        ],
+    },
+];
