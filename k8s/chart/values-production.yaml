@@ -15,7 +15,7 @@ config:
   drain:
     # Gives external load balancers time to notice that the pod is not ready.
     delay: 5s
-  # Authenticated users may use every room. Replace this with your own rules (docs/how-to/permissions.md).
+  # Authenticated users may use every room. Replace this with your own rules (docs/how-to/authenticate.md).
   namespace:
     - name: /
       allow_join: authenticated

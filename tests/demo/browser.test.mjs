@@ -75,8 +75,8 @@ onOneAndThree("the demo page", (nodes, size) => {
     }
   });
 
-  test("the README's curl shows on the page, live and from history, and once after joining again", async () => {
-    const [, body] = readFileSync(new URL("../../README.md", import.meta.url), "utf8").match(/api\/publish --json '(.*)'/);
+  test("the tutorial's curl shows on the page, live and from history, and once after joining again", async () => {
+    const [, body] = readFileSync(new URL("../../docs/tutorials/first-chat.md", import.meta.url), "utf8").match(/api\/publish --json '(.*)'/);
     const { room, args: [{ text }] } = JSON.parse(body);
     await nodes()[0].ask("/api/publish", body);
     const { page, context } = await visit(`${nodes().at(-1).url}/`);

@@ -1,4 +1,4 @@
-// The recipes of docs/how-to/hosting.md, under real service managers and as process 1.
+// The recipes of docs/how-to/one-machine.md, under real service managers and as process 1.
 
 import assert from "node:assert/strict";
 import { execFile, spawnSync } from "node:child_process";
@@ -10,7 +10,7 @@ import { Application, server } from "../workers/run/harness.mjs";
 import { starling } from "../support/cluster.mjs";
 import { pathOf } from "./example.mjs";
 
-const GUIDE = readFileSync(pathOf("../../docs/how-to/hosting.md"), "utf8");
+const GUIDE = readFileSync(pathOf("../../docs/how-to/one-machine.md"), "utf8");
 const PATH = [dirname(starling()), pathOf("node_modules/.bin"), dirname(process.env.EXAMPLES_PYTHON), process.env.PATH].join(delimiter);
 const SAVES = `for (const name of ["SIGINT", "SIGTERM"]) process.on(name, () => process.exit(log("saved " + io.sockets.sockets.size)));`;
 const NAMESPACE = ["--user", "--map-root-user", "--pid", "--mount-proc", "--kill-child"];
@@ -31,6 +31,11 @@ async function connected(/** @type {Application} */ app) {
   await app.until(() => client.connected);
 }
 
+/** Deploys from the application's folder, with a new environment. */
+function restart(/** @type {Application} */ app) {
+  return app.deploy("restart", ["--update-env"], { cwd: app.folder, variables: { PORT: app.port } });
+}
+
 describe("the hosting guide", { concurrency: 2 }, () => {
   test("pm2 gets the ready message, and stops each numbered process gracefully", async (t) => {
     const app = await Application.create();
@@ -46,7 +51,7 @@ describe("the hosting guide", { concurrency: 2 }, () => {
     await Promise.all([shell(app, "pm2 start ecosystem.config.cjs", variables).then(() => (isReady = true)), app.until(() => isReady)]);
     const readLog = async () => (app.output = await shell(app, "cat pm2/logs/*"));
     await app.until(async () => (await readLog()).split("the application serves").length === 3);
-    await app.deploy("restart", ["--update-env"]);
+    await restart(app);
     await connected(app);
     await shell(app, "pm2 stop chat", variables);
     await app.until(async () => (await readLog()) && app.log.length === 8);

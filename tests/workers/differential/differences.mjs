@@ -1,4 +1,4 @@
-// Every known input that a node and a stock server treat differently. Each name is a row in docs/reference/client-input.md.
+// Every known input that a node and a stock server treat differently. Each name is a row in docs/reference/clients.md.
 
 const UPLOAD = '451-["file",{"_placeholder":true,"num":0}]';
 

@@ -82,7 +82,7 @@ describe("a node and a stock server", () => {
       if (refusers.join() !== refusedBy || isDeepStrictEqual(results.node, results.stock)) wrong.push({ name, ...results });
     }
     assert.deepEqual(wrong, []);
-    const page = readFileSync(new URL("../../../docs/reference/client-input.md", import.meta.url), "utf8");
+    const page = readFileSync(new URL("../../../docs/reference/clients.md", import.meta.url), "utf8");
     const rows = page.split("## Differences")[1].match(/(?<=^\| ).*?(?= \|)/gm).slice(1);
     assert.deepEqual(rows, DIFFERENCES.map(({ name }) => name));
   });

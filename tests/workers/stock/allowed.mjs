@@ -1,4 +1,4 @@
-// The differences from a stock server that are allowed: the rows of docs/reference/run-differences.md, in their order.
+// The differences from a stock server that are allowed: the rows of applications.md and run.md in docs/reference, in their order.
 // No entry may cover the handshake of a visitor whom a check of the application refuses.
 
 import { PROXY } from "./visits.mjs";

@@ -24,9 +24,10 @@ test("each server option has a scenario", () => {
 });
 
 test("the allowed differences are those of the manual, and each has a scenario", () => {
-  const page = readFileSync(new URL("../../../docs/reference/run-differences.md", import.meta.url), "utf8");
+  const pages = { start: "applications.md", run: "run.md" };
   for (const [command, allowed] of Object.entries(ALLOWED)) {
-    const section = page.split(/^## /m).find((text) => text.startsWith(`Under \`starling ${command}\``));
+    const page = readFileSync(new URL(`../../../docs/reference/${pages[command]}`, import.meta.url), "utf8");
+    const section = page.split(/^## /m).find((text) => text.startsWith("Differences from a stock server"));
     const rows = section.match(/(?<=^\| ).*?(?= \|)/gm).filter((name) => name !== "Subject");
     assert.deepEqual(rows, allowed.map(({ name }) => name));
     assert.deepEqual(allowed.filter(({ shownBy }) => !all.some(({ name }) => name === shownBy)), []);
