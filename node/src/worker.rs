@@ -9,6 +9,7 @@
 //! | `event` | Encodes the frames that a node sends |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
 //! | `link` | One link's credit, load and lifetime |
+//! | `choice` | The worker for a new connection |
 //! | `continuity` | Whether a worker's new link continues its earlier one |
 //! | `losses` | The rooms of operations that cannot be sent again |
 //! | `tails`, `resend` | Each worker's last operations, for the nodes that it has not reached |
@@ -34,6 +35,7 @@
 pub(crate) mod admissions;
 pub(crate) mod batch;
 pub(crate) mod census;
+pub(crate) mod choice;
 pub(crate) mod clocks;
 pub(crate) mod command;
 pub(crate) mod continuity;

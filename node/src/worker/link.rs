@@ -5,9 +5,12 @@
 //! - The output queue is bounded. A worker that lets it overflow loses its link, never single frames. Only
 //!   acks for broadcasts and relayed messages are dropped before they are queued.
 
+mod duty;
+mod silence;
+
 use std::sync::{
     Mutex, MutexGuard, OnceLock, PoisonError,
-    atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
 use prometheus_client::metrics::gauge::Gauge;
@@ -15,6 +18,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+use self::{duty::Duty, silence::Silence};
 use super::{
     admissions::Admissions,
     command::{Hello, Start},
@@ -56,17 +60,9 @@ pub(crate) struct Link {
     blocked_ms: OnceLock<AtomicU64>,
     page_requests: Gauge,
     pages_cut: CancellationToken,
-    missed_ping: AtomicBool,
-    silent: AtomicBool,
-    stopping: AtomicBool,
-    paused: AtomicBool,
-    ready: AtomicBool,
+    silence: Silence,
+    duty: Duty,
     profile: Mutex<Option<Profile>>,
-    serving: AtomicBool,
-    has_served: AtomicBool,
-    foreign: AtomicBool,
-    /// The client packets that were queued after the worker last sent anything.
-    unconfirmed: AtomicU64,
     /// The numbers of the last `EVICT` and of the last `EVICTED`.
     evict: AtomicU32,
     evicted: watch::Sender<u32>,
@@ -82,8 +78,7 @@ impl Link {
             output_bytes_max: OUTPUT_BYTES_MAX + 2 * max_payload,
             credit: AtomicI64::new(i64::try_from(hello.window).unwrap_or(CREDIT_MAX).min(CREDIT_MAX)),
             profile: Mutex::new(hello.profile.clone()),
-            serving: AtomicBool::new(hello.profile.is_none()),
-            has_served: AtomicBool::new(hello.profile.is_none()),
+            duty: Duty::new(hello.profile.is_none()),
             last: AtomicU64::new(if let Start::Continued { after, .. } = hello.start { after } else { hello.position }),
             hello,
             ..Link::default()
@@ -119,7 +114,7 @@ impl Link {
         }
         let length = event.encode(output.frames());
         if event.uses_credit() {
-            self.unconfirmed.fetch_add(1, Relaxed);
+            self.silence.note_packet();
             self.credit.fetch_sub(i64::try_from(length).unwrap_or(CREDIT_MAX), Relaxed);
         }
     }
@@ -274,41 +269,21 @@ impl Link {
         Some((self.hello.addresses?.0, port).into())
     }
 
-    /// Sets whether the worker has missed its pings.
-    pub(crate) fn set_silent(&self, silent: bool) {
-        self.silent.store(silent, Relaxed);
-        if !silent {
-            self.unconfirmed.store(0, Relaxed);
-            self.missed_ping.store(false, Relaxed);
-        }
-    }
-
-    /// Records the first sign of silence, which counts until the worker sends anything.
-    pub(crate) fn note_missed_ping(&self) {
-        self.missed_ping.store(true, Relaxed);
-    }
-
-    pub(crate) fn has_missed_ping(&self) -> bool {
-        self.missed_ping.load(Relaxed)
+    pub(crate) fn silence(&self) -> &Silence {
+        &self.silence
     }
 
     pub(crate) fn is_silent(&self) -> bool {
-        self.silent.load(Relaxed)
+        self.silence.is_silent()
     }
 
-    /// The client packets that were queued after the worker last sent anything.
-    pub(crate) fn unconfirmed(&self) -> u64 {
-        self.unconfirmed.load(Relaxed)
-    }
-
-    /// Records that the application has its handlers.
-    pub(crate) fn set_ready(&self) {
-        self.ready.store(true, Relaxed);
+    pub(crate) fn duty(&self) -> &Duty {
+        &self.duty
     }
 
     /// Whether the application may still be adding its handlers. Its handshakes wait for that.
     pub(crate) fn is_starting(&self) -> bool {
-        self.hello.profile.is_some() && !self.ready.load(Relaxed)
+        self.hello.profile.is_some() && !self.duty.is_ready()
     }
 
     pub(crate) fn profile(&self) -> Option<Profile> {
@@ -323,28 +298,14 @@ impl Link {
         *self.profile.lock().unwrap_or_else(PoisonError::into_inner) = Some(profile);
     }
 
-    pub(crate) fn set_serving(&self, serving: bool) {
-        self.serving.store(serving, Relaxed);
-        self.has_served.fetch_or(serving, Relaxed);
-    }
-
-    /// Stays true after the application has closed its server.
-    pub(crate) fn has_served(&self) -> bool {
-        self.has_served.load(Relaxed)
-    }
-
     /// Whether the worker may have clients, unlike a job that only emits.
     pub(crate) fn is_serving(&self) -> bool {
-        self.serving.load(Relaxed)
-    }
-
-    pub(crate) fn set_foreign(&self, foreign: bool) {
-        self.foreign.store(foreign, Relaxed);
+        self.duty.is_serving()
     }
 
     /// Whether the worker belongs to another instance. It then gets no pages, and clients only by `workers.route_by`.
     pub(crate) fn is_foreign(&self) -> bool {
-        self.foreign.load(Relaxed)
+        self.duty.is_foreign()
     }
 
     /// Whether the worker is linked and is not stopping.
@@ -359,29 +320,15 @@ impl Link {
 
     /// Whether the worker can take the connections of other workers now.
     pub(crate) fn can_resume(&self) -> bool {
-        self.hello.resume && self.ready.load(Relaxed) && self.is_open() && self.is_serving() && !self.is_silent()
+        self.hello.resume && self.duty.is_ready() && self.is_open() && self.is_serving() && !self.is_silent()
     }
 
     pub(crate) fn is_responsive(&self) -> bool {
         !self.is_silent() && self.has_credit()
     }
 
-    /// Keeps new connections away from the worker.
-    pub(crate) fn set_stopping(&self) {
-        self.stopping.store(true, Relaxed);
-    }
-
-    /// As [`Link::set_stopping`], but for the supervisor, which can undo it. Returns whether that was a change.
-    pub(crate) fn set_paused(&self, paused: bool) -> bool {
-        self.paused.swap(paused, Relaxed) != paused
-    }
-
-    pub(crate) fn is_paused(&self) -> bool {
-        self.paused.load(Relaxed)
-    }
-
     pub(crate) fn is_stopping(&self) -> bool {
-        self.stopping.load(Relaxed) || self.paused.load(Relaxed)
+        self.duty.is_stopping()
     }
 
     /// Ends the link. Only the first reason counts; `message` is logged and sent to the worker.
@@ -405,83 +352,13 @@ impl Link {
     }
 }
 
-/// Chooses the worker for a new connection.
-///
-/// Equally loaded workers are taken in turn by `rotation`, so that nodes do not all prefer the same one. Standby
-/// workers are ranked by id alone, so that all nodes do choose the same one.
-pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize) -> Option<&'a Link> {
-    let (serving, others): (Vec<_>, Vec<_>) =
-        links.filter(|link| link.is_open()).filter(|link| !link.is_foreign()).partition(|link| link.is_serving());
-    let (standby, mut active): (Vec<_>, Vec<_>) = serving.into_iter().partition(|link| link.hello.standby);
-    if active.is_empty() {
-        // A starting worker may have handlers by the time that it replies.
-        let starting = others.into_iter().find(|link| link.is_starting());
-        return standby.into_iter().min_by_key(|link| &link.hello.id).or(starting);
-    }
-    active.sort_by_key(|link| &link.hello.id);
-    let first = rotation % active.len();
-    active.rotate_left(first);
-    let is_unfit = |link: &Link| (link.is_starting(), !link.is_responsive(), link.admissions.has_had_its_share());
-    active.into_iter().min_by_key(|link| (is_unfit(link), link.connections()))
-}
-
-/// Records that a new connection went to `chosen`.
-pub(crate) fn note_choice<'a>(links: impl Iterator<Item = &'a Link> + Clone, chosen: LinkId) {
-    let workers = links.clone().filter(|link| link.takes_clients() && !link.hello.standby).count();
-    links.for_each(|link| link.admissions.note_turn(link.id == chosen, workers));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::worker::admissions::Totals;
-
-    fn link(id: &str, standby: bool, connections: usize) -> Link {
-        let link = Link::new(LinkId(0), Hello { id: id.into(), standby, window: 1, ..Hello::default() }, 0);
-        (0..connections).for_each(|_| link.add_connection());
-        link
-    }
-
-    fn chosen(links: &[Link], rotation: usize) -> Option<&str> {
-        choose(links.iter(), rotation).map(|link| link.hello.id.as_str())
-    }
-
-    #[test]
-    fn the_responsive_worker_with_the_fewest_connections_is_chosen() {
-        let links = [link("a", false, 2), link("b", false, 1), link("c", false, 1)];
-        assert_eq!([chosen(&links, 0), chosen(&links, 2)], [Some("b"), Some("c")]);
-        links[1].set_silent(true);
-        links[2].set_stopping();
-        assert_eq!(chosen(&links, 0), Some("a"));
-    }
-
-    #[test]
-    fn a_worker_that_admits_nobody_gets_only_its_share() {
-        let links = [(0, 900), (1, 900), (2, 0)].map(|(id, load)| Link { id: LinkId(id), ..link("a", false, load) });
-        links[..2].iter().for_each(|link| link.admissions.note_admitted(&Totals::default()));
-        let take = |_: &u32| {
-            let id = choose(links.iter(), 0).unwrap().id;
-            note_choice(links.iter(), id);
-            id == LinkId(2)
-        };
-        assert_eq!((0..30).filter(take).count(), 10);
-        links[2].admissions.note_admitted(&Totals::default());
-        assert_eq!((0..30).filter(take).count(), 30);
-    }
-
-    #[test]
-    fn a_standby_is_chosen_only_when_no_other_worker_is_left() {
-        let links = [link("c", true, 0), link("b", true, 5), link("a", false, 9)];
-        links[2].set_silent(true);
-        assert_eq!(chosen(&links, 0), Some("a"));
-        links[2].end(WorkerLinkEnd::Closed, "");
-        assert_eq!([chosen(&links, 0), chosen(&links, 1)], [Some("b"); 2]);
-        assert_eq!(chosen(&links[2..], 0), None);
-    }
 
     #[test]
     fn an_overflowing_queue_ends_the_link() {
-        let (link, message) = (link("a", false, 0), vec![0; OUTPUT_BYTES_MAX]);
+        let (link, message) = (Link::new(LinkId(0), Hello::default(), 0), vec![0; OUTPUT_BYTES_MAX]);
         link.queue(Event::Relayed { sender: "b", message: &message });
         assert!(!link.has_ended());
         link.queue(Event::Ping);

@@ -105,8 +105,8 @@ impl Registry {
     pub(crate) fn unlisted(&self, hello: Hello) -> Arc<Link> {
         let hello = Hello { revision: UNLISTED_REVISION, ..hello };
         let link = Link::new(LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)), hello, 0);
-        link.set_stopping();
-        link.set_serving(false);
+        link.duty().set_stopping();
+        link.duty().set_serving(false);
         Arc::new(link)
     }
 

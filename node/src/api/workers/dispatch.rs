@@ -158,7 +158,7 @@ impl<'a> Dispatcher<'a> {
             }
             Command::Park { socket, .. } => batches.push_parked(position, &socket),
             Command::Ready => {
-                link.set_ready();
+                link.duty().set_ready();
                 Vetting(context).review();
             }
             Command::Profile(profile) => {
@@ -210,7 +210,7 @@ impl<'a> Dispatcher<'a> {
                 batches.push(conn.shard(), Input::Sync(conn, JointReply::empty(link.clone(), request)));
             }
             Command::Stop(window) => {
-                link.set_stopping();
+                link.duty().set_stopping();
                 Vetting(context).review();
                 batches.push_shared(&Shared::Stop(clock::now() + window));
             }

@@ -97,7 +97,7 @@ fn is_lost(node: &NodeState, peer: NodeId) -> bool {
 }
 
 fn end_lost_links(node: &NodeState, machines: &BTreeMap<NodeId, Machine>, running: &[Peer]) {
-    for link in node.workers.links().into_iter().filter(|link| link.has_missed_ping()) {
+    for link in node.workers.links().into_iter().filter(|link| link.silence().has_missed_ping()) {
         let worker = link.hello();
         let own = Machine { address: worker.addresses.map(|(_, local)| local.to_canonical()), ..Machine::of(node) };
         let lost = machines.iter().filter(|(id, _)| is_lost(node, **id)).map(|(_, machine)| machine);

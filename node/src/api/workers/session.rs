@@ -77,7 +77,7 @@ fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Resul
         context.workers.continuity().link(&mut hello, context.workers.is_complete());
         begin_journal(context, &hello);
         let link = context.workers.insert(hello, context.settings().session.max_payload);
-        link.set_foreign(context.application.is_foreign(&context.settings().config, &id));
+        link.duty().set_foreign(context.application.is_foreign(&context.settings().config, &id));
         link
     };
     let link =
@@ -117,10 +117,10 @@ fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
     context.workers.continuity().unlink(&link.hello().id, link.reached(), clock::now());
     context.workers.remove(link.id());
     context.workers.journal().unlink(link.hello().source(), clock::wall_us());
-    if link.unconfirmed() > 0 && reason != WorkerLinkEnd::Shutdown {
-        context.metrics.worker_packets_unconfirmed.inc_by(link.unconfirmed());
+    if link.silence().unconfirmed() > 0 && reason != WorkerLinkEnd::Shutdown {
+        context.metrics.worker_packets_unconfirmed.inc_by(link.silence().unconfirmed());
         warn_limited!(
-            packets = link.unconfirmed(),
+            packets = link.silence().unconfirmed(),
             "a worker's link ended; its last client packets may not have been handled"
         );
     }
@@ -128,7 +128,7 @@ fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
     Vetting(context).review();
     context.metrics.workers.dec();
     match causes::departure(context, link) {
-        Some(cause) if cause.class() == CauseClass::Crash && link.has_served() => {
+        Some(cause) if cause.class() == CauseClass::Crash && link.duty().has_served() => {
             context.metrics.worker_crashes.inc();
             context.trace.add(Note::caused(Kind::Crash, Subject::default(), &cause));
         }

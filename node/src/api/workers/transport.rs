@@ -213,7 +213,7 @@ impl Reader {
         let mut input = input.take(READ_BYTES as u64);
         let mut read = timeout(limit.min(PING_MISSED_AFTER), input.read_buf(&mut self.buffer)).await;
         if read.is_err() {
-            link.into_iter().for_each(Link::note_missed_ping);
+            link.into_iter().for_each(|link| link.silence().note_missed_ping());
             let rest = limit.min(UNRESPONSIVE_AFTER).saturating_sub(PING_MISSED_AFTER);
             read = timeout(rest, input.read_buf(&mut self.buffer)).await;
         }
@@ -246,7 +246,7 @@ fn note_silence(context: &Context, link: &Link, silent: bool) {
         };
         context.trace.add(Note::general(Kind::Stall, &format!("the worker {} {what}", link.hello().name)));
     }
-    link.set_silent(silent);
+    link.silence().set_silent(silent);
 }
 
 #[derive(Default)]

@@ -56,12 +56,12 @@ impl Vetting<'_> {
         for link in &links {
             // A link of an own process stays one, because it can outlast the process's control connection.
             if link.is_foreign() && !self.0.application.is_foreign(config, &link.hello().id) {
-                link.set_foreign(false);
+                link.duty().set_foreign(false);
             }
             let Some(profile) = link.profile() else { continue };
             let checked = facts.check_path(&profile, &leading, path);
             let is_eligible = !link.is_foreign() || config.workers.route_by.is_some();
-            link.set_serving(checked.is_ok() && is_eligible && facts.serves(&profile, beside_unknown));
+            link.duty().set_serving(checked.is_ok() && is_eligible && facts.serves(&profile, beside_unknown));
             if let Err(why) = checked {
                 link.end(WorkerLinkEnd::Malformed, why);
             }

@@ -133,7 +133,7 @@ impl<'a> Workers<'a> {
 impl Workers<'_> {
     /// Sets whether this node keeps new clients and requests away from the instance.
     pub(super) fn pause(&self, is_paused: bool) {
-        if self.links().iter().filter(|link| link.set_paused(is_paused)).count() > 0 {
+        if self.links().iter().filter(|link| link.duty().set_paused(is_paused)).count() > 0 {
             Vetting(self.node).review();
         }
         self.members.expect_closures(is_paused);

@@ -122,7 +122,7 @@ pub(crate) fn departure(node: &NodeState, link: &Link) -> Option<Cause> {
     if !node.shutdown.is_accepting() {
         return Some(by_node(CloseReason::Draining));
     }
-    if !link.is_paused() {
+    if !link.duty().is_paused() {
         link.exceptions().note_departure(clock::now());
     }
     let name = &link.hello().name;

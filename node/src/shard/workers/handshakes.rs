@@ -15,10 +15,10 @@ use crate::{
     formats::{conn_key::ConnKey, maps::OwnMap},
     shard::env::Env,
     worker::{
-        ConnId,
+        ConnId, choice,
         command::Verdict,
         event::Event,
-        link::{self, Link, LinkId},
+        link::{Link, LinkId},
         route::RouteKey,
     },
 };
@@ -98,11 +98,11 @@ impl<'a> Handshaker<'a> {
         let (peers, rotation) = (self.peers, usize::from(self.env.context.node.0));
         let links = peers.links().map(Arc::as_ref);
         let least_loaded =
-            || peers.get(link::choose(links.clone().filter(|link| !link.is_congested()), rotation)?.id());
+            || peers.get(choice::choose(links.clone().filter(|link| !link.is_congested()), rotation)?.id());
         let link = route.and_then(|route| peers.worker_for(route)).or_else(least_loaded);
         let link = link.filter(|link| !link.is_congested() && (is_overdue || !link.is_starting()))?;
         if route.is_none() {
-            link::note_choice(links, link.id());
+            choice::note_choice(links, link.id());
         }
         Some(link)
     }

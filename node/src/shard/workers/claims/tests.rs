@@ -107,9 +107,9 @@ fn a_worker_that_may_keep_keys_only_after_its_vacate_gets_one_locate() {
 #[test]
 fn a_silent_worker_delays_a_key_only_if_it_can_have_had_it() {
     let (mut predecessor, mut bystander) = (Rig::ungranted(1), Rig::ungranted(0));
-    [&predecessor, &bystander].iter().for_each(|rig| rig.links[0].set_silent(true));
+    [&predecessor, &bystander].iter().for_each(|rig| rig.links[0].silence().set_silent(true));
     assert_eq!([predecessor.at(25), bystander.at(5)], [None, Some(false)]);
-    predecessor.links[0].set_silent(false);
+    predecessor.links[0].silence().set_silent(false);
     assert_eq!(predecessor.at(26), None);
     predecessor.links[0].end(crate::metrics::WorkerLinkEnd::Closed, "");
     assert_eq!(predecessor.at(26), Some(false));

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use super::{Plan, transitions::Successors};
-use crate::worker::link::{self, Link};
+use crate::worker::{choice, link::Link};
 
 /// The worker for a connection that `from` has given up. `links` are sorted from old to new.
 pub(crate) fn successor<'a>(links: &'a [Arc<Link>], from: Option<&Link>) -> Option<&'a Arc<Link>> {
     // A standby takes connections only while it would also get new ones.
-    let preferred = link::choose(links.iter().map(Arc::as_ref), 0)?;
+    let preferred = choice::choose(links.iter().map(Arc::as_ref), 0)?;
     let is_eligible = |link: &&Arc<Link>| !link.hello().standby || link.id() == preferred.id();
     let newest_first = links.iter().rev().filter(|link| link.can_resume() && !link.is_congested()).filter(is_eligible);
     let total: usize = links.iter().map(|link| link.connections()).sum();
@@ -35,7 +35,7 @@ pub(crate) fn successors(links: &[Arc<Link>]) -> Successors {
 ///
 /// After a refusal that is its old worker, or else the oldest one, which is least likely to run the same version.
 pub(crate) fn planned<'a>(links: &'a [Arc<Link>], plan: &Plan) -> Option<&'a Arc<Link>> {
-    let preferred = link::choose(links.iter().map(Arc::as_ref), 0)?;
+    let preferred = choice::choose(links.iter().map(Arc::as_ref), 0)?;
     let is_eligible = |link: &&Arc<Link>| !link.hello().standby || link.id() == preferred.id();
     let mut left = links.iter().filter(|it| it.can_resume() && !plan.refused_by.contains(&it.id())).filter(is_eligible);
     let mut named = plan.balance.into_iter().flat_map(|(from, to)| [to, from]);
@@ -66,7 +66,7 @@ mod tests {
     fn links(loads: &[usize]) -> Vec<Arc<Link>> {
         let link = |(id, load): (u64, &usize)| {
             let link = Link::new(LinkId(id), Hello { resume: true, window: 1, ..Hello::default() }, 0);
-            link.set_ready();
+            link.duty().set_ready();
             (0..*load).for_each(|_| link.add_connection());
             Arc::new(link)
         };
@@ -77,7 +77,7 @@ mod tests {
     fn a_deploy_fills_the_newest_worker_first_but_not_far_beyond_its_share() {
         for (loads, expected) in [([30, 80, 90], 2), ([10, 60, 130], 1)] {
             let links = links(&loads);
-            links[0].set_stopping();
+            links[0].duty().set_stopping();
             assert_eq!(successor(&links, Some(&links[0])).unwrap().id(), LinkId(expected));
             assert_eq!(successor(&links, None).unwrap().id(), LinkId(1));
         }
