@@ -335,6 +335,7 @@ impl Sequencer {
     ///
     /// The others were committed before the subscription but have not been delivered, and are queued.
     pub(super) fn subscribed(&mut self, room: &RoomKey, history: &[Arc<Frame>], now: Instant) -> usize {
+        self.drop_renumbered(room, history);
         let queued = self.rooms.get(room).and_then(|queue| queue.frames.front().zip(queue.frames.back()));
         let queued = queued.map(|(oldest, newest)| (oldest.frame.n, newest.frame.n));
         let past = history.iter().position(|frame| match queued {
@@ -347,6 +348,18 @@ impl Sequencer {
             self.push(frame.clone(), now);
         }
         past
+    }
+
+    /// Empties a room's queue if the merge after a partition has given its messages new offsets. The history would
+    /// otherwise appear to continue the queue, and repeat it.
+    fn drop_renumbered(&mut self, room: &RoomKey, history: &[Arc<Frame>]) {
+        let Some(Queued { frame: newest, .. }) = self.rooms.get(room).and_then(|queue| queue.frames.back()) else {
+            return;
+        };
+        let mut later = history.iter().filter(|frame| frame.n > newest.n);
+        if later.any(|it| (it.origin, it.time_ms, &it.id) == (newest.origin, newest.time_ms, &newest.id)) {
+            while self.pop_oldest(room).is_some() {}
+        }
     }
 
     /// Registers a member that has just received the room's history. Its client has all frames up to the offset `seen`.

@@ -55,6 +55,15 @@ fn a_frame_that_outwaits_its_marker_is_delivered_once() {
 }
 
 #[test]
+fn a_queued_frame_that_a_merge_has_renumbered_is_delivered_once() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.push(frame("r", 1, "a", 1), now);
+    assert_eq!(sequencer.subscribed(&r, &[frame("r", 3, "c", 1), frame("r", 4, "a", 1)], now), 1);
+    let released = std::iter::from_fn(|| sequencer.release(&r, now + TIMEOUT));
+    assert_eq!(Vec::from_iter(released.map(|release| release.frame.n)), [4]);
+}
+
+#[test]
 fn a_frame_of_another_room_does_not_replace_a_marker() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     sequencer.push(frame("r", 1, "a", 1), now);
