@@ -67,7 +67,7 @@ struct Received {
     time_us: u64,
 }
 
-/// A report from which this node has recovered a session. Its worker may only have been cut off, and may return.
+/// A report or `PARK` from which this node has recovered a session. Its node or worker may only have been cut off.
 #[derive(Debug)]
 struct Used {
     source: u64,
@@ -183,8 +183,9 @@ impl Reports {
     /// Returns true the first time that a worker's view of a socket differs from the report that was used.
     fn compare(&mut self, source: u64, socket: SocketHash, park: &Park, has_ended: bool) -> bool {
         let Some(used) = self.used.get_mut(&socket).filter(|used| !used.is_refuted) else { return false };
-        used.is_refuted = (source, park.claim) == (used.source, used.park.claim)
-            && (has_ended || park.changes != used.park.changes || park.last > used.park.last);
+        // Another worker has resumed the socket, and counts from zero.
+        let (changes, last) = if source == used.source { (used.park.changes, used.park.last) } else { (0, 0) };
+        used.is_refuted = park.claim == used.park.claim && (has_ended || park.changes != changes || park.last > last);
         used.is_refuted
     }
 }
@@ -265,6 +266,16 @@ mod tests {
             end(&mut nodes[0]);
             assert_eq!((state(&nodes), nodes[0].state_bytes), (None, 0));
         }
+    }
+
+    #[test]
+    fn a_worker_that_has_resumed_the_old_socket_refutes_a_recovery_by_a_change_or_an_event() {
+        let refutes = [park(0, 0, "cart"), park(0, 1, "cart"), park(1, 0, "cart")].map(|last| {
+            let mut node = Reports::default();
+            node.note_used(WORKER, "ann", &park(1, 1, "cart"), 0);
+            node.note_park(WORKER + 1, "ann", &last, 0)
+        });
+        assert_eq!(refutes, [false, true, true]);
     }
 
     #[test]

@@ -10,7 +10,10 @@
 use std::time::Duration;
 
 use bytestring::ByteString;
-use futures_util::{StreamExt as _, future::try_join_all};
+use futures_util::{
+    StreamExt as _,
+    future::{join_all, try_join_all},
+};
 use mesh::{
     NodeId,
     room::RoomKey,
@@ -74,6 +77,7 @@ impl Target for Worker<'_> {
         if claimed.park(entries.values()).is_some_and(|(entry, _)| entry.time_us < self.expired_us()) {
             return Err(RecoveryResult::Expired);
         }
+        self.watch_for_move(&claimed, &entries)?;
         let visited = Replay::of(&claimed, &entries, &[], &Positions::default())?.visited;
         let rooms: Vec<(RoomKey, u64)> =
             visited.iter().map(|(name, at)| (RoomKey::new(&socket.namespace, name), *at)).collect();
@@ -115,14 +119,30 @@ impl<'a> Worker<'a> {
             let (context, socket) = (context.clone(), query.socket.clone());
             self.shard.spawn(async move { journals::evict(&context, NodeId(node), socket, claim).await });
         }
-        let mut links = context.workers.links().into_iter();
+        let mut links = context.workers.links();
         if !self.is_parked(claimed)?
-            && let Some(link) = links.find(|link| link.hello().source() == claimed.trail().owner() && !link.is_silent())
+            && let Some(owner) =
+                links.iter().find(|it| it.hello().source() == claimed.trail().owner() && !it.is_silent())
         {
-            // A worker that does not reply is treated as one that has crashed.
-            let _ = timeout(REPORT_TIMEOUT, link.evict(&query.namespace, &query.socket, claim)).await;
+            links = vec![owner.clone()];
+        } else {
+            // A worker also parks a socket when its link breaks, and the socket's node then moves it to any other.
+            links.retain(|it| claimed.live_at().is_some() && it.hello().resume && !it.silence().has_missed_ping());
         }
+        let evictions = links.iter().map(|link| link.evict(&query.namespace, &query.socket, claim));
+        // A worker that does not reply is treated as one that has crashed.
+        let _ = timeout(REPORT_TIMEOUT, join_all(evictions)).await;
         Ok(())
+    }
+
+    /// A node that has recorded no disconnect may still hold the connection, and give it to another worker later. If
+    /// that changes the socket, its `PARK` ends the recovered session.
+    fn watch_for_move(&self, claimed: &ClaimedSession, entries: &Entries) -> Result<()> {
+        let workers = &self.shard.context().workers;
+        let may_move = claimed.live_at().is_some() && workers.links().iter().any(|link| link.hello().resume);
+        let Some((entry, park)) = claimed.park(entries.values()).filter(|_| may_move) else { return Ok(()) };
+        workers.reports().note_used(entry.source, &claimed.query().socket, park, clock::wall_us());
+        claimed.check_owner(&self.local(claimed)?)
     }
 
     /// A session that disconnected before this time is not recovered.

@@ -111,6 +111,21 @@ impl ClaimedSession {
         })
     }
 
+    /// Fails if a worker has parked the socket after a move that the record lacks. A node that is cut off from the
+    /// record's slot can still resume its sockets at other workers.
+    pub(crate) fn check_owner(&self, excerpt: &Excerpt) -> Result<(), RecoveryResult> {
+        let own = self.park(&excerpt.entries).map(|(entry, _)| (entry.source, entry.position));
+        let is_unrecorded = |entry: &Arc<Entry>| {
+            matches!(&entry.effect, Effect::Park(park) if park.claim == self.record.claim)
+                && entry.position > self.last.applied.of(entry.source)
+                && own != Some((entry.source, entry.position))
+        };
+        if self.record.kind == Kind::Live && excerpt.entries.iter().any(is_unrecorded) {
+            return Err(RecoveryResult::Unfenced);
+        }
+        Ok(())
+    }
+
     /// The worker's report on the connected socket, if neither the nodes nor the client have anything later.
     pub(crate) fn matching_report(&self, evidence: Evidence) -> Option<Park> {
         let recorded_us = self.trail.recorded_us();
@@ -170,6 +185,7 @@ impl ClaimedSession {
         if !is_old_enough || !sources.iter().all(|source| self.is_covered(*source, &spans)) {
             return Err(RecoveryResult::NotRetained);
         }
+        excerpts.clone().try_for_each(|excerpt| self.check_owner(excerpt))?;
         let mut entries = Entries::new();
         for entry in excerpts.flat_map(|excerpt| &excerpt.entries) {
             if entry.source == UNNUMBERED || sources.contains(&entry.source) || self.park([entry]).is_some() {

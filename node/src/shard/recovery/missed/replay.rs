@@ -119,7 +119,7 @@ impl Run<'_> {
             _ if !self.selects(entry) => {}
             // Nothing shows whether the client has it.
             Effect::Broadcast(_) if entry.source == UNNUMBERED => return Err(RecoveryResult::NotRetained),
-            Effect::Broadcast(_) if frame.is_none() && self.came_unordered(entry) => {}
+            Effect::Broadcast(_) if frame.is_none_or(|it| self.has_passed(it)) && self.came_unordered(entry) => {}
             Effect::Broadcast(frames) => {
                 let edited = self.edited.get(&(entry.source, entry.position)).copied();
                 self.send(edited.unwrap_or(frames), frame, source);
@@ -129,6 +129,11 @@ impl Run<'_> {
             Effect::Leave(rooms) => return self.change(entry, &[], rooms),
         }
         Ok(())
+    }
+
+    /// Whether the client is past a stored message. A node that lags can receive it live during the recovery.
+    fn has_passed(&self, frame: &Frame) -> bool {
+        frame.n <= self.claimed.token.of(room_hash(&frame.room, frame.lineage))
     }
 
     fn came_unordered(&self, entry: &Entry) -> bool {
@@ -142,7 +147,7 @@ impl Run<'_> {
             Some(room) => room.fence.is_some() || self.replay.visited.get(name).is_none_or(|at| time_us >= *at),
             None => self.claimed.departures.get(name).is_some_and(|departure| frame.n <= departure.last),
         };
-        if !is_member || frame.n <= self.claimed.token.of(room_hash(&frame.room, frame.lineage)) {
+        if !is_member || self.has_passed(frame) {
             return Ok(());
         }
         if let Some((source, position)) = publisher_of(frame) {

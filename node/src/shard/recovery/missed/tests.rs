@@ -12,7 +12,9 @@ use crate::{
     formats::envelope,
     metrics::RecoveryResult,
     shard::{
-        recovery::{Checkpoint, Fence, Kind, Positions, Record, RecordedRoom, RoomMark, Trail, room_hash},
+        recovery::{
+            Checkpoint, Fence, Kind, Positions, Record, RecordedRoom, RoomMark, Trail, room_hash, unordered_key,
+        },
         room::JoinOptions,
     },
     worker::{
@@ -183,6 +185,27 @@ fn a_recovery_fails_if_anything_is_unknown() {
         world.park(0, "state");
     };
     assert_eq!([lost_emit, broken_link, unnumbered].map(failure), [Some(RecoveryResult::NotRetained); 3]);
+}
+
+#[test]
+fn a_record_that_lacks_a_move_to_another_worker_or_link_is_not_used() {
+    for worker in 0..WORKERS.len() {
+        let mut world = World::new();
+        world.park(0, "state");
+        world.apply(worker, "id", &[], Effect::Park(Park { claim: 0, last: 0, changes: 1, state: "later".into() }));
+        assert_eq!(world.recover(world.record(), 0, &[]).err(), Some(RecoveryResult::Unfenced));
+    }
+}
+
+#[test]
+fn a_stored_message_that_the_client_got_before_its_marker_is_not_repeated() {
+    let (mut world, room) = (World::new(), mesh::room::RoomKey::new("/", "0"));
+    world.apply(1, "0", &[], Effect::Broadcast(world.payload()));
+    world.park(0, "state");
+    let frame = Frame { room, id: publish_id(WORKERS[1], 1).into(), ..envelope::tests::frame_of("/", 1, "1".into()) };
+    let keys = [room_hash(&frame.room, frame.lineage), unordered_key(&frame.room, source_of(WORKERS[1]))];
+    world.events[0].1 = Positions::from_iter(keys.map(|key| (key, 1))).to_token();
+    assert!(world.recover(world.record(), 1, &[vec![Arc::new(frame)]]).unwrap().events.is_empty());
 }
 
 #[test]
