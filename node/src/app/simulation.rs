@@ -53,6 +53,13 @@ const RARE: &[(Scenario, u64)] = &[
     (Scenario::Partitions, 23),
     // A node cannot fetch an event of the HTTP API after a partition.
     (Scenario::Partitions, 38),
+    // A node that is cut off resumes a socket at another worker: before its client recovers elsewhere, and after.
+    (Scenario::Partitions, 151),
+    (Scenario::Partitions, 379),
+    // A merge gives new offsets to messages that still wait for their markers.
+    (Scenario::Mixed, 1294),
+    // A client recovers at a node that only then receives a stored message that the client has.
+    (Scenario::Mixed, 2041),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {

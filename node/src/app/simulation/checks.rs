@@ -53,8 +53,7 @@ pub(super) fn nothing_was_needless(plan: &Plan, network: &Network, ledger: &Ledg
         ]);
     }
     if plan.scenario == Scenario::Deploys {
-        let expected = CLIENTS + ledger.interrupted_handlers;
-        let lost_sessions = if plan.features.recover { ledger.session_count().saturating_sub(expected) } else { 0 };
+        let lost_sessions = if plan.features.recover { ledger.lost_sessions() } else { 0 };
         counts.extend([
             ("moves that timed out", sum(|it| it.worker_moves.of(WorkerMove::Timeout).get())),
             ("markers that timed out", sum(|it| it.worker_order_skipped.of(WorkerWait::Marker).get())),

@@ -17,13 +17,16 @@ pub(super) struct Faults {
     faulty: BTreeSet<Process>,
     /// The processes that have served each client's connection or, with `route_by`, each document.
     used: [BTreeSet<Process>; CLIENTS],
+    /// The processes that have served the earlier connections of each client's session.
+    used_before: [BTreeSet<Process>; CLIENTS],
     /// The rooms of the events that a sender could not keep for a node.
     lossy_rooms: BTreeSet<String>,
 }
 
 impl Faults {
     pub(super) fn new(features: Features) -> Faults {
-        Faults { features, faulty: BTreeSet::new(), used: Default::default(), lossy_rooms: BTreeSet::new() }
+        let (faulty, used, used_before, lossy_rooms) = Default::default();
+        Faults { features, faulty, used, used_before, lossy_rooms }
     }
 
     pub(super) fn insert(&mut self, process: Process) {
@@ -36,9 +39,13 @@ impl Faults {
 
     pub(super) fn note_connection(&mut self, client: usize, node: usize) {
         if !self.features.route_by {
-            self.used[client].clear();
+            self.used_before[client].append(&mut self.used[client]);
         }
         self.note_use(client, Process::Node(node));
+    }
+
+    pub(super) fn note_session(&mut self, client: usize) {
+        self.used_before[client].clear();
     }
 
     pub(super) fn note_use(&mut self, client: usize, process: Process) {
@@ -70,6 +77,11 @@ impl Faults {
 
     pub(super) fn concern(&self, client: usize) -> bool {
         !self.used[self.group_of(client)].is_disjoint(&self.faulty)
+    }
+
+    /// Whether a client has recovered its session from a node or worker that has had a fault.
+    pub(super) fn concern_past_of(&self, client: usize) -> bool {
+        !self.used_before[client].is_disjoint(&self.faulty)
     }
 
     /// The output for the members of a history room waits for its order, in which every process takes part.

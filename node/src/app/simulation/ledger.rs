@@ -12,7 +12,7 @@ use mesh::Table;
 use super::{
     faults::{Faults, Process},
     plan::{Features, Ms},
-    rooms::{self, EVERYONE, Stay, Stays},
+    rooms::{self, EVERYONE, HISTORY_ROOM, Stay, Stays},
 };
 
 /// No event or ack takes longer to reach a bystander.
@@ -64,8 +64,6 @@ pub(super) struct Ledger {
     pub(super) online: BTreeSet<String>,
     /// The longest time that an event or a connect has taken.
     pub(super) longest_wait: Ms,
-    /// How often a client has lost its connection during a handler. A join that then comes too late ends its session.
-    pub(super) interrupted_handlers: usize,
     pub(super) stays: Stays,
     pub(super) faults: Faults,
     /// The rooms to which the handlers want a backend to publish.
@@ -73,6 +71,8 @@ pub(super) struct Ledger {
     features: Features,
     /// The placement of the slots while all nodes run.
     table: Arc<Table>,
+    /// When each node last ended. Its clients still read its last responses in that step.
+    ended_at: BTreeMap<usize, Ms>,
     events: Vec<Event>,
     sessions: Vec<Session>,
     trace: Vec<(Ms, String)>,
@@ -86,12 +86,12 @@ impl Ledger {
             now,
             online,
             longest_wait,
-            interrupted_handlers: 0,
             stays,
             faults,
             jobs,
             features,
             table,
+            ended_at: BTreeMap::new(),
             events,
             sessions,
             trace,
@@ -147,6 +147,7 @@ impl Ledger {
     }
 
     pub(super) fn note_node_end(&mut self, node: usize) {
+        self.ended_at.insert(node, self.now);
         for event in &mut self.events {
             event.witnesses.remove(&node);
             event.is_in_doubt |= matches!(event.source, Source::Emitter(at, _) if at == node);
@@ -164,6 +165,7 @@ impl Ledger {
             self.stays.begin_join(&socket, &room, began);
             self.complete_change(&socket, &room, began);
         }
+        self.faults.note_session(client);
         let (node, connected_at, last_connected, received) = Default::default();
         self.sessions.push(Session { socket, client, node, connected_at, last_connected, received });
         self.sessions.len() - 1
@@ -176,8 +178,14 @@ impl Ledger {
         self.note(line);
     }
 
-    pub(super) fn session_count(&self) -> usize {
-        self.sessions.len()
+    /// The number of sessions that were replaced by new ones. One that has disconnected while a join or leave of its
+    /// worker was on the way to its node does not count, because its rooms are in doubt.
+    pub(super) fn lost_sessions(&self) -> usize {
+        let is_lost = |(index, session): &(usize, &Session)| {
+            self.sessions[index + 1..].iter().any(|later| later.client == session.client)
+                && !self.stays.of(&session.socket).iter().any(Stay::is_changing)
+        };
+        self.sessions.iter().enumerate().filter(is_lost).count()
     }
 
     pub(super) fn socket_of(&self, session: usize) -> &str {
@@ -194,10 +202,12 @@ impl Ledger {
         let (session, event) = (&self.sessions[index], &self.events[number]);
         self.longest_wait = self.longest_wait.max(self.now - event.sent);
         let may_be_late = self.may_be_late(session, event);
+        // The replay has the order of the session's earlier node, which a late event may have reached after a join.
+        let may_follow_join = may_be_late || self.faults.concern_past_of(session.client);
         let selects = |stay: &Stay| {
             stay.room == event.room
                 && stay.end_event.is_none_or(|end| number < end)
-                && (may_be_late || stay.join_called <= event.sent + DELAY_MAX)
+                && (may_follow_join || stay.join_called <= event.sent + DELAY_MAX)
         };
         let is_late = self.now > event.sent.max(session.connected_at) + DELAY_MAX;
         // A publish that has timed out can still be committed.
@@ -208,7 +218,9 @@ impl Ledger {
             Some((later, _)) if is_ordered => format!("after {later}"),
             _ if is_late && !may_be_late => "late as a bystander".to_owned(),
             Some(_) | None => {
-                self.events[number].witnesses.insert(session.node);
+                if self.ended_at.get(&session.node) != Some(&self.now) {
+                    self.events[number].witnesses.insert(session.node);
+                }
                 self.sessions[index].received.insert(number, self.now);
                 return Ok(());
             }
@@ -222,9 +234,16 @@ impl Ledger {
     }
 
     fn may_be_late(&self, session: &Session, event: &Event) -> bool {
-        // A slot that opens also waits for its witness, so each of three nodes takes part in every room.
-        let awaits_slot = event.source == Source::Api && self.faults.has_any_node();
+        // A slot waits for its witness only while it opens. Of three nodes, each has a role in every slot.
+        let awaits_slot = event.source == Source::Api && self.faults.has_any_node() && !self.had_open_slot(event);
         awaits_slot || self.may_delay(session.client) || self.has_faulty_path(event)
+    }
+
+    /// Whether an earlier event of the API had passed through the slot of its room.
+    fn had_open_slot(&self, event: &Event) -> bool {
+        let mut earlier =
+            self.sessions.iter().flat_map(|session| &session.received).filter(|(_, at)| **at <= event.sent);
+        earlier.any(|(number, _)| self.events[*number].source == Source::Api && self.events[*number].room == event.room)
     }
 
     fn has_faulty_path(&self, event: &Event) -> bool {
@@ -242,10 +261,14 @@ impl Ledger {
         let may_be_lost = |event: &Event| match event.source {
             Source::Worker(_) => self.faults.has_lost(&event.room),
             Source::Emitter(..) => self.has_faulty_path(event),
+            // Workers publish through any node. If that was cut off, the merge gives the room a new epoch.
+            Source::Api if event.room == HISTORY_ROOM => has_room_gaps && self.faults.has_any_node(),
             Source::Api => has_room_gaps && (self.has_faulty_path(event) || self.features.short_history),
         };
         let is_concerned = |stay: &Stay| self.events.iter().any(|event| event.room == stay.room && may_be_lost(event));
-        if self.faults.concern(*client) || self.stays.of(socket).iter().any(is_concerned) {
+        // Its earlier node may have given the old connection to another worker, which has changed the socket.
+        let may_be_refuted = self.features.resume && self.faults.has_any_node() && self.faults.concern_past_of(*client);
+        if may_be_refuted || self.faults.concern(*client) || self.stays.of(socket).iter().any(is_concerned) {
             return Ok(());
         }
         Err(format!("session {index} was closed as a bystander"))

@@ -42,6 +42,13 @@ pub(super) struct Stay {
     pub(super) end_event: Option<usize>,
 }
 
+impl Stay {
+    /// Whether the node has not confirmed its join or its leave.
+    pub(super) fn is_changing(&self) -> bool {
+        if self.leave_called.is_some() { self.end_event.is_none() } else { self.first_event.is_none() }
+    }
+}
+
 /// By socket id.
 #[derive(Default)]
 pub(super) struct Stays(BTreeMap<String, Vec<Stay>>);

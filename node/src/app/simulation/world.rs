@@ -129,10 +129,7 @@ impl World {
                 old.stop_at = Some(self.plan.rng.within(self.ledger.now..until));
                 self.workers.push(old);
             }
-            Incident::Drop { client } => {
-                self.ledger.interrupted_handlers += usize::from(self.clients[client].awaits_ack());
-                self.clients[client].disconnect(&mut self.ledger);
-            }
+            Incident::Drop { client } => self.clients[client].disconnect(&mut self.ledger),
             Incident::Leave { client } => self.clients[client].leave(&mut self.ledger),
             Incident::Reset { worker, node: Some(node) } => self.reset(worker, node, until),
             Incident::Reset { worker, node: None } => {
