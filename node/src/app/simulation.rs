@@ -60,6 +60,8 @@ const RARE: &[(Scenario, u64)] = &[
     (Scenario::Mixed, 1294),
     // A client recovers at a node that only then receives a stored message that the client has.
     (Scenario::Mixed, 2041),
+    // A node that has paused receives an emitter's stored message before that emitter's first batch.
+    (Scenario::Pauses, 1598),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {

@@ -13,6 +13,7 @@
 
 #[cfg(test)]
 mod tests;
+mod unlinked;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -22,6 +23,7 @@ use std::{
 
 use mesh::{room::RoomKey, wire::message::Frame};
 
+use self::unlinked::Unlinked;
 use crate::{
     formats::{conn_key::ConnKey, maps::HashMap},
     runtime::clock,
@@ -120,15 +122,18 @@ pub(super) struct Release {
 #[derive(Default)]
 pub(super) struct Sequencer {
     publishers: BTreeMap<LinkId, Publisher>,
+    unlinked: Unlinked,
     rooms: HashMap<RoomKey, RoomQueue>,
     queued_bytes: usize,
 }
 
 /// Links and markers.
 impl Sequencer {
-    /// Adds a link whose markers start after the number `before`.
+    /// Adds a link whose markers start after the number `before`, and after the frames that have passed without them.
     pub(super) fn link(&mut self, link: LinkId, worker: String, before: u64) {
+        let mut before = before.max(self.unlinked.passed(&worker));
         if let Some(earlier) = self.newest(&worker) {
+            before = before.max(earlier.passed);
             earlier.supply = Supply::Ended;
         }
         let (supply, (passed, open, early, unconfirmed, extended)) = (Supply::Linked, Default::default());
@@ -321,9 +326,9 @@ impl Sequencer {
 
     /// Records that clients may have a frame, so that a resent marker must not deliver its message again.
     fn note_passed(&mut self, frame: &Frame) {
-        if let Some((worker, number)) = parse_publish_id(&frame.id)
-            && let Some(publisher) = self.newest(worker).filter(|publisher| number > publisher.last)
-        {
+        let Some((worker, number)) = parse_publish_id(&frame.id) else { return };
+        let Some(publisher) = self.newest(worker) else { return self.unlinked.note_passed(worker, number) };
+        if number > publisher.last {
             publisher.passed = publisher.passed.max(number);
             if publisher.supply == Supply::Awaited {
                 publisher.supply = Supply::Ended;

@@ -58,9 +58,19 @@ fn a_frame_that_outwaits_its_marker_is_delivered_once() {
 fn a_queued_frame_that_a_merge_has_renumbered_is_delivered_once() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     sequencer.push(frame("r", 1, "a", 1), now);
-    assert_eq!(sequencer.subscribed(&r, &[frame("r", 3, "c", 1), frame("r", 4, "a", 1)], now), 1);
+    let copy = Arc::new(Frame { n: 4, ..Frame::clone(&frame("r", 1, "a", 1)) });
+    assert_eq!(sequencer.subscribed(&r, &[frame("r", 3, "c", 1), copy], now), 1);
     let released = std::iter::from_fn(|| sequencer.release(&r, now + TIMEOUT));
     assert_eq!(Vec::from_iter(released.map(|release| release.frame.n)), [4]);
+}
+
+#[test]
+fn a_frame_that_precedes_the_first_link_of_its_sender_is_delivered_once() {
+    let (mut sequencer, now, r) = (Sequencer::default(), clock::now(), room("r"));
+    sequencer.push(frame("r", 1, "a", 1), now);
+    assert!(sequencer.release(&r, now).is_some());
+    sequencer.link(A, "a".into(), 0);
+    assert_eq!([1, 2].map(|number| sequencer.open_marker(A, number, r.clone(), now)), [false, true]);
 }
 
 #[test]
