@@ -5,6 +5,7 @@ import { cpSync, readFileSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { issue } from "../../support/certificates.mjs";
+import { starling } from "../../support/cluster.mjs";
 import { Application, inPackage } from "../run/harness.mjs";
 import { edit, greeting, page, restart, service, site, start } from "./service.mjs";
 
@@ -76,6 +77,17 @@ const KINDS = {
 
 const reported = (app, reason) => app.until(() => app.output.includes(`because ${reason}`));
 
+/** Starts an application with a copy of socket.io that states this version. @param {string} version */
+async function withSocketIo(t, version) {
+  const app = await Application.create(t);
+  const [folder, manifest] = ["node_modules/socket.io", "node_modules/socket.io/package.json"];
+  unlinkSync(join(app.folder, folder));
+  cpSync(inPackage(folder), join(app.folder, folder), { recursive: true, dereference: true });
+  app.write(manifest, JSON.stringify({ ...JSON.parse(readFileSync(inPackage(manifest))), version }));
+  edit(app, WORKER);
+  return start(app, [], { NODE_PATH: inPackage("node_modules") });
+}
+
 describe("the stock servers of starling start", { concurrency: 3 }, () => {
   for (const [name, { reason, source, scheme = "http", options }] of Object.entries(KINDS)) {
     test(`a version with ${name} gets the port back from the node`, async (t) => {
@@ -98,13 +110,32 @@ describe("the stock servers of starling start", { concurrency: 3 }, () => {
   });
 
   test("a socket.io that states an old version stays a stock server", async (t) => {
+    const app = await withSocketIo(t, "4.5.4");
+    await reported(app, "it has socket.io 4.5.4");
+    assert.equal(await greeting(app), "page as stock");
+  });
+
+  test("a newer minor version of socket.io is a worker, unless it lacks a private member", async (t) => {
+    const app = await withSocketIo(t, "4.99.0");
+    await app.serving();
+    assert.equal(await greeting(app), "page as a worker");
+    const file = "node_modules/socket.io/dist/socket.js";
+    app.write(file, readFileSync(inPackage(file), "utf8").replaceAll("this.acks", "this.callbacks"));
+    await restart(app);
+    await reported(app, "its socket.io 4.99.0 lacks Socket.acks,");
+    assert.equal(await greeting(app), "page as stock");
+  });
+
+  test("a Node.js that lacks a private member gets the port back from the node", async (t) => {
     const app = await Application.create(t);
-    const [folder, manifest] = ["node_modules/socket.io", "node_modules/socket.io/package.json"];
-    unlinkSync(join(app.folder, folder));
-    cpSync(inPackage(folder), join(app.folder, folder), { recursive: true, dereference: true });
-    app.write(manifest, JSON.stringify({ ...JSON.parse(readFileSync(inPackage(manifest))), version: "4.5.4" }));
     edit(app, WORKER);
-    await reported(start(app, [], { NODE_PATH: inPackage("node_modules") }), "it has socket.io 4.5.4");
+    app.write("node.cjs", "");
+    const script = 'NODE_OPTIONS="--require ./node.cjs $NODE_OPTIONS" exec node server.js';
+    await app.spawn([starling(), "start", "--", "sh", "-c", script], { PORT: app.port }).serving();
+    assert.equal(await greeting(app), "page as a worker");
+    app.write("node.cjs", 'delete require("http")._connectionListener;');
+    await restart(app);
+    await reported(app, `its Node.js ${process.versions.node} lacks http._connectionListener,`);
     assert.equal(await greeting(app), "page as stock");
   });
 

@@ -3,15 +3,15 @@
 import type { Server } from "socket.io";
 import { checkEngine, checkGuards } from "./engine/bind.js";
 import { StarlingError, warningPrinter } from "./errors.js";
-import { checkInternals, serverInternals } from "./internals.js";
+import { IN_USE } from "./hosting.js";
+import { requireMembers } from "./hosts/members.js";
+import { missingInServer, optionsOf, setOptions } from "./hosts/socket_io.js";
 import { seedsOf } from "./link/address.js";
 import { adoptParser } from "./parser.js";
 import { supervised } from "./preload/supervised.js";
 import type { StarlingOptions } from "./types.js";
 import { Worker } from "./worker.js";
 
-/** A registered symbol, because an application may load both the ES module and the CommonJS build. */
-const IN_USE = Symbol.for("starling-worker.in-use");
 /** socket.io's default for `maxDisconnectionDuration`. */
 const RECOVERY_MS = 120_000;
 
@@ -20,10 +20,10 @@ export function createWorker(io: Server, options: StarlingOptions): Worker {
 }
 
 function build(io: Server, options: StarlingOptions): Worker {
-  checkInternals(io);
+  requireMembers(missingInServer(io));
   const seeds = seedsOf(options);
-  checkEngine(io.engine);
   if (IN_USE in io) throw new StarlingError("invalid_argument", "useStarling was already called for this server");
+  checkEngine(io.engine);
   checkPort(options.httpPort);
   checkGuards(io, io.engine, { ...options, report: options.onWarning ?? warningPrinter() });
   adoptParser(io);
@@ -39,7 +39,7 @@ function checkPort(port: number | undefined): void {
 
 /** socket.io reads the option at each use. The application may share its object of options, so that is copied. */
 function enableRecovery(io: Server): void {
-  const server = serverInternals(io);
-  const { maxDisconnectionDuration = RECOVERY_MS } = server.opts.connectionStateRecovery || {};
-  server.opts = { ...server.opts, connectionStateRecovery: { maxDisconnectionDuration, skipMiddlewares: false } };
+  const options = optionsOf(io);
+  const { maxDisconnectionDuration = RECOVERY_MS } = options.connectionStateRecovery || {};
+  setOptions(io, { ...options, connectionStateRecovery: { maxDisconnectionDuration, skipMiddlewares: false } });
 }

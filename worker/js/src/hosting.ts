@@ -3,6 +3,9 @@
 import type { Server } from "node:net";
 import type { StarlingOptions } from "./types.js";
 
+/** Marks a Socket.IO server that is a worker. It is registered, because a process may load several builds. */
+export const IN_USE = Symbol.for("starling-worker.in-use");
+
 /** The servers of a process whose pages the node forwards. */
 export interface Hosting {
   /** The server that gets the handshakes. */

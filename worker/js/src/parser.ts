@@ -3,7 +3,7 @@
 import type { Server } from "socket.io";
 import * as defaultParser from "socket.io-parser";
 import { StarlingError } from "./errors.js";
-import { serverInternals } from "./internals.js";
+import { encoderOf, optionsOf, parserOf, setParser } from "./hosts/socket_io.js";
 import { argumentsOf, encodePacket, hasHeader, type Packet } from "./wire/packet.js";
 
 type Event = Parameters<typeof encodePacket>[0];
@@ -25,17 +25,14 @@ const UNSUPPORTED =
 /** Replaces a MessagePack parser with the default one, and throws for one with any other format. */
 export function adoptParser(io: Server): void {
   if (hasUnknownFormat(io)) throw new StarlingError("unsupported", UNSUPPORTED);
-  if (hasDefaultFormat(io)) return;
-  const server = serverInternals(io);
-  server._parser = defaultParser;
-  server.encoder = new defaultParser.Encoder();
+  if (!hasDefaultFormat(io)) setParser(io, defaultParser);
 }
 
 /** Whether the server's packets have neither the default format nor that of MessagePack. */
 export function hasUnknownFormat(io: Server): boolean {
   try {
     if (hasDefaultFormat(io)) return false;
-    const [encoded] = serverInternals(io).encoder.encode({ ...EMPTY });
+    const [encoded] = encoderOf(io).encode({ ...EMPTY });
     return !ArrayBuffer.isView(encoded) || !EMPTY_IN_MESSAGEPACK.equals(encoded as Uint8Array);
   } catch {
     // A parser with a schema knows only the application's events.
@@ -44,13 +41,12 @@ export function hasUnknownFormat(io: Server): boolean {
 }
 
 function hasDefaultFormat(io: Server): boolean {
-  const { encoder } = serverInternals(io);
-  return !hasCustomParser(io) || encoder.encode({ ...PROBE })[0] === encodePacket({ ...PROBE }).text;
+  return !hasCustomParser(io) || encoderOf(io).encode({ ...PROBE })[0] === encodePacket({ ...PROBE }).text;
 }
 
 export function codecOf(io: Server): Codec {
   if (!hasCustomParser(io)) return { encode: encodePacket, decode: argumentsOf };
-  const { encoder, _parser: parser } = serverInternals(io);
+  const [encoder, parser] = [encoderOf(io), parserOf(io)];
   return {
     encode(event) {
       const packet = encodePacket(event, encoder);
@@ -70,6 +66,5 @@ export function codecOf(io: Server): Codec {
 }
 
 function hasCustomParser(io: Server): boolean {
-  const { _opts, _parser } = serverInternals(io);
-  return Boolean(_opts.parser) && _parser !== defaultParser;
+  return Boolean(optionsOf(io).parser) && parserOf(io) !== defaultParser;
 }

@@ -4,12 +4,14 @@
 // tool, is left alone, and so is one that the application has started. preload/site.ts has the rules, and
 // preload/own_site.ts those of the setting `own_ports`.
 
-import * as cluster from "node:cluster";
-import { createRequire, Module } from "node:module";
+import cluster from "node:cluster";
+import { createRequire } from "node:module";
 import type { Server as NetServer } from "node:net";
 import { dirname, join } from "node:path";
 import type { Server } from "socket.io";
 import { exitWith, StarlingError, warningPrinter } from "./errors.js";
+import { observeModules } from "./hosts/node.js";
+import { ENTRY_POINT } from "./hosts/socket_io.js";
 import { pathOf } from "./preload/attachments.js";
 import { acceptReadyMessage, keepPreload } from "./preload/launchers.js";
 import { isTooOld, MICRO_WEBSOCKETS, OWN_ENGINE } from "./preload/obstacles.js";
@@ -19,7 +21,6 @@ import type { Site } from "./preload/site.js";
 import { setTimeout, soon } from "./timers.js";
 import { until } from "./wait.js";
 
-const SOCKET_IO = /[\\/]socket\.io[\\/](dist|lib)[\\/]index\.js$/;
 const STICKY = /[\\/]@socket\.io[\\/]sticky[\\/]index\.js$/;
 /** How long an application that has loaded this package has for its own call, after it listens. */
 const OWN_CALL_MS = 3000;
@@ -34,20 +35,18 @@ type Methods = Record<string, ((...args: unknown[]) => unknown) | undefined>;
 interface Manifest {
   version: string;
 }
-interface Loadable {
-  exports: { Server?: { prototype: object }; prototype: object };
-  load(filename: string): void;
+interface SocketIoExports {
+  Server?: { prototype: object };
+  prototype: object;
 }
 
-/** socket.io is CommonJS also for an ES module that imports it. */
 function watchModules(run: Run): void {
-  const prototype = Module.prototype as unknown as Loadable;
-  const load = prototype.load;
-  prototype.load = function (filename) {
-    load.call(this, filename);
-    if (SOCKET_IO.test(filename)) watchServers(run, (this.exports.Server ?? this.exports).prototype, filename);
-    if (STICKY.test(filename)) run.site?.handoff.watchSticky(this.exports as never);
-  };
+  observeModules((filename, exported) => {
+    if (STICKY.test(filename)) run.site?.handoff.watchSticky(exported as never);
+    if (!ENTRY_POINT.test(filename)) return;
+    const socketIo = exported as SocketIoExports;
+    watchServers(run, (socketIo.Server ?? socketIo).prototype, filename);
+  });
 }
 
 /** Calls `observer` after each call of a method. */
@@ -128,7 +127,7 @@ async function takeOver(run: Run, io: Server, isCertain: () => boolean): Promise
   const { createWorker } = await import("./create.js");
   if (run.takeover?.io === io) return;
   if (isSideServer(run, io, isCertain())) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
-  run.isPlain = !(cluster as { isWorker?: boolean }).isWorker;
+  run.isPlain = !cluster.isWorker;
   // As on a stock server, what the application emits before it serves reaches no client, and is no fault.
   const [warn, quiet] = [warningPrinter(), new Set(["node_unreachable"])];
   await createWorker(io, { onWarning: (warning) => quiet.has(warning.code) || warn(warning) }).start();
@@ -144,5 +143,5 @@ function isSideServer({ takeover, site }: Run, io: Server, isCertain: boolean): 
 const run = currentRun();
 if (run) {
   keepPreload();
-  watchModules(run);
+  if (!run.obstacle) watchModules(run);
 }

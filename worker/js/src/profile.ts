@@ -4,7 +4,7 @@ import type { Namespace, Server } from "socket.io";
 import type { Engine } from "./engine/engine.js";
 import { type Report, StarlingError } from "./errors.js";
 import type { Hosting, WorkerOptions } from "./hosting.js";
-import { namespaceInternals, serverInternals } from "./internals.js";
+import { hasMiddleware, hasNamespaceMatcher, namespacesOf, parentNamespacesOf } from "./hosts/socket_io.js";
 import type { Cluster } from "./link/cluster.js";
 import type { Link } from "./link/link.js";
 import { clearInterval, setInterval } from "./timers.js";
@@ -101,16 +101,14 @@ function portOf({ httpServer }: Server): number | undefined {
 }
 
 function hasHandlers(io: Server, engine: Engine): boolean {
-  const { _nsps, parentNsps, parentNamespacesFromRegExp } = serverInternals(io);
-  // The function in `io.of((name, auth, next) => ...)` can authenticate.
-  const hasMatcher = parentNsps.size > (parentNamespacesFromRegExp?.size ?? 0);
   const isServed = (namespace: Namespace) =>
-    namespaceInternals(namespace)._fns.length > 0 ||
+    hasMiddleware(namespace) ||
     ["connect", "connection", "new_namespace"].some((event) => namespace.listenerCount(event) > 0);
   return (
-    hasMatcher ||
+    // The function in `io.of((name, auth, next) => ...)` can authenticate.
+    hasNamespaceMatcher(io) ||
     engine.middlewares.length > 0 ||
     Boolean(engine.opts.allowRequest) ||
-    [..._nsps.values(), ...parentNsps.values()].some(isServed)
+    [...namespacesOf(io).values(), ...parentNamespacesOf(io)].some(isServed)
   );
 }

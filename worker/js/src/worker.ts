@@ -14,8 +14,9 @@ import { Connection, connectionOf } from "./engine/connection.js";
 import { Engine } from "./engine/engine.js";
 import { type Report, StarlingError, warningPrinter } from "./errors.js";
 import { History } from "./history.js";
+import { requireMembers } from "./hosts/members.js";
+import { addConnection, closeSocket, missingInSocket, optionsOf } from "./hosts/socket_io.js";
 import { HttpServers } from "./http_servers.js";
-import { serverInternals, socketInternals } from "./internals.js";
 import { credentialsOf, type Seeds } from "./link/address.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
@@ -80,7 +81,7 @@ export class Worker implements Starling {
 
   /** Takes over the server's engine and adapter at once, so the application may go on before the links are open. */
   constructor(io: Server, seeds: Seeds, options: StarlingOptions) {
-    const serverOptions = serverInternals(io)._opts;
+    const serverOptions = optionsOf(io);
     const report = (this.#report = options.onWarning ?? warningPrinter());
     const isReady = () => this.#engine.started && this.nodes.length > 0 && !this.#closer.isClosing;
     const stopProbe = serveReadiness(isReady, report);
@@ -96,7 +97,7 @@ export class Worker implements Starling {
     this.#io = io;
     this.#recovery = recovery;
     const engine = (this.#engine = new Engine({ ...serverOptions }, this.#scopes, {
-      trial: (connection) => serverInternals(io).onconnection(connection),
+      trial: (connection) => addConnection(io, connection),
       removed: (connection) => keys.finish(connection),
       closed: () => void this.#closer.unlink(),
     }));
@@ -143,6 +144,7 @@ export class Worker implements Starling {
 
   async start(timeout = Infinity, ready?: Promise<unknown>): Promise<void> {
     try {
+      requireMembers(await missingInSocket(this.#io));
       await this.#cluster.start(timeout);
     } catch (error) {
       await this.#closer.unlink();
@@ -272,7 +274,7 @@ export class Worker implements Starling {
     return {
       hello: () => {
         const position = { seq: this.#recovery?.seq ?? 0, number: this.#broadcaster.number };
-        const duration = serverInternals(this.#io)._opts.connectionStateRecovery?.maxDisconnectionDuration ?? 0;
+        const duration = optionsOf(this.#io).connectionStateRecovery?.maxDisconnectionDuration ?? 0;
         const features = {
           pongs: true,
           interest: true,
@@ -386,7 +388,7 @@ export class Worker implements Starling {
     if (!socket?.connected) return;
     if (frame.kind === "disconnected") {
       connection.exit(frame.namespace);
-      socketInternals(socket)._onclose("server namespace disconnect");
+      closeSocket(socket, "server namespace disconnect");
     } else if (frame.kind === "joined") {
       adapterOf(socket.nsp).joined(socket.id, new Set(frame.rooms));
     } else {

@@ -10,7 +10,7 @@ import type { Packet as SocketPacket } from "socket.io-parser";
 import { admittedConnection, Connection, connectionOf } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
 import { type Report, StarlingError } from "../errors.js";
-import { namespaceInternals, socketInternals } from "../internals.js";
+import { notifyOutgoing, peerReceiverOf, writePacket } from "../hosts/socket_io.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, rethrow } from "../link/link.js";
 import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
@@ -53,7 +53,7 @@ export class StarlingAdapter extends Adapter {
   constructor(namespace: Namespace, services: Services) {
     super(namespace);
     this.#services = services;
-    this.emitFromPeer = namespaceInternals(namespace)._onServerSideEmit.bind(namespace);
+    this.emitFromPeer = peerReceiverOf(namespace);
     adapters.set(namespace, this);
     services.sessions.install(namespace, trackOutgoingListeners);
   }
@@ -115,7 +115,7 @@ export class StarlingAdapter extends Adapter {
     if (packet.id !== undefined || (direct && options.flags?.volatile)) return this.#write(packet, options);
     if (direct) {
       const encoded = codec.encode(packet);
-      socketInternals(direct).notifyOutgoingListeners(packet);
+      notifyOutgoing(direct, packet);
       return sessions.held.emit(direct, encoded);
     }
     const target = targetOf(packet.nsp, options);
@@ -248,8 +248,8 @@ export class StarlingAdapter extends Adapter {
     for (const id of options.rooms) {
       const socket = this.nsp.sockets.get(id);
       if (!socket) continue;
-      socketInternals(socket).notifyOutgoingListeners(packet);
-      socketInternals(socket).packet(packet, options.flags);
+      notifyOutgoing(socket, packet);
+      writePacket(socket, packet, options.flags);
     }
   }
 
@@ -257,7 +257,7 @@ export class StarlingAdapter extends Adapter {
     if (!hasOutgoingListeners(this.nsp) && !Connection.awaitsOutput) return;
     for (const socket of this.select(options)) {
       connectionOf(socket).noteOutput();
-      socketInternals(socket).notifyOutgoingListeners(packet);
+      notifyOutgoing(socket, packet);
     }
   }
 

@@ -6,6 +6,7 @@
 // Invariant: the class behaves as before for every adapter without a diversion.
 
 import type { Adapter } from "socket.io-adapter";
+import { FAN_OUT_STEPS } from "../hosts/socket_io.js";
 
 /** The methods that address sockets by their rooms. */
 export const OPERATIONS = [
@@ -18,7 +19,7 @@ export const OPERATIONS = [
 ] as const;
 const MEMBERSHIP = ["addAll", "del", "delAll"] as const;
 /** With its own version of one of these, an adapter may choose other recipients or bytes than a node would. */
-const FAN_OUT = [...MEMBERSHIP, "_del", "socketRooms", "apply", "computeExceptSids", "_encode"];
+const FAN_OUT = [...MEMBERSHIP, "socketRooms", ...FAN_OUT_STEPS];
 
 type Name = (typeof OPERATIONS)[number] | (typeof MEMBERSHIP)[number];
 type Method = (this: Adapter, ...args: unknown[]) => unknown;
@@ -28,13 +29,6 @@ export type Diversion = { [Key in Name]: (proceed: () => unknown, ...args: Param
 
 const diversions = new WeakMap<Adapter, Diversion>();
 const patched = new WeakSet<object>();
-
-/** The prototype of the base class, unless the adapter does not extend it. */
-export function baseOf(adapter: object): object | undefined {
-  const parent = Object.getPrototypeOf(adapter) as object | null;
-  if (!parent) return undefined;
-  return baseOf(parent) ?? (Object.hasOwn(parent, "computeExceptSids") ? parent : undefined);
-}
 
 export function hasOwnFanOut(adapter: Adapter, base: object): boolean {
   return FAN_OUT.some((name) => Reflect.get(adapter, name) !== Reflect.get(base, name));

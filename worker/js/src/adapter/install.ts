@@ -3,7 +3,7 @@
 import type { Namespace, Server } from "socket.io";
 import { StarlingError } from "../errors.js";
 import type { WorkerOptions } from "../hosting.js";
-import { serverInternals, socketInternals } from "../internals.js";
+import { isBuiltIn, namespacesOf, setAdapter } from "../hosts/socket_io.js";
 import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
 import { Arrivals } from "./arrivals.js";
 import { Bypasses } from "./bypasses.js";
@@ -16,15 +16,6 @@ type Factory = (namespace: Namespace) => unknown;
 const CUT_OFF = "so this process is cut off from the other instances and the jobs that use it";
 const REMEDY = "use starling start, which keeps it, or remove it from the application";
 const TOO_LATE = "io.adapter(...) after useStarling would cut the application off from its clients: remove the call";
-
-/**
- * Whether this is socket.io's `Adapter` or `SessionAwareAdapter`. A bundler renames classes, and the application may
- * have another copy of them, so their members decide.
- */
-export function isBuiltIn(adapter: object): boolean {
-  const defines = (method: string) => Object.hasOwn(Object.getPrototypeOf(adapter) as object, method);
-  return defines("computeExceptSids") || (defines("restoreSession") && "sessions" in adapter && "packets" in adapter);
-}
 
 /** The adapters of every present and future namespace of one server. */
 export class Adapters {
@@ -44,7 +35,7 @@ export class Adapters {
     const { adapter: setting, isSupervised = false } = options;
     this.#io = io;
     this.#services = services;
-    this.#namespaces = serverInternals(io)._nsps;
+    this.#namespaces = namespacesOf(io);
     this.#setting = setting;
     this.#isSupervised = isSupervised;
     this.#bypasses = new Bypasses(services.peers);
@@ -115,7 +106,7 @@ export class Adapters {
       }
       // This includes the sockets that are still in middleware.
       const sockets = Object.values(this.#services.engine.clients).flatMap((connection) => connection.sockets);
-      for (const socket of sockets) socketInternals(socket).adapter = socket.nsp.adapter;
+      for (const socket of sockets) setAdapter(socket, socket.nsp.adapter);
       this.workersChanged(this.#services.peers.ids);
     }
     for (const watcher of this.#watchers) watcher(this.#use);

@@ -6,10 +6,10 @@
 import type { Namespace } from "socket.io";
 import type { Adapter } from "socket.io-adapter";
 import { StarlingError } from "../errors.js";
-import { serverInternals } from "../internals.js";
+import { baseOf, observePeerEvents, optionsOf, ROOM_FILTER, useEncoderOf } from "../hosts/socket_io.js";
 import { findAdapter, type Services, StarlingAdapter } from "./adapter.js";
 import type { Arrivals } from "./arrivals.js";
-import { baseOf, type Diversion, divert, hasOwnFanOut, OPERATIONS } from "./base.js";
+import { type Diversion, divert, hasOwnFanOut, OPERATIONS } from "./base.js";
 import type { Bypasses } from "./bypasses.js";
 
 /** The methods that involve other processes. */
@@ -44,12 +44,12 @@ export function keepAdapter(namespace: Namespace, keeping: Keeping): void {
   }
   const own = findAdapter(namespace) ?? new StarlingAdapter(namespace, services);
   // The worker may have replaced the server's parser.
-  Object.assign(adapter, { encoder: serverInternals(namespace.server).encoder });
+  useEncoderOf(namespace.server, adapter);
   if (!base) return;
   Object.assign(own, { rooms: adapter.rooms, sids: adapter.sids, emit: adapter.emit.bind(adapter) });
   divert(adapter, base, diversionTo(own, hasOwnFanOut(adapter, base), keeping));
   for (const name of OPERATIONS) precede(adapter, name, () => arrivals.noteIssued());
-  if (!counted.has(namespace)) precede(namespace, "_onServerSideEmit", () => arrivals.noteApplied());
+  if (!counted.has(namespace)) observePeerEvents(namespace, () => arrivals.noteApplied());
   counted.add(namespace);
   if (mode === "listen") bypass(adapter, own, services);
   else guardRecovery(namespace, keeping.bypasses);
@@ -89,11 +89,11 @@ function bypass(adapter: Adapter, own: StarlingAdapter, { cluster }: Services): 
   }
   // The Redis adapter would skip a room without members here, but its broadcasts must be counted, and concern the
   // sessions that wait for their clients.
-  wrap(adapter, "hasRoom", () => true);
+  wrap(adapter, ROOM_FILTER, () => true);
 }
 
 function guardRecovery({ adapter, server }: Namespace, bypasses: Bypasses): void {
-  const duration = serverInternals(server)._opts.connectionStateRecovery?.maxDisconnectionDuration ?? 0;
+  const duration = optionsOf(server).connectionStateRecovery?.maxDisconnectionDuration ?? 0;
   wrap(adapter, "restoreSession", (original, args) => (bypasses.existedWithin(duration) ? null : original(...args)));
 }
 

@@ -1,7 +1,7 @@
 // Tracks the sockets that use `onAnyOutgoing`, so that a broadcast walks its recipients only if one of them may listen.
 
 import type { Namespace, Socket } from "socket.io";
-import { socketInternals } from "../internals.js";
+import { hasOwnAdapter } from "../hosts/socket_io.js";
 
 const observers = new WeakMap<Namespace, Set<string>>();
 const instrumented = new WeakSet<object>();
@@ -15,7 +15,7 @@ export function trackOutgoingListeners(socket: Socket): void {
     const original = prototype[method];
     prototype[method] = function (this: Socket, listener) {
       // The socket of a trial has an adapter of its own, and receives no broadcast.
-      if (socketInternals(this).adapter !== this.nsp.adapter) return original.call(this, listener);
+      if (hasOwnAdapter(this)) return original.call(this, listener);
       const ids = observers.get(this.nsp) ?? new Set();
       if (!ids.has(this.id)) this.once("disconnect", () => ids.delete(this.id));
       observers.set(this.nsp, ids.add(this.id));

@@ -1,6 +1,7 @@
 // Takes an adapter out of service when its namespace has got another one.
 
 import type { Adapter } from "socket.io-adapter";
+import { isStreamsAdapter, stopDelivery } from "../hosts/socket_io.js";
 import { forwardTo } from "../successor.js";
 import { endDiversion } from "./base.js";
 
@@ -11,7 +12,7 @@ const FORWARDED = `addAll del delAll broadcast broadcastWithAck sockets socketRo
 export function retire(adapter: Adapter, successor: Adapter): void {
   endDiversion(adapter);
   // It may stay subscribed, and must not deliver to the members of its rooms.
-  Object.assign(adapter, { apply() {} });
+  stopDelivery(adapter);
   forwardTo(successor, adapter, FORWARDED);
 }
 
@@ -20,7 +21,6 @@ export function retire(adapter: Adapter, successor: Adapter): void {
  * subscription, and it has no event for that. It therefore closes with its namespace, as on a stock server.
  */
 export function closeReplaced(adapter: Adapter, successor: Adapter): void {
-  const isStreams = "nextOffset" in adapter.constructor;
-  if (isStreams) successor.close = () => adapter.close();
+  if (isStreamsAdapter(adapter)) successor.close = () => adapter.close();
   else void adapter.close();
 }

@@ -1,35 +1,32 @@
 // Binds the worker's engine to a server, and retires the stock engine, whether it is attached earlier or later.
 
 import type { EventEmitter } from "node:events";
-import { type IncomingMessage, ServerResponse } from "node:http";
+import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
-import type { Server, ServerOptions } from "socket.io";
+import type { Server } from "socket.io";
 import { type Report, StarlingError } from "../errors.js";
 import type { WorkerOptions } from "../hosting.js";
+import { requireMembers } from "../hosts/members.js";
+import {
+  clientTableOf,
+  detachClientTable,
+  dropClients,
+  isEngineIo,
+  middlewaresOf,
+  missingInEngine,
+  QUERY,
+  redirectBoundHandlers,
+  type StockEngine,
+} from "../hosts/socket_io.js";
 import { forwardTo } from "../successor.js";
 import type { Engine } from "./engine.js";
-import { allows, decide, type Middleware, refuseUpgrade, respond } from "./handshake.js";
+import { allows, decide, refuseUpgrade, respond } from "./handshake.js";
 import { skippedGuard } from "./listeners.js";
 import { checkOrigin } from "./origins.js";
 import { Replayer } from "./replay.js";
 import { withQuery } from "./request.js";
 
 type BindOptions = WorkerOptions & { report: Report };
-
-interface StockClient {
-  /** Unlike `close`, this does not wait for the client. */
-  onClose(reason: string): void;
-}
-
-interface StockEngine extends EventEmitter {
-  opts: Partial<ServerOptions>;
-  middlewares: Middleware[];
-  clients: Record<string, StockClient>;
-  generateId: Engine["generateId"];
-  handleRequest(request: IncomingMessage, response: ServerResponse): void;
-  handleUpgrade(request: IncomingMessage, socket: Duplex): void;
-  _applyMiddlewares(request: IncomingMessage, response: ServerResponse | { socket: Duplex }): void;
-}
 
 const DIRECT = "This application runs behind Starling: clients must connect to a node's client port";
 /** The members that the HTTP server's listeners, and the application, may still use on a stock engine. */
@@ -46,7 +43,8 @@ export function checkGuards(io: Server, stock: unknown, { requireGuards, report 
 
 /** Throws for an engine that is not one of Engine.IO, such as Bun's, whose options and hooks have other meanings. */
 export function checkEngine(engine: unknown): void {
-  if (!engine || Array.isArray((engine as Partial<StockEngine>).middlewares)) return;
+  if (!engine) return;
+  if (isEngineIo(engine)) return requireMembers(missingInEngine(engine));
   const remedy = "remove io.bind(engine), and pass the engine's options, such as allowRequest, to new Server";
   throw new StarlingError("unsupported", `Starling replaces the server's engine: ${remedy}`);
 }
@@ -61,7 +59,7 @@ export function bindEngine(io: Server, engine: Engine, options: BindOptions, rec
     run: (connection, handshake) => replayer.run(connection, handshake),
     review: (verdict, handshake) => (isSupervised ? checkOrigin(engine.opts, verdict, handshake) : verdict),
   });
-  if (io.engine) retire(io.engine as unknown as StockEngine, engine, io.httpServer);
+  if (io.engine) retire(io.engine as StockEngine, engine, io.httpServer);
   io.bind(engine as never);
   io.bind = (stock: unknown) => {
     checkEngine(stock);
@@ -76,7 +74,7 @@ export function bindEngine(io: Server, engine: Engine, options: BindOptions, rec
   io.attachApp = unsupported("io.attachApp");
   // A node can leave the refusal of a transport to the application, and then forwards the request as a page.
   const hasRefusedTransport = (request: IncomingMessage) =>
-    isSupervised && !allows(engine.opts, withQuery(request)._query.transport);
+    isSupervised && !allows(engine.opts, withQuery(request)[QUERY].transport);
   // Direct clients would miss all broadcasts, so they are refused.
   Object.assign(engine, {
     attach: unsupported("io.engine.attach"),
@@ -112,7 +110,7 @@ function reportDirect(report: Report): void {
 /** Moves the application's settings to the worker's engine, and makes the stock engine stand for that. */
 function retire(stock: StockEngine, engine: Engine, server: EventEmitter | undefined): void {
   Object.assign(engine.opts, stock.opts);
-  engine.middlewares.unshift(...stock.middlewares);
+  engine.middlewares.unshift(...middlewaresOf(stock));
   if (Object.hasOwn(stock, "generateId")) engine.generateId = stock.generateId;
   for (const event of stock.eventNames()) {
     // The first listener for `connection` is socket.io's own.
@@ -120,17 +118,11 @@ function retire(stock: StockEngine, engine: Engine, server: EventEmitter | undef
     for (const listener of listeners) engine.on(event, listener as () => void);
   }
   stock.removeAllListeners();
-  // A handshake may be in the stock engine's middleware.
-  stock.on("connection", (client: StockClient) => client.onClose("forced close"));
-  for (const client of Object.values(stock.clients)) client.onClose("forced close");
-  // The application may have kept the table of clients, or have bound the methods that take requests. Those methods
-  // begin by applying the middleware.
-  Object.assign(engine, { clients: Object.assign(stock.clients, engine.clients) });
-  stock._applyMiddlewares = (request, response) => {
-    if (response instanceof ServerResponse) stock.handleRequest(request, response);
-    else stock.handleUpgrade(request, response.socket);
-  };
+  dropClients(stock);
+  // The application may have kept the table of clients, or have bound the methods that take requests.
+  Object.assign(engine, { clients: Object.assign(clientTableOf(stock), engine.clients) });
+  redirectBoundHandlers(stock);
   // This event closes the stock engine, which must not close the worker's clients abruptly.
-  server?.prependOnceListener("close", () => Object.defineProperty(stock, "clients", { value: {} }));
+  server?.prependOnceListener("close", () => detachClientTable(stock));
   forwardTo(engine, stock, FORWARDED.split(" "));
 }

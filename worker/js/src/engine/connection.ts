@@ -1,11 +1,12 @@
 // A client connection that a node holds, with the interface that socket.io expects of an Engine.IO socket.
 
 import type { AsyncResource } from "node:async_hooks";
-import { EventEmitter } from "node:events";
+import type { EventEmitter } from "node:events";
 import type { IncomingMessage } from "node:http";
 import type { Socket } from "socket.io";
 import { PacketType } from "socket.io-parser";
 import { StarlingError } from "../errors.js";
+import { CompactEmitter } from "../hosts/node.js";
 import type { Link } from "../link/link.js";
 import { setImmediate } from "../timers.js";
 import type { Handshake, Restoration } from "../wire/inbound.js";
@@ -36,7 +37,7 @@ const WEBSOCKET = Object.freeze({ name: "websocket", writable: true });
 
 const NOT_A_PACKET = "a node carries only Socket.IO packets: use socket.emit instead of socket.conn.send or write";
 
-export class Connection extends EventEmitter {
+export class Connection extends CompactEmitter {
   /** The connections whose `drain` listener waits for their next output. */
   static readonly #idleListeners = new Set<Connection>();
 
@@ -45,8 +46,6 @@ export class Connection extends EventEmitter {
     return Connection.#idleListeners.size > 0;
   }
 
-  /** The listeners. V8 stores the table that `EventEmitter` creates as a dictionary, which is three times as large. */
-  _events: unknown = Object.setPrototypeOf({}, null);
   id = "";
   readyState: "opening" | "open" | "closing" | "closed" = "opening";
   transport: typeof POLLING | typeof WEBSOCKET;

@@ -4,6 +4,7 @@ import { randomBytes } from "node:crypto";
 import { EventEmitter } from "node:events";
 import type { IncomingMessage } from "node:http";
 import type { ServerOptions } from "socket.io";
+import type { Middleware } from "../hosts/socket_io.js";
 import { type Link, rethrow } from "../link/link.js";
 import type { Scopes } from "../scopes.js";
 import { soon } from "../timers.js";
@@ -11,7 +12,7 @@ import type { ConnectionError, Handshake } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { hasHeader } from "../wire/packet.js";
 import { Connection } from "./connection.js";
-import { acceptsUnseen, decide, forNode, type Middleware, type Verdict } from "./handshake.js";
+import { acceptsUnseen, decide, forNode, type Verdict } from "./handshake.js";
 import { RequestHead } from "./request.js";
 import { AFTER_END } from "./work.js";
 

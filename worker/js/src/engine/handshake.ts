@@ -3,15 +3,10 @@
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import type { ServerOptions } from "socket.io";
+import { type Middleware, QUERY } from "../hosts/socket_io.js";
 import type { Headers } from "../wire/outbound.js";
 import { cookieFor } from "./cookie.js";
 import { createResponse, type EngineRequest } from "./request.js";
-
-export type Middleware = (
-  request: IncomingMessage,
-  response: ServerResponse,
-  next: (error?: unknown) => void,
-) => unknown;
 
 export interface HandshakeRules {
   readonly opts: Partial<ServerOptions>;
@@ -62,7 +57,7 @@ export function allows({ transports }: HandshakeRules["opts"], transport: string
 export function decide(
   rules: HandshakeRules,
   request: EngineRequest,
-  isUpgrade = request._query.transport === "websocket" && Boolean(request.headers.upgrade),
+  isUpgrade = request[QUERY].transport === "websocket" && Boolean(request.headers.upgrade),
 ): Promise<Verdict> {
   if (rules.middlewares.length === 0)
     return verify(rules, request).then((result) => verdict(rules, request, {}, result, isUpgrade));
@@ -104,7 +99,7 @@ async function runMiddlewares(
 }
 
 async function verify(rules: HandshakeRules, request: EngineRequest): Promise<Outcome> {
-  const [{ opts }, { method }, { transport }] = [rules, request, request._query];
+  const [{ opts }, { method }, { transport }] = [rules, request, request[QUERY]];
   if (!allows(opts, transport)) return { code: 0, message: "Transport unknown", context: { transport } };
   if (method !== "GET") return { code: 2, message: "Bad handshake method", context: { method } };
   const refusal = await new Promise<Failure["context"] | undefined>((resolve) => {

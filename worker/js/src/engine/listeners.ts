@@ -3,20 +3,19 @@
 // Invariant: a listener that is not recognized counts as the application's, which only costs time.
 
 import { EventEmitter } from "node:events";
-import { maxHeaderSize } from "node:http";
 import type { Server } from "node:net";
 import { Server as TlsServer } from "node:tls";
+import { headerLimit, requestsCertificates } from "../hosts/node.js";
+import { LISTENER_SOURCE } from "../hosts/socket_io.js";
 import type { Handshake } from "../wire/inbound.js";
 
 /** Set on an `emit` of this package that wraps only that of the server's class. */
 export const TRANSPARENT = Symbol.for("starling-worker.transparent");
 
-/** Parts of the source of Socket.IO's listeners, which pass their own path to the engine and to nothing else. */
-const STOCK = /this\.clientPathRegex\.test\(req\.url\)|intercepting request for path|options\.destroyUpgrade/;
 const verdicts = new WeakMap<object, boolean>();
 
 function isStock(listener: object): boolean {
-  if (!verdicts.has(listener)) verdicts.set(listener, STOCK.test(Function.prototype.toString.call(listener)));
+  if (!verdicts.has(listener)) verdicts.set(listener, LISTENER_SOURCE.test(Function.prototype.toString.call(listener)));
   return verdicts.get(listener)!;
 }
 
@@ -37,10 +36,6 @@ export function isPlain(server: Server): boolean {
   );
 }
 
-export function headerLimit(server: Server | undefined): number {
-  return (server as { maxHeaderSize?: number } | undefined)?.maxHeaderSize || maxHeaderSize;
-}
-
 /** Whether the server's parser has to decide about the size of a handshake. */
 export function mayBeTooLarge(server: Server, { url, headers, own_options: isUnchecked }: Handshake): boolean {
   if (!isUnchecked) return false;
@@ -51,11 +46,5 @@ export function mayBeTooLarge(server: Server, { url, headers, own_options: isUnc
 /** Names a check of the server that no handshake from a node can pass through. */
 export function skippedGuard(server: Server): string | undefined {
   if (!(server instanceof TlsServer)) return undefined;
-  return (server as { requestCert?: boolean }).requestCert ? "the HTTPS server's client certificates" : undefined;
-}
-
-/** Whether the server's `blockList`, which Node.js has from version 22, refuses this address. */
-export function isBlocked(server: Server, address: string): boolean {
-  const { blockList } = server as { blockList?: { check(address: string, family: string): boolean } };
-  return blockList?.check(address, address.includes(":") ? "ipv6" : "ipv4") ?? false;
+  return requestsCertificates(server) ? "the HTTPS server's client certificates" : undefined;
 }

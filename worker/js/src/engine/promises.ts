@@ -1,15 +1,13 @@
 // Finds out when a promise has settled, without a reaction on it.
 //
 // A reaction would mark a rejection as handled, and passing the rejection on would end the process although the
-// application may have handled it. `inspect` is the only way that Node.js offers to read a promise's state.
+// application may have handled it.
 
-import { inspect, type InspectOptions } from "node:util";
+import { isPending } from "../hosts/node.js";
 import { clearInterval, performance, setInterval } from "../timers.js";
 
 const STEP_MS = 10;
 const PAUSE_MS_MAX = 250;
-/** The result itself is of no interest, and may be large. */
-const BRIEFLY: InspectOptions = { depth: 0, colors: false, customInspect: false, maxStringLength: 0, showProxy: true };
 
 interface Watch {
   readonly promise: Promise<unknown>;
@@ -41,13 +39,4 @@ function step(): void {
   if (watches.size > 0) return;
   clearInterval(timer);
   timer = undefined;
-}
-
-function isPending(promise: Promise<unknown>): boolean {
-  try {
-    return /^[^{]*\{\s*<pending>/.test(inspect(promise, BRIEFLY));
-  } catch {
-    // Only a result's getters can throw.
-    return false;
-  }
 }

@@ -7,11 +7,12 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Server } from "node:net";
 import type { Duplex } from "node:stream";
 import { type Report, StarlingError } from "../errors.js";
+import { isBlocked } from "../hosts/node.js";
 import type { Handshake } from "../wire/inbound.js";
 import type { Connection } from "./connection.js";
 import { exchange, type Reply } from "./exchange.js";
 import { CLOSED, decide, type HandshakeRules, respond, type Verdict } from "./handshake.js";
-import { connectionEvent, isBlocked, isPlain, mayBeTooLarge } from "./listeners.js";
+import { connectionEvent, isPlain, mayBeTooLarge } from "./listeners.js";
 import { MemorySocket } from "./memory_socket.js";
 import { endsOf } from "./request.js";
 

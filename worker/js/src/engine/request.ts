@@ -3,9 +3,10 @@
 import { EventEmitter } from "node:events";
 import { IncomingMessage, type OutgoingHttpHeaders, ServerResponse } from "node:http";
 import { isIPv6, type Socket } from "node:net";
+import { QUERY, type WithQuery } from "../hosts/socket_io.js";
 import type { Handshake } from "../wire/inbound.js";
 
-export type EngineRequest = IncomingMessage & { _query: Record<string, string>; res?: ServerResponse | undefined };
+export type EngineRequest = IncomingMessage & WithQuery & { res?: ServerResponse | undefined };
 
 /** The properties of the client's TCP socket that a node states only for an unchanged request. */
 export function endsOf({ ends }: Pick<Handshake, "ends">): Partial<Socket> | undefined {
@@ -51,8 +52,8 @@ function queryOf(url: string): Record<string, string> {
 }
 
 /** Prepares a request of the HTTP server as Engine.IO does. */
-export function withQuery(request: IncomingMessage & { _query?: Record<string, string> }): EngineRequest {
-  return Object.assign(request, { _query: request._query ?? queryOf(request.url ?? "") });
+export function withQuery(request: IncomingMessage & Partial<WithQuery>): EngineRequest {
+  return Object.assign(request, { [QUERY]: request[QUERY] ?? queryOf(request.url ?? "") });
 }
 
 /** The headers of which Node.js keeps only the first line. */
@@ -66,7 +67,7 @@ export class RequestHead {
   readonly method: string;
   readonly url: string;
   readonly headers: Record<string, string> = {};
-  readonly _query: Record<string, string>;
+  readonly [QUERY]: Record<string, string>;
   readonly remoteAddress: string;
   readonly encrypted: boolean;
   readonly #peer: string;
@@ -86,7 +87,7 @@ export class RequestHead {
       const earlier = Object.hasOwn(this.headers, name) ? `${this.headers[name]}${name === "cookie" ? ";" : ","} ` : "";
       this.headers[name] = shared(earlier + value);
     }
-    this._query = queryOf(url);
+    this[QUERY] = queryOf(url);
   }
 
   get connection(): this {
@@ -95,13 +96,13 @@ export class RequestHead {
 
   /** A full request that shares the headers and the query. */
   toRequest(): EngineRequest {
-    const { method, url, headers, _query } = this;
+    const { method, url, headers, [QUERY]: query } = this;
     const socket = Object.assign(new RemoteEnd(this.#peer, this.encrypted), this.#ends);
     const request = new IncomingMessage(socket as unknown as Socket);
     request.push(null);
     const version = { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1 };
     const rawHeaders = Object.entries(headers).flat();
-    return Object.assign(request, { method, url, headers, rawHeaders, _query, complete: true }, version);
+    return Object.assign(request, { method, url, headers, rawHeaders, [QUERY]: query, complete: true }, version);
   }
 }
 

@@ -2,6 +2,7 @@
 
 import { EventEmitter } from "node:events";
 import { isAsyncFunction, isPromise } from "node:util/types";
+import { soleListenerOf } from "../hosts/node.js";
 import { noteRejection, noteThrow } from "../link/exceptions.js";
 import type { Durations, Timings } from "../link/timings.js";
 import { clearTimeout, performance, setTimeout } from "../timers.js";
@@ -96,8 +97,7 @@ export class Work {
   /** Emits an event, and counts the listeners that return a promise. */
   emit(emitter: EventEmitter, event: string, args: unknown[]): void {
     if (EventEmitter.captureRejections) return void EventEmitter.prototype.emit.call(emitter, event, ...args);
-    // `rawListeners` copies the list, even if it has one listener.
-    const only = (emitter as { _events?: Record<string, unknown> })._events?.[event];
+    const only = soleListenerOf(emitter, event);
     if (typeof only === "function") return this.#call(only as Listener, emitter, event, args);
     for (const listener of emitter.rawListeners(event)) this.#call(listener as Listener, emitter, event, args);
   }

@@ -6,6 +6,7 @@ import { lookup } from "node:dns/promises";
 import { Server as HttpServer } from "node:http";
 import { Server as HttpsServer } from "node:https";
 import { type AddressInfo, isIP, isIPv6, type ListenOptions, Server } from "node:net";
+import { attemptOf, closeListener, hasHandle, listenAtOnce, notifyPrimaryOnce, readsTls } from "../hosts/node.js";
 import { intercept } from "./events.js";
 
 export type Listen = (this: Server, ...args: unknown[]) => Server;
@@ -28,8 +29,8 @@ export function addressIn([first, second]: unknown[]): Address {
 /** Whether the arguments of `listen` name a valid TCP port or request any, and name no path, descriptor or handle. */
 export function requestsTcpPort([first]: unknown[]): boolean {
   const options = typeof first === "object" && first ? first : { port: typeof first === "function" ? 0 : first };
-  const { port, fd, handle, _handle } = options as Record<string, unknown>;
-  if (!("port" in options) || typeof fd === "number" || handle || _handle) return false;
+  const { port, fd, handle } = options as Record<string, unknown>;
+  if (!("port" in options) || typeof fd === "number" || handle || hasHandle(options)) return false;
   const number = typeof port === "string" && port.trim() ? Number(port) : (port ?? 0);
   return typeof number === "number" && Number.isInteger(number) && number >= 0 && number < 65536;
 }
@@ -41,8 +42,7 @@ export function emitSoon(server: Server, event: string, ...args: unknown[]): voi
 
 /** Packages such as httpolyglot replace the listener of an HTTPS server, so that it also accepts plain HTTP. */
 export function servesPlainHttp(server: Server): boolean {
-  if (!(server instanceof HttpsServer)) return server instanceof HttpServer;
-  return !server.listeners("connection").some(({ name }) => name === "tlsConnectionListener");
+  return server instanceof HttpsServer ? !readsTls(server) : server instanceof HttpServer;
 }
 
 /** A visitor's address as a server at the requested address would report it. */
@@ -57,11 +57,6 @@ export function isLoopback(host: string | undefined): boolean {
 /** The address at which the node reaches a server that listens on `host`. */
 export function reachable(host = "::"): string {
   return host === "::" || host === "0.0.0.0" ? "127.0.0.1" : host;
-}
-
-/** Changes with each `listen` and each `close`. */
-function attemptOf(server: Server): unknown {
-  return (server as { _listeningId?: number })._listeningId;
 }
 
 export class Binding {
@@ -141,9 +136,7 @@ export class Binding {
 
   /** Gives the application the event `listening`. */
   announce(): void {
-    // In a child of a cluster, each attempt to listen has added a listener that notifies the primary.
-    const notifiers = this.server.listeners("listening").filter((it) => String(it).includes("message.act = 'listening'"));
-    for (const notifier of notifiers.slice(0, -1)) this.server.off("listening", notifier as () => void);
+    notifyPrimaryOnce(this.server);
     process.nextTick(() => {
       this.#isStarting = false;
       this.server.emit("listening");
@@ -177,15 +170,16 @@ export class Binding {
   park(host: string): Promise<Failure> {
     this.#isDiverted = true;
     this.reportRequested(host);
-    return this.#bind([host, 0, isIP(host)], (this.server as unknown as { _listen2: Listen })._listen2);
+    return this.#replaceListener(() => listenAtOnce(this.server, host));
   }
 
-  /** `close` would emit an event, and would wait for the server's connections. */
-  #bind(args: unknown[], listen = stockListen): Promise<Failure> {
-    const internals = this.server as unknown as { _handle: { close(): void } | null };
-    internals._handle?.close();
-    internals._handle = null;
-    listen.apply(this.server, args);
+  #bind(args: unknown[]): Promise<Failure> {
+    return this.#replaceListener(() => stockListen.apply(this.server, args));
+  }
+
+  #replaceListener(listen: () => void): Promise<Failure> {
+    closeListener(this.server);
+    listen();
     this.#attempt = attemptOf(this.server);
     return new Promise((resolve) => (this.#capture = resolve));
   }

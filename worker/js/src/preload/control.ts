@@ -1,6 +1,6 @@
 // The connection to the supervisor of `starling run`. node/src/app/supervisor/control.rs describes its lines.
 
-import * as cluster from "node:cluster";
+import cluster from "node:cluster";
 import { connect, type Socket } from "node:net";
 import { createInterface } from "node:readline";
 import type { AdapterUse } from "../adapter/mode.js";
@@ -44,7 +44,7 @@ export class Control {
   constructor({ port, token }: Run["control"], worker: string, handler: ControlHandler) {
     this.#handler = handler;
     // The primary of a cluster would replace a process that got the signal alone.
-    this.#identity = { token, worker, pid: (cluster as { isWorker?: boolean }).isWorker ? undefined : process.pid };
+    this.#identity = { token, worker, pid: cluster.isWorker ? undefined : process.pid };
     const socket = (this.#socket = connect(port, "127.0.0.1"));
     createInterface(socket)
       .on("line", (line) => {

@@ -4,20 +4,18 @@
 
 import cluster from "node:cluster";
 import { once } from "node:events";
+import { hiddenMessage, onHiddenMessage, passesConnections } from "../hosts/node.js";
 import { deferred } from "../wait.js";
 import { type AddressInfo, createServer, type Server } from "node:net";
 import { sleep } from "../timers.js";
 import { type Address, type Binding, stockListen } from "./binding.js";
-import { passesConnections, type Ports } from "./ports.js";
+import type { Ports } from "./ports.js";
 
-/** Node.js hides a message whose `cmd` has this prefix from the application's listeners. */
-const cmd = "NODE_STARLING";
 const POLL_MS = 2000;
 /** The `connection` listeners of Node.js and of @socket.io/sticky. */
 const STICKY_LISTENERS = 2;
 
 interface Message {
-  cmd?: string;
   requested: Address;
 }
 
@@ -44,10 +42,9 @@ export class Handoff {
     this.#ports = ports;
     this.#replace = replace;
     cluster.on("fork", (child) => {
-      child.process.on("internalMessage", (message: Message) => {
-        if (message.cmd !== cmd) return;
+      onHiddenMessage(child.process, () => {
         this.#released ??= this.#release();
-        void this.#released.then((requested) => requested && child.send({ cmd, requested }, () => {}));
+        void this.#released.then((requested) => requested && child.send(hiddenMessage({ requested }), () => {}));
       });
     });
   }
@@ -101,8 +98,8 @@ export class Handoff {
   /** In such a child: resolves to the primary's address, if the primary gives that up. */
   address(): Promise<Address> {
     return new Promise((resolve) => {
-      process.on("internalMessage", (message: Message) => message.cmd === cmd && resolve(message.requested));
-      if (process.connected) process.send!({ cmd });
+      onHiddenMessage<Message>(process, ({ requested }) => resolve(requested));
+      if (process.connected) process.send!(hiddenMessage());
     });
   }
 

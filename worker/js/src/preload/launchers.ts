@@ -1,6 +1,6 @@
 // Adapts to the programs that start an application: package managers, which may replace NODE_OPTIONS, and pm2.
 
-import { ChildProcess } from "node:child_process";
+import { adjustSpawns, type SpawnOptions } from "../hosts/node.js";
 
 /** The supervisor's own part of NODE_OPTIONS, with a space at its end. */
 const PRELOAD = "STARLING_RUN_PRELOAD";
@@ -8,19 +8,9 @@ const SHELL = /(^|\/)(a|ba|da|z)?sh$/;
 /** A quoted or escaped part of a script, or else the start of an assignment to NODE_OPTIONS. */
 const ASSIGNMENT = /'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?<=^|[\s;&|(])(NODE_OPTIONS=)/gs;
 
-interface SpawnOptions {
-  file: string;
-  args?: string[];
-  envPairs?: string[];
-}
-
 /** Keeps the preload in the NODE_OPTIONS of each child that may be the application, despite `.npmrc` or a start script. */
 export function keepPreload(): void {
-  const prototype = ChildProcess.prototype as unknown as { spawn(options: SpawnOptions): unknown };
-  const spawn = prototype.spawn;
-  prototype.spawn = function (options) {
-    return spawn.call(this, withPreload(options));
-  };
+  adjustSpawns(withPreload);
 }
 
 function withPreload(options: SpawnOptions): SpawnOptions {

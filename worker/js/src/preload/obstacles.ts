@@ -6,6 +6,9 @@ import http from "node:http";
 import type { Server as NetServer } from "node:net";
 import { Server as TlsServer } from "node:tls";
 import type { Server } from "socket.io";
+import { IN_USE } from "../hosting.js";
+import { missingInNode, readHttp } from "../hosts/node.js";
+import { missingInEngine, missingInServer, missingInSocket } from "../hosts/socket_io.js";
 
 export const OWN_ENGINE = "it binds its own engine with io.bind";
 export const MICRO_WEBSOCKETS = "it serves with uWebSockets.js";
@@ -24,8 +27,11 @@ export function isTooOld(version: string): boolean {
   return major < 4 || (major === 4 && minor < 6);
 }
 
+export function obstacleInNode(): string | undefined {
+  return lack(`Node.js ${process.versions.node}`, missingInNode());
+}
+
 export function obstacleInServer(server: NetServer): string | undefined {
-  const { _connectionListener: readHttp } = http as unknown as { _connectionListener: () => void };
   if (server instanceof TlsServer) return "it serves HTTPS";
   if (!(server instanceof http.Server)) return "its server is not one of node:http";
   if (!server.listeners("connection").includes(readHttp))
@@ -45,8 +51,21 @@ export function obstacleInListener(server: NetServer): string {
 export async function obstacleInSocketIo({ io, version }: Attachment): Promise<string | undefined> {
   if (version && (isTooOld(version) || !version.startsWith("4.")))
     return `it has socket.io ${version}, and a worker needs version 4, from 4.6`;
+  const lacking = lack(version ? `socket.io ${version}` : "socket.io", await missingInSocketIo(io));
+  if (lacking) return lacking;
   const { hasUnknownFormat } = await import("../parser.js");
   if (hasUnknownFormat(io)) return "it has a custom parser";
   if (io.engine.opts.transports?.includes("webtransport")) return "it accepts WebTransport";
   return undefined;
+}
+
+/** A server that is a worker already has made these checks itself. */
+async function missingInSocketIo(io: Server): Promise<string[]> {
+  if (IN_USE in io) return [];
+  const missing = [...missingInServer(io), ...missingInEngine(io.engine)];
+  return missing.length > 0 ? missing : missingInSocket(io);
+}
+
+function lack(host: string, missing: string[]): string | undefined {
+  return missing.length > 0 ? `its ${host} lacks ${missing.join(", ")}, which this release of Starling uses` : undefined;
 }

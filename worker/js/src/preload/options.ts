@@ -2,8 +2,8 @@
 
 import type { Server as HttpServer } from "node:http";
 import type { Server, ServerOptions } from "socket.io";
-import { headerLimit } from "../engine/listeners.js";
 import { listedOrigins } from "../engine/origins.js";
+import { headerLimit } from "../hosts/node.js";
 import { hasSetting } from "./settings.js";
 
 /** An option at its default is left out. */

@@ -267,7 +267,7 @@ export class OwnSite {
   async #standBy(server: NetServer): Promise<void> {
     const [binding, io] = [this.#bindingOf(server), this.#attachments.first(server)!];
     if (binding) await this.#giveBack(binding);
-    if (server.listening) await reportSideServer(io, io === this.#worker()?.io);
+    if (server.listening) reportSideServer(io, io === this.#worker()?.io);
   }
 
   /** A port that another process of this command has requested is really taken. */

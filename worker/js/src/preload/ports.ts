@@ -4,6 +4,7 @@
 // provisionally. It gets its error when the application turns out to use another.
 
 import { Server } from "node:net";
+import { passesConnections } from "../hosts/node.js";
 import type { Address, Failure, Listen } from "./binding.js";
 import { addressIn, Binding, emitSoon, isLoopback, servesPlainHttp, stockListen } from "./binding.js";
 
@@ -116,9 +117,4 @@ export class Ports {
     await this.#rules.listening(binding);
     if (binding.server.listening) binding.announce();
   }
-}
-
-/** Whether the server leaves its connections unread, which it needs to pass them to other processes. */
-export function passesConnections(server: Server): boolean {
-  return Boolean((server as { pauseOnConnect?: boolean }).pauseOnConnect);
 }

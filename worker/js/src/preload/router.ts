@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { type IncomingMessage, ServerResponse } from "node:http";
 import { isIP, type Server, type Socket } from "node:net";
+import { endKeepAlive } from "../hosts/node.js";
 import { type Address, isLoopback, reachable } from "./binding.js";
 import { relay } from "./relay.js";
 import { hasSetting } from "./settings.js";
@@ -89,7 +90,7 @@ export class Router {
  */
 function endEarlyConnection([request, output]: unknown[], isEngines: boolean): boolean {
   if (output instanceof ServerResponse) {
-    output.shouldKeepAlive = false;
+    endKeepAlive(output);
     if (isEngines) output.writeHead(503).end();
   } else if (isEngines) {
     (request as IncomingMessage).socket.destroy();

@@ -3,14 +3,17 @@
 import type { Server as NetServer } from "node:net";
 import { isMainThread } from "node:worker_threads";
 import type { Server } from "socket.io";
+import { StarlingError, warningPrinter } from "../errors.js";
 import { nextTurn } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
 import type { Worker } from "../worker.js";
 import { Claim } from "./claim.js";
+import { obstacleInNode } from "./obstacles.js";
 import { OwnSite } from "./own_site.js";
 import { Requests } from "./requests.js";
 import { hasSetting } from "./settings.js";
 import { Site } from "./site.js";
+import { leaveAsStock } from "./stock_process.js";
 
 const RUN = Symbol.for("starling-worker.run");
 
@@ -21,6 +24,8 @@ export interface Run {
   readonly ports: { place(server: NetServer): Promise<void> };
   /** Undefined if the node forwards no pages to its workers, or if a copy of version 0.3.0 has created this object. */
   readonly site?: Site | OwnSite | undefined;
+  /** Why no server of this process can be a worker. */
+  readonly obstacle?: string | undefined;
   /** Whether `useStarling` has been imported, so that the application may be about to call it. */
   isPackageLoaded: boolean;
   /** Whether the application has set no adapter, has not called `useStarling`, and is no child of `cluster`. */
@@ -38,17 +43,21 @@ export function currentRun(): Run | undefined {
 }
 
 function createRun(control: Run["control"], env: NodeJS.ProcessEnv): Run {
-  const claim = new Claim(control, env);
+  const [claim, requests] = [new Claim(control, env), new Requests(control)];
+  const lack = obstacleInNode();
+  const obstacle = hasSetting("stock_fallback") ? lack : undefined;
+  if (obstacle) leaveAsStock(obstacle, env, claim, requests);
+  else if (lack) warningPrinter()(new StarlingError("unsupported", `the application may fail, because ${lack}`));
   const worker = () => run.takeover;
   const createSite = () =>
-    hasSetting("own_ports") ? new OwnSite(env, claim, new Requests(control), worker) : new Site(env, claim, worker);
-  const site = env.STARLING_HTTP_HOST ? createSite() : undefined;
+    hasSetting("own_ports") ? new OwnSite(env, claim, requests, worker) : new Site(env, claim, worker);
+  const site = env.STARLING_HTTP_HOST && !obstacle ? createSite() : undefined;
   // Without a site, every server keeps its port.
   const place = async (server: NetServer) => {
     if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));
     await nextTurn();
     if (!(await claim.request({ strength: "serving" })) && !run.takeover) await new Promise(() => {});
   };
-  const run: Run = { control, ports: site ?? { place }, site, isPackageLoaded: false, isPlain: false };
+  const run: Run = { control, ports: site ?? { place }, site, obstacle, isPackageLoaded: false, isPlain: false };
   return run;
 }

@@ -2,6 +2,7 @@
 
 import type { Server } from "socket.io";
 import { StarlingError, warningPrinter } from "../errors.js";
+import { isBuiltIn } from "../hosts/socket_io.js";
 
 const STOCK = "the node serves one Socket.IO server of this command, and this further one stays a stock server";
 const CUT_OFF =
@@ -12,11 +13,9 @@ const UNREACHABLE =
   "therefore refuses Socket.IO clients. Attach all HTTP servers before the first one listens";
 
 /** Throws if the server would lose events silently. */
-export async function reportSideServer(io: Server, isWorker: boolean): Promise<void> {
-  if (!isWorker && /^(listen|replace)$/.test(process.env.STARLING_RUN_ADAPTER ?? "")) {
-    const { isBuiltIn } = await import("../adapter/install.js");
-    if (!isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
-  }
+export function reportSideServer(io: Server, isWorker: boolean): void {
+  const isBypassed = /^(listen|replace)$/.test(process.env.STARLING_RUN_ADAPTER ?? "");
+  if (!isWorker && isBypassed && !isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
   const message = isWorker ? UNREACHABLE : `${STOCK}, which shares rooms only through its own adapter`;
   warningPrinter()(new StarlingError("unsupported", message));
 }

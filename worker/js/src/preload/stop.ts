@@ -5,6 +5,7 @@
 import { subscribe } from "node:diagnostics_channel";
 import type { Server as HttpServer, ServerResponse } from "node:http";
 import type { Server as NetServer } from "node:net";
+import { sentHeadOf } from "../hosts/node.js";
 import { setImmediate } from "../timers.js";
 import { until } from "../wait.js";
 import type { ControlHandler } from "./control.js";
@@ -81,10 +82,9 @@ export class Stopper implements ControlHandler {
   }
 }
 
-/** An event stream never ends, and its client reconnects. `getHeader` lacks the headers given to `writeHead`. */
+/** An event stream never ends, and its client reconnects. */
 function isEventStream(response: ServerResponse): boolean {
-  const head = (response as { _header?: string | null })._header ?? "";
-  return response.req.headers.accept === "text/event-stream" || EVENT_STREAM.test(head);
+  return response.req.headers.accept === "text/event-stream" || EVENT_STREAM.test(sentHeadOf(response));
 }
 
 /** Starts `work` when the application closes the server, whose `close` event and callback then wait for it. */

@@ -26,6 +26,7 @@ export function supervised(
   build: (io: Server, options: StarlingOptions) => Worker,
 ): Worker {
   if (!run) return build(io, given);
+  if (run.obstacle) throw new StarlingError("unsupported", `this process cannot be a worker, because ${run.obstacle}`);
   const warn = given.onWarning ?? warningPrinter();
   if (run.takeover) run.isPlain = false;
   if (run.takeover) return reuse(run.takeover, io, given, warn);

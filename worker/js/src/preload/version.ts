@@ -3,8 +3,7 @@
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import type { Server } from "socket.io";
-
-const ENTRY_POINT = /[\\/]socket\.io[\\/]dist[\\/]index\.js$/;
+import { ENTRY_POINT } from "../hosts/socket_io.js";
 
 /** Such as "socket.io 4.8.1". The version of a bundled copy is unknown. */
 export function describeServer(io: Server): string {

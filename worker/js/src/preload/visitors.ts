@@ -4,18 +4,16 @@
 
 import { timingSafeEqual } from "node:crypto";
 import { subscribe } from "node:diagnostics_channel";
-import http, { type IncomingMessage, ServerResponse } from "node:http";
+import { type IncomingMessage, ServerResponse } from "node:http";
 import { type Server, type Socket } from "node:net";
-import { isBlocked } from "../engine/listeners.js";
 import { isReplay } from "../engine/memory_socket.js";
+import { endKeepAlive, isBlocked, readHttp, removeRawHeader } from "../hosts/node.js";
 import { type Address, asSeenAt } from "./binding.js";
 import { intercept } from "./events.js";
 
 const HEADER = "starling-peer";
 /** The events with which a server passes a request to the application. */
 const REQUEST_EVENTS = new Set(["request", "upgrade", "checkContinue", "checkExpectation", "dropRequest"]);
-const readHttp = (http as unknown as { _connectionListener: (this: Server, socket: Socket) => void })
-  ._connectionListener;
 
 export interface VisitorRules {
   readonly token: string;
@@ -85,7 +83,7 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
     if (isForwarded && isBlocked(server, socket.remoteAddress!)) socket.destroy();
     if (unannounced.delete(socket)) {
       // The listeners may decide by the address, so the node must not reuse the connection for another visitor.
-      if (visit && !visit.peer.remotePort && output instanceof ServerResponse) output.shouldKeepAlive = false;
+      if (visit && !visit.peer.remotePort && output instanceof ServerResponse) endKeepAlive(output);
       for (const listener of server.rawListeners("connection"))
         if (listener !== readHttp) listener.call(server, socket);
     }
@@ -93,21 +91,13 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
   });
 }
 
-/** The property in which Node.js keeps the length of `rawHeaders`. */
-const HEADERS_COUNT = Object.getOwnPropertySymbols(new http.IncomingMessage(undefined as never)).find(
-  ({ description }) => description === "kHeadersCount",
-);
-
 function takeHeader(request: IncomingMessage): string | undefined {
   const { headers, rawHeaders } = request;
   const value = headers[HEADER];
   if (typeof value !== "string") return undefined;
   delete headers[HEADER];
   const index = rawHeaders.findIndex((name, at) => at % 2 === 0 && name.toLowerCase() === HEADER);
-  if (index < 0) return value;
-  if (HEADERS_COUNT) Reflect.set(request, HEADERS_COUNT, (Reflect.get(request, HEADERS_COUNT) as number) - 2);
-  else delete request.headersDistinct?.[HEADER];
-  rawHeaders.splice(index, 2);
+  if (index >= 0) removeRawHeader(request, index);
   return value;
 }
 

@@ -6,7 +6,7 @@
 import type { Socket } from "socket.io";
 import type { Connection } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
-import { socketInternals } from "../internals.js";
+import { emitEnd } from "../hosts/socket_io.js";
 import { type Link, rethrow } from "../link/link.js";
 import type { Moved } from "../wire/inbound.js";
 import { cleanUp } from "./forwarding.js";
@@ -85,7 +85,7 @@ function snapshotOf(socket: Socket): Snapshot {
 function disconnect({ socket, rooms, data }: Snapshot, reason: string): void {
   socket.data = data;
   Object.defineProperty(socket, "rooms", { value: rooms, configurable: true });
-  socketInternals(socket).emitReserved("disconnecting", reason);
+  emitEnd(socket, "disconnecting", reason);
   Object.defineProperty(socket, "rooms", { value: new Set() });
-  socketInternals(socket).emitReserved("disconnect", reason);
+  emitEnd(socket, "disconnect", reason);
 }

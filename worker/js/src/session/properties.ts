@@ -7,9 +7,10 @@ import { createHash } from "node:crypto";
 import { inspect, type InspectOptions } from "node:util";
 import type { Socket } from "socket.io";
 import { type Report, StarlingError } from "../errors.js";
+import { LATE_PROPERTIES } from "../hosts/socket_io.js";
 
-/** socket.io adds these on first use. NestJS adds `getPattern` for each message. */
-const LATE_MEMBERS = ["pid", "_anyListeners", "_anyOutgoingListeners", "getPattern"];
+/** NestJS adds `getPattern` for each message. */
+const LATE_MEMBERS = [...LATE_PROPERTIES, "getPattern"];
 /** An application may derive the names from its clients' input. */
 const REPORTED_MAX = 100;
 /** Shallow, because a value may refer to the socket, the server or a database client. */

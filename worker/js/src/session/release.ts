@@ -3,7 +3,7 @@
 import type { Connection } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
 import { BEFORE_MOVE, HANDLER_MS } from "../engine/work.js";
-import { socketInternals } from "../internals.js";
+import { awaitsClientAcks } from "../hosts/socket_io.js";
 import { rethrow } from "../link/link.js";
 import { nextTurn, performance } from "../timers.js";
 import { until } from "../wait.js";
@@ -37,8 +37,7 @@ export class Releaser {
   async release(connection: Connection, timeout: number, optional: boolean): Promise<void> {
     const { link, conn, work } = connection;
     const acksUntil = performance.now() + CLIENT_ACKS_MS;
-    const awaitsAcks = () =>
-      performance.now() <= acksUntil && connection.sockets.some((socket) => socketInternals(socket).acks.size > 0);
+    const awaitsAcks = () => performance.now() <= acksUntil && connection.sockets.some(awaitsClientAcks);
     const isIdle = () => !work.has(BEFORE_MOVE) && !awaitsAcks();
     const finished = await until(() => connection.readyState !== "open" || isIdle(), timeout);
     if (connection.readyState !== "open") return;

@@ -4,7 +4,7 @@
 import type { Socket } from "socket.io";
 import { admittedConnection, connectionOf } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { socketInternals } from "../internals.js";
+import { privateIdOf } from "../hosts/socket_io.js";
 import type { Identities } from "../presence/identities.js";
 import { clearInterval, setInterval } from "../timers.js";
 import { frames } from "../wire/outbound.js";
@@ -86,7 +86,7 @@ export class Saver {
     const state = {
       data: socket.data as unknown,
       issued: socket.handshake.issued,
-      pid: claim !== undefined && this.#held.omitsPids ? "" : socketInternals(socket).pid,
+      pid: claim !== undefined && this.#held.omitsPids ? "" : privateIdOf(socket),
       claim,
       id: connectionOf(socket).entry(socket.nsp.name)?.id === socket.id ? undefined : socket.id,
       numbers: numbers.length > 0 ? numbers : undefined,

@@ -9,7 +9,15 @@ import { admittedConnection, Connection, connectionOf, type Entry } from "../eng
 import type { Engine } from "../engine/engine.js";
 import { BEFORE_MOVE, type Group } from "../engine/work.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { namespaceInternals, socketInternals } from "../internals.js";
+import {
+  discardSocket,
+  hasMiddleware,
+  overrideAdmission,
+  privateIdOf,
+  setId,
+  setPrivateId,
+  setRecovered,
+} from "../hosts/socket_io.js";
 import type { Cluster } from "../link/cluster.js";
 import { Identities, type Identity } from "../presence/identities.js";
 import { Adoption } from "../upgrade/adoption.js";
@@ -97,51 +105,51 @@ export class Sessions {
 
   /** `created` receives each socket before any middleware runs. */
   install(namespace: Namespace, created: (socket: Socket) => void): void {
-    const internals = namespaceInternals(namespace);
-    const { _add: add, _createSocket: createSocket, run, emitReserved } = internals;
-    internals._add = async (client, auth, added) => {
-      const connection: unknown = client.conn;
-      if (!(connection instanceof Connection)) return add.call(namespace, client, auth, added);
-      const entry = connection.entry(namespace.name);
-      if (!connection.isTrial && !entry?.isVerification) return add.call(namespace, client, auth, added);
-      const socket = await createSocket.call(namespace, client, {});
-      socket.handshake.auth = auth;
-      if (entry) this.#try(socket, entry);
-    };
-    internals._createSocket = async (client, auth) => {
-      const connection: unknown = client.conn;
-      if (!(connection instanceof Connection)) return createSocket.call(namespace, client, auth);
-      const entry = connection.entry(namespace.name);
-      // Without `auth`, socket.io does not look for a session among the workers.
-      const isForNode = entry?.from || (typeof auth.pid === "string" && auth.pid.length === PID_LENGTH);
-      const create = () => createSocket.call(namespace, client, isForNode ? {} : auth);
-      const socket = await connection.withHeadOnly(() => this.#create(connection, auth, create));
-      socket.handshake.auth = auth;
-      if (entry) this.#prepare(socket, entry, created);
-      return socket;
-    };
-    internals.run = (socket, done) => {
-      if (this.#entering.get(socket)?.resumed) socketInternals(socket).recovered = true;
-      if (internals._fns.length === 0 || !(socket.conn instanceof Connection)) return run.call(namespace, socket, done);
-      const { work } = connectionOf(socket);
-      let group: Group | undefined = work.begin("middleware");
-      run.call(namespace, socket, (error) => {
-        work.end(group);
-        group = undefined;
-        if (this.#entering.get(socket)?.isOtherUser) this.#decline(socket);
-        else done(error);
-      });
-    };
-    internals.emitReserved = (event, socket) => {
-      if (!(socket?.conn instanceof Connection)) return emitReserved.call(namespace, event, socket);
-      if (this.#entering.has(socket)) {
-        this.#announce(socket, event);
-      } else {
-        if (event === "connect") this.#identities.send(socket);
-        connectionOf(socket).work.emit(namespace, event, [socket]);
-      }
-      return true;
-    };
+    overrideAdmission(namespace, (stock) => ({
+      add: async (client, auth, added) => {
+        const connection: unknown = client.conn;
+        if (!(connection instanceof Connection)) return stock.add(client, auth, added);
+        const entry = connection.entry(namespace.name);
+        if (!connection.isTrial && !entry?.isVerification) return stock.add(client, auth, added);
+        const socket = await stock.createSocket(client, {});
+        socket.handshake.auth = auth;
+        if (entry) this.#try(socket, entry);
+      },
+      createSocket: async (client, auth) => {
+        const connection: unknown = client.conn;
+        if (!(connection instanceof Connection)) return stock.createSocket(client, auth);
+        const entry = connection.entry(namespace.name);
+        // Without `auth`, socket.io does not look for a session among the workers.
+        const isForNode = entry?.from || (typeof auth.pid === "string" && auth.pid.length === PID_LENGTH);
+        const create = () => stock.createSocket(client, isForNode ? {} : auth);
+        const socket = await connection.withHeadOnly(() => this.#create(connection, auth, create));
+        socket.handshake.auth = auth;
+        if (entry) this.#prepare(socket, entry, created);
+        return socket;
+      },
+      runMiddleware: (socket, done) => {
+        if (this.#entering.get(socket)?.resumed) setRecovered(socket, true);
+        if (!hasMiddleware(namespace) || !(socket.conn instanceof Connection)) return stock.runMiddleware(socket, done);
+        const { work } = connectionOf(socket);
+        let group: Group | undefined = work.begin("middleware");
+        stock.runMiddleware(socket, (error) => {
+          work.end(group);
+          group = undefined;
+          if (this.#entering.get(socket)?.isOtherUser) this.#decline(socket);
+          else done(error);
+        });
+      },
+      announce: (event, socket) => {
+        if (!(socket?.conn instanceof Connection)) return stock.announce(event, socket);
+        if (this.#entering.has(socket)) {
+          this.#announce(socket, event);
+        } else {
+          if (event === "connect") this.#identities.send(socket);
+          connectionOf(socket).work.emit(namespace, event, [socket]);
+        }
+        return true;
+      },
+    }));
   }
 
   /** Leaves the sessions of all later sockets to the application's adapter. */
@@ -194,13 +202,12 @@ export class Sessions {
     const { cluster, recovery, recover } = this.#options;
     if (!recovery || !recover) return create();
     const mayBeLegacy = !cluster.revised || (typeof auth.pid === "string" && auth.pid.length !== PID_LENGTH);
-    const request = connection.request as unknown as Parameters<typeof digestCredentials>[1];
-    return recovery.createSocket(mayBeLegacy ? digestCredentials(auth, request) : undefined, create);
+    return recovery.createSocket(mayBeLegacy ? digestCredentials(auth, connection.request) : undefined, create);
   }
 
   #prepare(socket: Socket, entry: Entry, created: (socket: Socket) => void): void {
     const { cluster, recovery, resume } = this.#options;
-    const [connection, internals, { from }] = [connectionOf(socket), socketInternals(socket), entry];
+    const [connection, { from }] = [connectionOf(socket), entry];
     created(socket);
     this.#properties?.created(socket);
     Object.assign(entry, { socket, from: undefined });
@@ -213,8 +220,11 @@ export class Sessions {
       recovery?.resume(connection, entry.namespace, String(pid), String(offset));
       if (recovery) entry.flags = REPLAY;
     } else {
-      internals.id = entry.id;
-      if (recovery && cluster.revised) [claim, internals.pid] = [0, newPid()];
+      setId(socket, entry.id);
+      if (recovery && cluster.revised) {
+        claim = 0;
+        setPrivateId(socket, newPid());
+      }
     }
     if (from || socket.recovered) this.#restoredRooms.set(socket, new Set(Array.from(socket.rooms, String)));
     if (claim !== undefined) entry.flags = SESSION;
@@ -233,7 +243,7 @@ export class Sessions {
     if (!entering?.identity || entering.resumed || entering.isOtherUser || user === entering.identity.user) return;
     entering.isOtherUser = true;
     emptyData(socket, entering.fields ?? []);
-    socketInternals(socket).recovered = false;
+    setRecovered(socket, false);
     drop(socket);
   }
 
@@ -272,7 +282,7 @@ export class Sessions {
 
   #restoreForTrial(socket: Socket, nodeId: string, from: Restoration): void {
     applyState(socket, nodeId, from, this.#decode(from));
-    socketInternals(socket).recovered = true;
+    setRecovered(socket, true);
   }
 
   #restore(socket: Socket, nodeId: string, from: Restoration): State | undefined {
@@ -300,7 +310,7 @@ export class Sessions {
     if (event === "connect") {
       this.#properties?.admitted(socket, properties);
       if (claim !== undefined) this.held.open(socket, claim);
-      else if (socketInternals(socket).pid) this.#adoption?.add(socket);
+      else if (privateIdOf(socket)) this.#adoption?.add(socket);
       // The middleware of a resumed socket has seen the first handshake, which knows of no later sign-out.
       if (identity && (resumed || !this.#identities.of(socket))) this.#identities.set(socket, identity);
       this.#identities.send(socket);
@@ -366,8 +376,10 @@ function applyState(socket: Socket, nodeId: string, from: Restoration, state: St
   const { data, issued, id = nodeId, numbers = [] } = state;
   const recovered = from.claim > 0;
   // The node has found a recovered session by the private id in the client's CONNECT.
-  const pid: unknown = recovered ? (socket.handshake.auth.pid ?? state.pid) : state.pid;
-  Object.assign(socket, { id, pid, data, recovered });
+  setPrivateId(socket, recovered ? (socket.handshake.auth.pid ?? state.pid) : state.pid);
+  setId(socket, id);
+  setRecovered(socket, recovered);
+  socket.data = data;
   if (!recovered) Object.assign(socket.handshake, { issued, time: String(new Date(issued)) });
   const rooms = [id, ...from.rooms].map((room) => numbers.find((number) => String(number) === room) ?? room);
   void socket.join(rooms as string[]);
@@ -380,8 +392,7 @@ function dropUnadmitted(this: Connection): void {
 
 /** Removes a socket that is not admitted. It gets another id, so that late calls do not act on its session. */
 function drop(socket: Socket): void {
-  const internals = socketInternals(socket);
-  if (socket.nsp.sockets.has(socket.id)) internals.id = newPid();
-  internals._cleanup();
-  internals.id = newPid();
+  if (socket.nsp.sockets.has(socket.id)) setId(socket, newPid());
+  discardSocket(socket);
+  setId(socket, newPid());
 }

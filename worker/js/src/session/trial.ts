@@ -6,7 +6,7 @@
 import { randomUUID } from "node:crypto";
 import type { Socket } from "socket.io";
 import { Adapter } from "socket.io-adapter";
-import { namespaceInternals, socketInternals } from "../internals.js";
+import { emitEnd, removeSocket, runMiddleware, setAdapter } from "../hosts/socket_io.js";
 import { rethrow } from "../link/link.js";
 
 /** Keeps the socket's rooms. The base class's other operations look for sockets in the namespace. */
@@ -28,17 +28,16 @@ class TrialAdapter extends Adapter {
 
 /** `restore` gives the socket its saved state, and throws if it cannot. `reply` receives the verdict. */
 export function runTrial(socket: Socket, reply: (accepted: boolean) => void, restore?: () => void): void {
-  const [internals, namespace] = [socketInternals(socket), socket.nsp];
-  internals.adapter = new TrialAdapter(namespace);
+  setAdapter(socket, new TrialAdapter(socket.nsp));
   const conclude = (accepted: boolean) => {
     reply(accepted);
     if (accepted) {
       // Middleware may have registered the socket somewhere, with a listener that undoes it.
-      internals.emitReserved("disconnecting", "server shutting down");
-      internals.emitReserved("disconnect", "server shutting down");
+      emitEnd(socket, "disconnecting", "server shutting down");
+      emitEnd(socket, "disconnect", "server shutting down");
     } else {
       // This removes a dynamic namespace that is empty, as after any refusal.
-      namespaceInternals(namespace)._remove({ id: randomUUID() });
+      removeSocket(socket.nsp, randomUUID());
     }
   };
   try {
@@ -47,7 +46,7 @@ export function runTrial(socket: Socket, reply: (accepted: boolean) => void, res
     return conclude(false);
   }
   try {
-    namespaceInternals(namespace).run(socket, (error) => process.nextTick(conclude, !error));
+    runMiddleware(socket, (error) => process.nextTick(conclude, !error));
   } catch (error) {
     conclude(false);
     rethrow(error);

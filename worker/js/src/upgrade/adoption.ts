@@ -2,7 +2,7 @@
 
 import type { Socket } from "socket.io";
 import { admittedConnection } from "../engine/connection.js";
-import { socketInternals } from "../internals.js";
+import { privateIdOf } from "../hosts/socket_io.js";
 import type { Cluster } from "../link/cluster.js";
 import { clearInterval, setInterval } from "../timers.js";
 import type { LegacyRecovery } from "./legacy_recovery.js";
@@ -40,7 +40,7 @@ export class Adoption {
     let left = this.#cluster.revised ? STEP_SOCKETS : 0;
     for (const socket of this.#waiting) {
       if (left === 0) return;
-      const [connection, { pid }] = [admittedConnection(socket), socketInternals(socket)];
+      const [connection, pid] = [admittedConnection(socket), privateIdOf(socket)];
       if (!connection || !pid || this.#recovery.awaitsReplay(connection)) continue;
       connection.link.send(frames.adopt(connection.conn, socket.nsp.name, pid));
       this.remove(socket);

@@ -1,15 +1,16 @@
 // A digest of a client's credentials, for the sessions that the workers hold. The nodes compare those of their own.
 
 import { createHash } from "node:crypto";
-import type { RequestHead } from "../engine/request.js";
+import type { EngineRequest } from "../engine/request.js";
+import { QUERY } from "../hosts/socket_io.js";
 
 const RECOVERY_FIELDS = ["pid", "offset"];
 const TRANSPORT_FIELDS = ["EIO", "transport", "t", "sid", "b64", "j"];
 
-export function digestCredentials(auth: object, { headers, _query }: Pick<RequestHead, "headers" | "_query">): string {
+export function digestCredentials(auth: object, { headers, [QUERY]: query }: EngineRequest): string {
   const parts = [
     without(auth, RECOVERY_FIELDS),
-    without(_query, TRANSPORT_FIELDS),
+    without(query, TRANSPORT_FIELDS),
     headers.cookie,
     headers.authorization,
   ];
