@@ -14,6 +14,10 @@ const NEXTEST: &str = "0.9.143";
 const SEMVER_CHECKS: &str = "0.47.0";
 /// The conda-forge package with `kubectl`, which includes kustomize.
 const KUBECTL_PACKAGE: &str = "kubernetes-client>=1.30";
+/// The newest releases of the workers' runtimes, as conda-forge packages. Raise them when another one appears.
+const NEWEST: [&str; 2] = ["nodejs=26", "python=3.15"];
+/// The Python packages that the workers' quick tests need.
+const QUICK_PACKAGES: [&str; 5] = ["pytest", "Flask-SocketIO", "aiohttp", "requests", "websocket-client"];
 /// The oldest Node.js whose built-in test runner supports the suites.
 const NODE_MAJOR_MIN: u32 = 20;
 /// Folders that use the npm packages of another folder, through a link. A test that runs a worker in its own process
@@ -52,6 +56,7 @@ pub(crate) fn everything() -> Result<()> {
         kubectl().map(drop),
         helm().map(drop),
         mdbook().map(drop),
+        newest_runtimes().map(drop),
         nextest(),
     ];
     let missing: Vec<String> =
@@ -166,6 +171,20 @@ pub(crate) fn npm_build(folder: PathBuf) -> Result<PathBuf> {
 /// Creates the virtual environment for the checks and tests of `worker/python`, and returns its interpreter.
 pub(crate) fn worker_python() -> Result<PathBuf> {
     environment("worker-venv", &run::root().join("worker/python/requirements-dev.txt"))
+}
+
+/// Installs the newest Node.js and Python for the workers' quick tests, and returns the folder with both programs.
+pub(crate) fn newest_runtimes() -> Result<PathBuf> {
+    let folder = run::target().join(NEWEST.join("-").replace('=', ""));
+    let pins = run::root().join("worker/python/requirements-dev.txt");
+    once(&folder.join(".installed"), &pins, || {
+        let micromamba = run::which(&["micromamba"])
+            .context("missing on this machine: micromamba, which installs the newest Node.js and Python")?;
+        conda(&micromamba, &folder, &NEWEST)?;
+        let mut pip = run::command(folder.join("bin/python"));
+        run::check(pip.args(["-m", "pip", "install", "--quiet", "--constraint"]).arg(&pins).args(QUICK_PACKAGES))
+    })?;
+    Ok(folder.join("bin"))
 }
 
 /// Creates the virtual environment of the Python examples, and returns its interpreter.
@@ -310,7 +329,7 @@ fn conda_program(name: &str, package: &str, guide: &str) -> Result<PathBuf> {
 
 /// Creates an environment with these conda-forge packages in `folder`.
 pub(crate) fn conda(micromamba: &Path, folder: &Path, packages: &[&str]) -> Result<()> {
-    let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
+    let create = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"];
     run::check(run::command(micromamba).args(create).arg(folder).args(packages))
 }
 

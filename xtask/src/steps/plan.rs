@@ -76,7 +76,7 @@ const REST: &[Stage] = &[
     // The system tests mostly wait, so the compilers use the cores meanwhile. Only one lane can hold cargo's lock.
     &[
         Lane::Background(&["eslint", "mypy", "clippy", "build-tests", "simulation", "instructions", "doctest"]),
-        Lane::Normal(&["e2e-js", "installs", "examples"]),
+        Lane::Normal(&["e2e-js", "installs", "examples", "worker-newest"]),
         Lane::Normal(&["e2e-python", "worker-js", "worker-py"]),
     ],
     &[Lane::Normal(&["nextest"]), Lane::Normal(&["compat", "k8s", "docs"])],

@@ -3,10 +3,12 @@
 //! Invariant: a step installs system packages only for files outside the quick part.
 
 use super::files::Files;
+use super::plan::Part;
 use crate::binaries::with_binaries;
 use crate::counts::{self, Count, counted};
 use crate::{dist, install, run};
 use anyhow::Result;
+use std::path::Path;
 use std::process::Command;
 
 /// Two files run at a time, because each mostly waits for its own nodes.
@@ -41,9 +43,20 @@ pub(super) fn worker_js(files: &Files) -> Result<Count> {
     files.may_need(install::balancers)?;
     files.may_need(install::redis)?;
     files.may_need(install::postgres)?;
-    let mut node = node(files, &[TWO_FILES, "--test-timeout=300000"])?;
-    node.current_dir(install::worker_js()?).env("WORKER_PYTHON", install::worker_python()?);
-    run_node(with_browser(&mut node, files)?)
+    run_node(with_browser(&mut worker_node(files, &install::worker_python()?)?, files)?)
+}
+
+/// Repeats the quick tests of both worker packages, because they use private members of their runtimes.
+pub(super) fn worker_newest() -> Result<Count> {
+    let programs = install::newest_runtimes()?;
+    let python = programs.join("python");
+    // The search path selects the Node.js of the test runner, and of each application that a test starts.
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::join_paths(std::iter::once(programs).chain(std::env::split_paths(&inherited)))?;
+    let quick = |step| Files::of(step, &[Part::Quick], &[]);
+    let mut count = run_node(worker_node(&quick("worker-js")?, &python)?.env("PATH", path))?;
+    count += run_pytest(&quick("worker-py")?, &python)?;
+    Ok(count)
 }
 
 /// All examples share the pinned packages of `tests/examples`, and nothing is written to `examples`.
@@ -70,11 +83,21 @@ pub(super) fn e2e_python(files: &Files) -> Result<Count> {
 
 pub(super) fn worker_py(files: &Files) -> Result<Count> {
     files.may_need(install::redis)?;
-    let mut pytest = run::command(install::worker_python()?);
+    run_pytest(files, &install::worker_python()?)
+}
+
+fn run_pytest(files: &Files, python: &Path) -> Result<Count> {
+    let mut pytest = run::command(python);
     pytest.args(["-B", "-m", "pytest", "-q"]).args(files.paths()).current_dir(run::root().join("worker/python"));
     // Each process that imports aiohttp or Tornado would read all public authorities several times.
     pytest.env("SSL_CERT_FILE", "/dev/null").env_remove("NODE_EXTRA_CA_CERTS");
     counted(&run::tee(with_binaries(&mut pytest)?)?, counts::pytest)
+}
+
+fn worker_node(files: &Files, python: &Path) -> Result<Command> {
+    let mut node = node(files, &[TWO_FILES, "--test-timeout=300000"])?;
+    node.current_dir(install::worker_js()?).env("WORKER_PYTHON", python);
+    Ok(node)
 }
 
 fn node(files: &Files, flags: &[&str]) -> Result<Command> {
