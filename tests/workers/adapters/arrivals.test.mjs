@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
-import { CLUSTER, LISTEN } from "./modes.mjs";
+import { CLUSTER, LISTEN, STOCK } from "./modes.mjs";
 import { checkInstances, checkJob, received } from "./operations.mjs";
 import { becomes, Service } from "./service.mjs";
 
@@ -14,6 +14,11 @@ test("the Postgres emitter reaches instances that keep the adapter or listen to 
   const instances = [await service.add(CLUSTER), await service.add(LISTEN)];
   await checkInstances(instances);
   await checkJob(service.job, instances);
+});
+
+test("the entries of the Streams emitter reach such instances as they reach a stock one", async (t) => {
+  const service = await Service.create(t, { ADAPTER: "streams" });
+  await checkJob(service.job, [await service.add(STOCK), await service.add(CLUSTER), await service.add(LISTEN)]);
 });
 
 test("what a kept adapter delivers does not travel to other nodes", async (t) => {

@@ -14,6 +14,7 @@ import { io } from "socket.io-client";
 import { installed } from "../../support/installed.mjs";
 import { Machine, setRecords } from "../../support/machines.mjs";
 import { until } from "../../support/wait.mjs";
+import { streamsJob } from "./streams_job.mjs";
 
 /**
  * @typedef {import("socket.io-client").Socket & { events: unknown[], pid: number, call: Function }} Client
@@ -92,7 +93,7 @@ export class Service {
   #members = [];
   /** @type {(() => unknown)[]} */
   #cleanups = [];
-  /** @type {RedisEmitter | PostgresEmitter} */
+  /** @type {RedisEmitter | PostgresEmitter | ReturnType<typeof streamsJob>} */
   job;
 
   /** @param {import("node:test").TestContext} test @param {Record<string, string>} env for all instances */
@@ -142,7 +143,7 @@ export class Service {
     const url = (this.#env.REDIS_URL = `redis://${machine.address}`);
     const client = await createClient({ url }).connect();
     this.#cleanups.push(() => client.destroy());
-    this.job = new RedisEmitter(client);
+    this.job = this.#env.ADAPTER?.startsWith("streams") ? streamsJob(client) : new RedisEmitter(client);
   }
 
   async #startPostgres() {

@@ -96,7 +96,7 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
     await linked(app);
     // The connections from before the node took the port are still open.
     assert.equal(await greeting(app, app.port, { agent, reconnection: false }), "late as a worker");
-    assert.equal(await greeting(app, app.port, { agent: remote, timeout: false }), "late as a worker");
+    assert.equal(await greeting(app, app.port, { agent: remote, reconnection: false }), "late as a worker");
     await restart(app);
     assert.equal(await page(app.port), "page");
     assert.equal(await greeting(app), "late as a worker");

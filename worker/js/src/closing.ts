@@ -42,6 +42,7 @@ export class Closer {
   #draining: Promise<void> | undefined;
   #unlinking: Promise<void> | undefined;
   #isUnlinking = false;
+  #hasSettled = false;
 
   constructor(parts: ClosingParts) {
     this.#parts = parts;
@@ -49,6 +50,11 @@ export class Closer {
 
   get isClosing(): boolean {
     return this.#end !== undefined;
+  }
+
+  /** Whether the worker closes, or its process is about to get the signal to stop. */
+  get isEnding(): boolean {
+    return this.isClosing || this.#hasSettled;
   }
 
   /** Whether the worker has given up all its connections. */
@@ -59,6 +65,7 @@ export class Closer {
   /** Waits for the events that the nodes have received and for their handlers, and keeps the connections. */
   async settle(): Promise<void> {
     const { cluster, engine } = this.#parts;
+    this.#hasSettled = true;
     const running = () => cluster.links.flatMap((link) => engine.of(link).map(({ work }) => work));
     await this.#parts.flush();
     await nextTurn();
@@ -82,6 +89,19 @@ export class Closer {
   unlink(): Promise<void> {
     this.#isUnlinking = true;
     return (this.#unlinking ??= this.#unlink());
+  }
+
+  /** Waits for the handlers of the connections that have just been closed, and for their output. The links stay open. */
+  async finishHandlers(): Promise<void> {
+    await this.#awaitHandlers();
+    await this.#parts.cluster.relinked();
+    await this.#parts.flush();
+  }
+
+  /** Notifies the nodes synchronously that the process exits on purpose. */
+  leave(): void {
+    this.#stop(0);
+    for (const link of this.#parts.cluster.links) link.end();
   }
 
   /** Keeps a node from assigning clients on a link that was opened while the worker closes. */
@@ -136,12 +156,17 @@ export class Closer {
       await sleep(PAGES_POLL_MS);
   }
 
-  async #unlink(): Promise<void> {
-    const { cluster, engine, keys, statuses } = this.#parts;
-    if (!this.isClosing) this.#stop(0);
-    if (!cluster.isLinked && cluster.behind.length === 0) cluster.stopDialling();
+  async #awaitHandlers(): Promise<void> {
+    const { engine, keys, statuses } = this.#parts;
     await nextTurn();
     await until(() => !engine.hasWork && !statuses.hasWork, keys.holdsAny ? HANDLER_MS : ABRUPT_HANDLERS_MS);
+  }
+
+  async #unlink(): Promise<void> {
+    const { cluster, statuses } = this.#parts;
+    if (!this.isClosing) this.#stop(0);
+    if (!cluster.isLinked && cluster.behind.length === 0) cluster.stopDialling();
+    await this.#awaitHandlers();
     statuses.stop();
     await cluster.relinked();
     cluster.stopDialling();

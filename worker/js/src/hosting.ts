@@ -16,6 +16,11 @@ export interface Hosting {
   readonly isClosed?: boolean;
   readonly router: { readonly token: string };
   peerOf(address: string): string;
+  /**
+   * Passes a request that has reached the engine without the node on to the node. Returns false if it cannot.
+   * `args` are those of the event `request` or `upgrade`. Undefined if such clients are always refused.
+   */
+  relay?(args: unknown[]): boolean;
 }
 
 export interface WorkerOptions extends StarlingOptions {

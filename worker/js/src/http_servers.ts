@@ -7,6 +7,7 @@ import type { Closer } from "./closing.js";
 import { type Report, StarlingError } from "./errors.js";
 import type { Hosting, WorkerOptions } from "./hosting.js";
 import type { Cluster } from "./link/cluster.js";
+import type { Link } from "./link/link.js";
 import type { Profiler } from "./profile.js";
 import { setImmediate } from "./timers.js";
 
@@ -26,6 +27,7 @@ export class HttpServers {
   readonly #hosting: Hosting | undefined;
   readonly #known = new WeakSet<NetServer>();
   readonly #listening = new Set<NetServer>();
+  #isPaused = false;
 
   constructor(parts: HttpServerParts, { hosting }: WorkerOptions) {
     this.#parts = parts;
@@ -46,8 +48,24 @@ export class HttpServers {
     server.on("close", () => setImmediate(() => this.#closed(server)));
   }
 
+  /** Whether the application has closed the server in whose place the node listens. */
+  get isClosed(): boolean {
+    return this.#hosting?.isClosed ?? false;
+  }
+
+  /** Whether closing the application's server pauses the worker. The server of a sticky cluster's child never closes. */
+  get canPause(): boolean {
+    const { isClosed, server } = this.#hosting ?? {};
+    return isClosed !== undefined && (isClosed || Boolean(server?.listening)) && !this.#parts.closer.isEnding;
+  }
+
+  linked(link: Link): void {
+    if (this.#isPaused) link.keepProcessAlive(false);
+  }
+
   endPause(): void {
-    process.off("beforeExit", this.#close);
+    this.#isPaused = false;
+    process.off("beforeExit", this.#close).off("exit", this.#leave);
     for (const link of this.#parts.cluster.links) link.keepProcessAlive(true);
   }
 
@@ -57,8 +75,11 @@ export class HttpServers {
     if (this.#hosting?.isClosed === undefined || closer.isClosing) return this.#close();
     profiler.update();
     for (const link of cluster.links) link.keepProcessAlive(false);
-    process.once("beforeExit", this.#close);
+    this.#isPaused = true;
+    process.once("beforeExit", this.#close).once("exit", this.#leave);
   }
+
+  readonly #leave = (): void => this.#parts.closer.leave();
 
   readonly #close = (): void => {
     this.endPause();

@@ -10,6 +10,7 @@ import { Migration } from "./adapter/migration.js";
 import { Peers } from "./adapter/peers.js";
 import { CLOSE_GRACE_MS, Closer } from "./closing.js";
 import { bindEngine } from "./engine/bind.js";
+import { restoreCaller } from "./engine/caller.js";
 import { Connection, connectionOf } from "./engine/connection.js";
 import { Engine } from "./engine/engine.js";
 import { type Report, StarlingError, warningPrinter } from "./errors.js";
@@ -35,7 +36,7 @@ import { Keys } from "./session/keys.js";
 import { Releaser } from "./session/release.js";
 import { Sessions } from "./session/sessions.js";
 import { differences } from "./settings.js";
-import { setImmediate } from "./timers.js";
+import { setImmediate, soon } from "./timers.js";
 import type {
   HistoryPage,
   HistoryPosition,
@@ -72,6 +73,7 @@ export class Worker implements Starling {
   readonly #profiler: Profiler;
   readonly #endings: Endings;
   readonly #closer: Closer;
+  readonly #servers: HttpServers;
   readonly #keys = new Keys();
   readonly #scopes = new Scopes();
   readonly #recover: boolean;
@@ -99,7 +101,7 @@ export class Worker implements Starling {
     const engine = (this.#engine = new Engine({ ...serverOptions }, this.#scopes, {
       trial: (connection) => addConnection(io, connection),
       removed: (connection) => keys.finish(connection),
-      closed: () => void this.#closer.unlink(),
+      closed: () => (this.#servers.canPause ? soon(() => this.#profiler.update()) : void this.#closer.unlink()),
     }));
     const [recover, resume] = [(this.#recover = Boolean(options.recover)), Boolean(options.resume)];
     const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, recover, resume, report }));
@@ -117,6 +119,7 @@ export class Worker implements Starling {
     };
     const closer = (this.#closer = new Closer({ cluster, engine, keys, statuses, releaser, report, flush, stop }));
     const servers = new HttpServers({ cluster, closer, profiler, report, close: () => this.close() }, options);
+    this.#servers = servers;
     servers.add(io.httpServer);
     bindEngine(io, engine, { ...options, report }, () => {
       this.#compareSettings();
@@ -257,7 +260,7 @@ export class Worker implements Starling {
     const error = await new Promise<Error | undefined>((resolve, reject) => {
       Promise.resolve(close(resolve)).catch(reject);
     });
-    await this.#closer.unlink();
+    await (this.#servers.canPause ? this.#closer.finishHandlers() : this.#closer.unlink());
     return error;
   }
 
@@ -289,6 +292,7 @@ export class Worker implements Starling {
         if (link.continues && this.#releaser && !this.#recovery)
           link.sendEmit = (frame) => this.#cluster.sendEmit(link, frame);
         this.#closer.linked(link);
+        this.#servers.linked(link);
       },
       welcome: (link, settings) => {
         if (link.revised && this.#engine.started && !this.#closer.isClosing) link.send(frames.ready());
@@ -353,8 +357,9 @@ export class Worker implements Starling {
   }
 
   #openConnection(link: Link, conn: number, handshake: Handshake): void {
-    if (!this.#closer.isUnlinking) return this.#engine.open(link, conn, handshake);
-    link.send(frames.refuse(conn, 503, [], ""));
+    const isOpen = !this.#closer.isUnlinking && !this.#servers.isClosed;
+    if (isOpen && restoreCaller(handshake)) return this.#engine.open(link, conn, handshake);
+    link.send(frames.refuse(conn, isOpen ? 403 : 503, [], ""));
     this.#keys.withdraw(link, conn);
   }
 

@@ -14,6 +14,7 @@ import { exchange, type Reply } from "./exchange.js";
 import { CLOSED, decide, type HandshakeRules, respond, type Verdict } from "./handshake.js";
 import { connectionEvent, isPlain, mayBeTooLarge } from "./listeners.js";
 import { MemorySocket } from "./memory_socket.js";
+import { prefixOf } from "./path.js";
 import { endsOf } from "./request.js";
 
 /** The node then forwards the request as a page. */
@@ -80,8 +81,7 @@ export class Replayer {
   }
 
   get #path(): string {
-    const { path = "/socket.io", addTrailingSlash } = this.#engine.opts;
-    return path.replace(/\/$/, "") + (addTrailingSlash === false ? "" : "/");
+    return prefixOf(this.#engine.opts);
   }
 
   async #replay(server: Server, connection: Connection, handshake: Handshake): Promise<Verdict> {

@@ -221,6 +221,7 @@ export interface StockEngine extends EventEmitter {
   generateId(request: IncomingMessage): string | Promise<string>;
   handleRequest(request: IncomingMessage, response: ServerResponse): void;
   handleUpgrade(request: IncomingMessage, socket: Duplex, head?: Buffer): void;
+  attach(server: EventEmitter, options?: object): void;
 }
 
 interface EngineClient {

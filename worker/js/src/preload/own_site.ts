@@ -8,12 +8,14 @@
 import cluster from "node:cluster";
 import type { Server as NetServer } from "node:net";
 import type { Server } from "socket.io";
+import { prefixOf } from "../engine/path.js";
 import { exitWith, StarlingError } from "../errors.js";
 import { nextTurn, sleep } from "../timers.js";
-import { deferred } from "../wait.js";
+import { deferred, until } from "../wait.js";
 import { Attachments } from "./attachments.js";
 import { type Address, asSeenAt, type Binding } from "./binding.js";
 import type { Claim, ClaimRequest } from "./claim.js";
+import { holdClients } from "./early_clients.js";
 import { Handoff } from "./handoff.js";
 import { reportInspector } from "./inspector.js";
 import { type Attachment, obstacleInListener, obstacleInServer, OWN_DISTRIBUTOR } from "./obstacles.js";
@@ -25,6 +27,8 @@ import { reportSideServer } from "./side_server.js";
 
 /** A server that listens for longer is no probe of its port. */
 const PROBE_MS = 500;
+/** How long the clients of a server wait for its worker to be created. */
+const TAKEOVER_MS = 10_000;
 
 type OwnWorker = SiteWorker & { readonly io: Server };
 
@@ -82,6 +86,10 @@ export class OwnSite {
     return this.#main ? asSeenAt(this.#main.requested, address) : address;
   }
 
+  relay(args: unknown[]): boolean {
+    return this.router.relay(args);
+  }
+
   /** Marks a server as one of Socket.IO. Resolves when the node listens in its place, and so never for a stock server. */
   place(server: NetServer, attachment: Attachment = { io: this.#worker()!.io }): Promise<void> {
     this.#attachments.add(server, attachment);
@@ -91,9 +99,8 @@ export class OwnSite {
     this.#placements.set(server, placement);
     if (!this.#hasClaimed && !this.#claim.isNested) void this.#claim.request({ strength: "intent" });
     if (cluster.isWorker) this.#awaitHandoff(server).catch(exitWith);
-    const consider = () => void this.#decide(() => this.#consider(server));
-    server.on("listening", consider);
-    if (server.listening && !this.#bindingOf(server)?.isStarting) consider();
+    server.on("listening", () => void this.#decide(() => this.#consider(server)));
+    if (server.listening && !this.#bindingOf(server)?.isStarting) void this.#considerLate(server, attachment.io);
     return placement.promise;
   }
 
@@ -151,7 +158,8 @@ export class OwnSite {
     this.#decided.add(server);
     const binding = this.#bindingOf(server);
     if (!this.#isVacantFor(server)) return this.#standBy(server);
-    const obstacle = await this.#attachments.obstacle(server);
+    const isReopened = this.#main !== undefined && this.#attachments.first(server) === this.#worker()?.io;
+    const obstacle = isReopened ? obstacleInServer(server) : await this.#attachments.obstacle(server);
     if (obstacle || !binding) return this.#serveAsStock(obstacle ?? obstacleInListener(server), server);
     if (this.handoff.mayReceive(binding))
       return this.#serveAsStock("its server listens, but may also get connections from its parent process", server);
@@ -161,6 +169,15 @@ export class OwnSite {
     if (!(await this.#request(isNested ? "nested" : "serving", binding.requested))) return this.#standBy(server);
     if (this.#pages && this.#pages !== binding) await this.#giveBack(this.#pages);
     if (await this.#publish(binding)) this.#settle({ server, requested: binding.requested, port: () => binding.port });
+  }
+
+  /** As `#consider`, for a server that has visitors already. */
+  async #considerLate(server: NetServer, io: Server): Promise<void> {
+    // The engine of a socket.io before version 3 has no `opts`.
+    const release = holdClients(server, prefixOf(io.engine.opts ?? {}));
+    await this.#decide(() => this.#consider(server));
+    await until(() => this.server !== server || this.#worker()?.io === io, TAKEOVER_MS);
+    release();
   }
 
   /** Decides about a server without Socket.IO. */
@@ -263,11 +280,11 @@ export class OwnSite {
     }
   }
 
-  /** Leaves a Socket.IO server a stock server, because the node serves another of this command. */
+  /** Leaves a server its listener, because the node listens for another. One of the worker relays its clients. */
   async #standBy(server: NetServer): Promise<void> {
     const [binding, io] = [this.#bindingOf(server), this.#attachments.first(server)!];
     if (binding) await this.#giveBack(binding);
-    if (server.listening) reportSideServer(io, io === this.#worker()?.io);
+    if (server.listening && io !== this.#worker()?.io) reportSideServer(io);
   }
 
   /** A port that another process of this command has requested is really taken. */

@@ -3,14 +3,16 @@
 import { createHash } from "node:crypto";
 import { type IncomingMessage, ServerResponse } from "node:http";
 import { isIP, type Server, type Socket } from "node:net";
+import { prefixOf } from "../engine/path.js";
 import { endKeepAlive } from "../hosts/node.js";
 import { type Address, isLoopback, reachable } from "./binding.js";
-import { relay } from "./relay.js";
+import { relay, relayForCaller } from "./relay.js";
 import { hasSetting } from "./settings.js";
 import { receiveVisitors } from "./visitors.js";
 
-/** The node sees every relayed client at this address, so no other is relayed. */
+/** The node sees a client that is relayed from a private port at this address, so no other is relayed. */
 const LOCALHOST = /^(::1|(::ffff:)?127\.0\.0\.1)$/;
+const ENGINE_QUERY = /[?&]transport=/;
 
 /** The server of Socket.IO. */
 export interface Main {
@@ -60,6 +62,12 @@ export class Router {
     });
   }
 
+  /** Passes a request for the worker's engine to the node, with its caller's address. Returns whether it could. */
+  relay(args: unknown[]): boolean {
+    const options = this.#worker()?.io.engine.opts;
+    return Boolean(options && this.#nodeUrl && relayForCaller(this.#nodeUrl, prefixOf(options), args));
+  }
+
   /** Where pages and Socket.IO have a server each, the node sends the requests of both to that of the pages. */
   #toMain(server: Server, event: string, args: unknown[]): boolean {
     const [main, { headers }] = [this.#main(), args[0] as IncomingMessage];
@@ -70,11 +78,11 @@ export class Router {
   /** In a cluster of nodes a private port is open on all interfaces, whichever the application has requested. */
   #fromStranger({ host, port }: Address, args: unknown[]): boolean {
     const [{ io, worker } = {}, { socket, url = "" }] = [this.#worker(), args[0] as IncomingMessage];
+    if (hasSetting("own_ports") && socket.localPort === port) return this.#fromEarlyConnection(args);
     const local = socket.localAddress?.replace(/^::ffff:/, "");
     const path = (io?.engine.opts as { path?: string } | undefined)?.path;
-    const isEngines = path !== undefined && url.startsWith(path) && /[?&]transport=/.test(url);
+    const isEngines = path !== undefined && url.startsWith(path) && ENGINE_QUERY.test(url);
     const nodeUrl = isEngines && LOCALHOST.test(socket.remoteAddress ?? "") ? this.#nodeUrl : undefined;
-    if (!nodeUrl && hasSetting("own_ports") && socket.localPort === port) return endEarlyConnection(args, isEngines);
     const isRestricted = isLoopback(host) || (isIP(host ?? "") > 0 && reachable(host) === host && host !== local);
     const mayBeNode = worker && worker.hasOlderNodes !== false;
     if (local && !isLoopback(local) && isRestricted && !mayBeNode) return Boolean(socket.destroy());
@@ -82,20 +90,19 @@ export class Router {
     relay(nodeUrl, args);
     return true;
   }
-}
 
-/**
- * Ends a connection that the server has accepted before the node took its port. A page gets its response first. A
- * handshake gets an error, after which its client reconnects. The client for Node.js would ignore a reset.
- */
-function endEarlyConnection([request, output]: unknown[], isEngines: boolean): boolean {
-  if (output instanceof ServerResponse) {
-    endKeepAlive(output);
-    if (isEngines) output.writeHead(503).end();
-  } else if (isEngines) {
-    (request as IncomingMessage).socket.destroy();
+  /** The server has accepted this connection before the node took its port. It ends after the response to a page. */
+  #fromEarlyConnection(args: unknown[]): boolean {
+    const [{ url = "", socket }, output] = args as [IncomingMessage, unknown];
+    const options = this.#worker()?.io.engine.opts;
+    const isEngines = options !== undefined && url.startsWith(prefixOf(options)) && ENGINE_QUERY.test(url);
+    if (output instanceof ServerResponse) endKeepAlive(output);
+    if (!isEngines || this.relay(args)) return isEngines;
+    // The client reconnects after an error. The one for Node.js would ignore the reset of a poll.
+    if (output instanceof ServerResponse) output.writeHead(503).end();
+    else socket.destroy();
+    return true;
   }
-  return isEngines;
 }
 
 /** Without a listener, Node.js would treat an upgrade for the other server as an ordinary request. */

@@ -8,14 +8,11 @@ const STOCK = "the node serves one Socket.IO server of this command, and this fu
 const CUT_OFF =
   `${STOCK}, whose adapter would miss the broadcasts of the first. Use --adapter keep, or give each process a ` +
   "starling command of its own";
-const UNREACHABLE =
-  "this Socket.IO server is a worker, but the node does not listen in the place of this HTTP server, which " +
-  "therefore refuses Socket.IO clients. Attach all HTTP servers before the first one listens";
 
 /** Throws if the server would lose events silently. */
-export function reportSideServer(io: Server, isWorker: boolean): void {
+export function reportSideServer(io: Server): void {
   const isBypassed = /^(listen|replace)$/.test(process.env.STARLING_RUN_ADAPTER ?? "");
-  if (!isWorker && isBypassed && !isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
-  const message = isWorker ? UNREACHABLE : `${STOCK}, which shares rooms only through its own adapter`;
+  if (isBypassed && !isBuiltIn(io.sockets.adapter)) throw new StarlingError("unsupported", CUT_OFF);
+  const message = `${STOCK}, which shares rooms only through its own adapter`;
   warningPrinter()(new StarlingError("unsupported", message));
 }

@@ -11,6 +11,7 @@ import type { Worker } from "../worker.js";
 import { Control } from "./control.js";
 import { ADOPTED, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
+import { hasSetting } from "./settings.js";
 import { Stopper } from "./stop.js";
 import { describeServer } from "./version.js";
 
@@ -103,19 +104,20 @@ function follow(run: Run, io: Server, worker: Worker): Control {
   let listening: Promise<void> | undefined;
   const noteServer = () => {
     const server = io.httpServer as NetServer | undefined;
-    listening ??= (server && ports.place(server))?.then(() => {
-      stopper.watch(server!);
+    if (!server || (listening && !hasSetting("own_ports"))) return;
+    const placed = ports.place(server).then(() => {
+      stopper.watch(server);
       return announce();
     });
-    return listening;
+    listening ??= placed;
   };
   const bind = io.bind.bind(io);
   io.bind = (engine) => {
     bind(engine);
-    void noteServer();
+    noteServer();
     return io;
   };
-  void noteServer();
+  noteServer();
   const start = worker.start.bind(worker);
   let started: Promise<void> | undefined;
   worker.adapters.watch(() => void (started && announce()));

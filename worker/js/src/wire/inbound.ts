@@ -54,6 +54,8 @@ export interface Handshake {
   resumed?: boolean;
   /** Another worker has the connection, and the node only requests whether this one would admit it. */
   trial?: boolean;
+  /** Set by the worker: a listener of the application has accepted the connection, and has stated `address`. */
+  isRelayed?: boolean;
 }
 
 export interface StoredEvent {
