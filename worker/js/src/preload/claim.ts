@@ -36,6 +36,11 @@ export class Claim {
     if (!isLauncher) env.STARLING_RUN_ANCESTOR ??= String(this.#family);
   }
 
+  /** Claims the visitors for a server that does not listen yet, unless this process has made a claim. */
+  intend(): void {
+    if (!this.#socket) void this.request({ strength: "intent" });
+  }
+
   /** Replaces this process's earlier claim. Resolves to whether it is granted. */
   request({ strength, port, isWorker: is_worker, own, pages }: ClaimRequest): Promise<boolean> {
     if (!this.#control) return Promise.resolve(true);

@@ -15,6 +15,7 @@ import { deferred, until } from "../wait.js";
 import { Attachments } from "./attachments.js";
 import { type Address, asSeenAt, type Binding } from "./binding.js";
 import type { Claim, ClaimRequest } from "./claim.js";
+import { decisionQueue } from "./decisions.js";
 import { holdClients } from "./early_clients.js";
 import { Handoff } from "./handoff.js";
 import { reportInspector } from "./inspector.js";
@@ -49,9 +50,7 @@ export class OwnSite {
   #pages: Binding | undefined;
   /** Why a Socket.IO server that has no HTTP server is a stock server. */
   #unattached: string | undefined;
-  #hasClaimed = false;
-  /** The decisions run one after another, because each waits for the supervisor. */
-  #decisions: Promise<unknown> = Promise.resolve();
+  readonly #decide = decisionQueue();
 
   constructor(env: NodeJS.ProcessEnv, claim: Claim, requests: Requests, worker: () => OwnWorker | undefined) {
     this.router = new Router(env, () => undefined, worker);
@@ -97,7 +96,7 @@ export class OwnSite {
     if (known) return known.promise;
     const placement = deferred<void>();
     this.#placements.set(server, placement);
-    if (!this.#hasClaimed && !this.#claim.isNested) void this.#claim.request({ strength: "intent" });
+    if (!this.#claim.isNested) this.#claim.intend();
     if (cluster.isWorker) this.#awaitHandoff(server).catch(exitWith);
     server.on("listening", () => void this.#decide(() => this.#consider(server)));
     if (server.listening && !this.#bindingOf(server)?.isStarting) void this.#considerLate(server, attachment.io);
@@ -119,10 +118,6 @@ export class OwnSite {
     if (this.#main) return this.#main.server === server || this.isClosed;
     // A worker that exists before any server listens is the application's own.
     return (this.#worker()?.io.httpServer ?? server) === server;
-  }
-
-  #decide(decision: () => Promise<unknown>): Promise<unknown> {
-    return (this.#decisions = this.#decisions.then(decision).catch(exitWith));
   }
 
   async #listening(binding: Binding): Promise<void> {
@@ -298,7 +293,6 @@ export class OwnSite {
   }
 
   async #request(strength: ClaimRequest["strength"], at?: Address, pages?: [string, string]): Promise<boolean> {
-    this.#hasClaimed = true;
     return this.#claim.request({ strength, port: at?.port, isWorker: Boolean(this.#worker()), pages });
   }
 }

@@ -8,11 +8,12 @@
 import cluster from "node:cluster";
 import { type AddressInfo, isIPv6, type Server } from "node:net";
 import { Server as TlsServer } from "node:tls";
-import { exitWith, StarlingError, warningPrinter } from "../errors.js";
+import { StarlingError, warningPrinter } from "../errors.js";
 import { nextTurn, sleep } from "../timers.js";
 import { deferred } from "../wait.js";
 import { type Address, asSeenAt, type Binding, isLoopback, reachable, servesPlainHttp } from "./binding.js";
 import type { Claim, ClaimRequest } from "./claim.js";
+import { decisionQueue } from "./decisions.js";
 import { Handoff } from "./handoff.js";
 import { Ports } from "./ports.js";
 import { type Main, Router, type SiteWorker } from "./router.js";
@@ -39,10 +40,8 @@ export class Site {
   readonly #report = warningPrinter();
   readonly #attached = new Map<Server, { placed: Promise<void>; resolve(): void }>();
   #main: Main | undefined;
-  #hasClaimed = false;
   #isBystander = false;
-  /** The decisions run one after another, because each waits for the supervisor. */
-  #decisions = Promise.resolve();
+  readonly #decide = decisionQueue(() => this.#isBystander);
 
   constructor(env: NodeJS.ProcessEnv, claim: Claim, worker: () => SiteWorker | undefined) {
     this.router = new Router(env, () => this.#main, worker);
@@ -92,7 +91,7 @@ export class Site {
     // The application's own listeners run first.
     const placed = promise.then(() => nextTurn());
     this.#attached.set(server, { placed, resolve });
-    if (!this.#hasClaimed && !this.#isNested) void this.#claim.request({ strength: "intent" });
+    if (!this.#isNested) this.#claim.intend();
     if (cluster.isWorker) void this.#awaitHandoff(server);
     const listening = () => {
       const binding = this.ports.bindings.find((each) => each.server === server);
@@ -112,15 +111,11 @@ export class Site {
     return this.ports.isPublic(requested) && !this.isCertain;
   }
 
-  #decide(decision: () => Promise<void>): Promise<void> {
-    return (this.#decisions = this.#decisions.then(() => (this.#isBystander ? undefined : decision())).catch(exitWith));
-  }
-
   async #listening(binding: Binding): Promise<void> {
     if (this.handoff.offer(binding) || !servesPlainHttp(binding.server)) return;
     const [isAttached, isKnown] = [this.#attached.has(binding.server), this.ports.isKnown(binding.requested)];
     const decide = () => this.#decide(() => this.#consider(binding));
-    if (isAttached && (isKnown || !this.#isNested)) return decide();
+    if (isAttached && (isKnown || !this.#isNested)) return void (await decide());
     // The application may attach Socket.IO when it gets the event.
     void (isKnown ? nextTurn() : sleep(GRACE_MS, undefined, { ref: false })).then(decide);
   }
@@ -239,7 +234,6 @@ export class Site {
   }
 
   async #request(requested: Address, details?: Partial<ClaimRequest>): Promise<boolean> {
-    this.#hasClaimed = true;
     const strength = this.#isNested && !this.ports.isKnown(requested) ? "nested" : "serving";
     const isWorker = Boolean(this.#worker());
     return (await this.#claim.request({ strength, port: requested.port, isWorker, ...details })) || isWorker;
