@@ -6,6 +6,7 @@ import type { Engine } from "./engine/engine.js";
 import { AFTER_END, HANDLER_MS } from "./engine/work.js";
 import { type Report, StarlingError } from "./errors.js";
 import type { Cluster } from "./link/cluster.js";
+import { mayBeCrashing } from "./link/exceptions.js";
 import type { Link } from "./link/link.js";
 import type { Statuses } from "./presence/statuses.js";
 import type { Keys } from "./session/keys.js";
@@ -52,9 +53,9 @@ export class Closer {
     return this.#end !== undefined;
   }
 
-  /** Whether the worker closes, or its process is about to get the signal to stop. */
+  /** Whether the worker closes, or its process is about to stop for a signal or an exception. */
   get isEnding(): boolean {
-    return this.isClosing || this.#hasSettled;
+    return this.isClosing || this.#hasSettled || mayBeCrashing();
   }
 
   /** Whether the worker has given up all its connections. */

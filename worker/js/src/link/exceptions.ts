@@ -4,7 +4,7 @@
 // - It only observes. Node.js prints the same error, calls the same listeners and exits with the same code.
 // - A report has the error's class and never its message, which can contain users' data.
 
-import { setImmediate } from "../timers.js";
+import { performance, setImmediate } from "../timers.js";
 
 export interface ExceptionReport {
   error: string;
@@ -17,11 +17,19 @@ export interface ExceptionReport {
 }
 
 const CLASS_NAME = /^[\w$]{1,64}$/;
+/** A node counts a STOP as a crash for this long after an exception. */
+const CRASH_MS = 10_000;
 
 /** The listeners that have failed in this turn of the event loop. Catching a throw would change Node.js's output. */
 let thrownIn: string | undefined;
 const rejectedIn = new Map<unknown, string>();
 const receivers = new Set<(report: ExceptionReport) => void>();
+let lastReport = -Infinity;
+
+/** Whether the application may be stopping because of an uncaught exception. */
+export function mayBeCrashing(): boolean {
+  return performance.now() - lastReport < CRASH_MS;
+}
 
 /** Passes each report to `receiver`. Returns the function that stops that. */
 export function watchExceptions(receiver: (report: ExceptionReport) => void): () => void {
@@ -54,6 +62,7 @@ function reportUncaught(error: unknown, origin: string): void {
 }
 
 function report(error: unknown, event: string, fatal: boolean, isRepeated = false): void {
+  lastReport = performance.now();
   for (const [index, receiver] of [...receivers].entries()) {
     receiver({ error: classOf(error), event, fatal, copy: isRepeated || index > 0 });
   }
