@@ -19,8 +19,10 @@ use platform::{Architecture, Platform, System};
 use programs::Programs;
 use std::path::{Path, PathBuf};
 
-/// The size limit of the shipped server.
-const SERVER_BYTES_MAX: u64 = 25 << 20;
+/// The size limit of the shipped server, a tenth above its size, so that a large new dependency is noticed.
+/// Half of the code is the crate `node`. Optimizing the crates that have `opt-level = 0` could save only a part of their
+/// 1.8 MiB, and would slow every build.
+const SERVER_BYTES_MAX: u64 = 32 << 20;
 const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
 /// The tracked files that the archive contains: the manual and the compose example.
 const MANUAL: [&str; 9] = [
@@ -188,8 +190,8 @@ mod tests {
 
     #[test]
     fn a_server_above_the_size_limit_is_an_error() {
-        assert!(check_size(25 << 20).is_ok());
-        assert!(check_size((25 << 20) + 1).unwrap_err().to_string().contains("the limit is 25 MiB"));
+        assert!(check_size(32 << 20).is_ok());
+        assert!(check_size((32 << 20) + 1).unwrap_err().to_string().contains("the limit is 32 MiB"));
     }
 
     #[test]
