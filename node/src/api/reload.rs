@@ -1,4 +1,4 @@
-//! `/api/reload`: replaces the processes of the application that `starling run` has started.
+//! `/api/reload`: replaces the processes of the application of `starling start` or `run`.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub(super) async fn reload(caller: Caller, request: ReloadRequest) -> Result<Rel
     let node = caller.state.node.context();
     let processes = node.settings().config.launch.as_ref().map(|launch| launch.processes);
     let processes =
-        processes.ok_or_else(|| ApiError::conflict("this node runs no application: start it with `starling run`"))?;
+        processes.ok_or_else(|| ApiError::conflict("this node runs no application: start it with `starling start`"))?;
     if node.shutdown.urgency() > Urgency::None {
         return Err(ApiError::conflict("this node is shutting down"));
     }

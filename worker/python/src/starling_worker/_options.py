@@ -54,7 +54,7 @@ def parse_seeds(url: str | Sequence[str] | None) -> tuple[Address, ...]:
     urls = (part.strip() for each in ([url] if isinstance(url, str) else url) for part in each.split(","))
     seeds = tuple(dict.fromkeys(map(Address.from_url, filter(None, urls))))
     if not seeds:
-        raise ValueError("pass url, set STARLING_URL or STARLING_CLUSTER, or start the application with `starling run`")
+        raise ValueError("pass url, set STARLING_URL or STARLING_CLUSTER, or run the application with `starling start`")
     if len({(seed.secure, seed.is_worker_port) for seed in seeds}) > 1:
         raise ValueError("the addresses in url must all start with http, or all with https")
     return seeds

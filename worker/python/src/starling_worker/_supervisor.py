@@ -79,7 +79,7 @@ class _Supervisor:
         control.exit_if_refused(reply)
         if reply != "accepted":
             self._stream.close()
-            raise StarlingError("refused", f"`starling run` refused this process: {reply or 'it sent no reply'}")
+            raise StarlingError("refused", f"Starling refused this process: {reply or 'it sent no reply'}")
         self._stream.settimeout(None)
 
     def announce(self, announcement: Json) -> None:
