@@ -7,14 +7,12 @@ import type { Hosting, WorkerOptions } from "./hosting.js";
 import { hasMiddleware, hasNamespaceMatcher, namespacesOf, parentNamespacesOf } from "./hosts/socket_io.js";
 import type { Cluster } from "./link/cluster.js";
 import type { Link } from "./link/link.js";
-import { clearInterval, setInterval } from "./timers.js";
+import { onTick } from "./link/ticks.js";
 import { frames, type Profile } from "./wire/outbound.js";
 
 const DEFAULT_PATH = "/socket.io";
-/** Not every way to add middleware can be observed, so the server is inspected this often. */
-const INSPECT_MS = 250;
 /** An application may add its handlers a little after it has linked. */
-const WARN_INSPECTIONS = 4;
+const WARN_INSPECTIONS = 5;
 const NO_CLIENTS =
   "this server gets no clients, because it has no middleware or handlers, unlike the cluster's application. " +
   "Use the Emitter of starling-worker/emitter for a job, or set serveClients";
@@ -31,7 +29,7 @@ export class Profiler {
   #handlers = false;
   #presence: true | undefined;
   #inspectionsAsJob = 0;
-  #timer: NodeJS.Timeout | undefined;
+  #stopTicks: (() => void) | undefined;
 
   constructor(io: Server, engine: Engine, cluster: Cluster, options: WorkerOptions, report: Report) {
     this.#io = io;
@@ -48,7 +46,7 @@ export class Profiler {
     return {
       handlers: (this.#handlers ||= hasHandlers(this.#io, this.#engine)),
       // Until the start, `io.attach` may still replace the default.
-      path: path !== DEFAULT_PATH || this.#timer || this.#io.httpServer ? path : undefined,
+      path: path !== DEFAULT_PATH || this.#stopTicks || this.#io.httpServer ? path : undefined,
       clients: this.#hosting?.isClosed ? false : this.#clients,
       guarded: this.#cluster.guarded,
       http_port: this.#httpPort ?? (this.#hosting ? this.#hosting.port : portOf(this.#io)),
@@ -61,12 +59,12 @@ export class Profiler {
 
   /** Sends the profile now, and whenever it changes. */
   start(): void {
-    this.#timer = setInterval(() => this.#inspect(), INSPECT_MS).unref();
+    this.#stopTicks = onTick(() => this.#inspect());
     this.update();
   }
 
   stop(): void {
-    clearInterval(this.#timer);
+    this.#stopTicks?.();
   }
 
   /** Requests the events `online` and `offline`. */
@@ -77,7 +75,7 @@ export class Profiler {
 
   /** Sends the profile if it has changed since the start. */
   update(): void {
-    if (!this.#timer) return;
+    if (!this.#stopTicks) return;
     const { profile } = this;
     const text = JSON.stringify(profile);
     for (const link of this.#cluster.links) {
@@ -86,6 +84,7 @@ export class Profiler {
     }
   }
 
+  /** Runs at every tick, because not every way to add middleware can be observed. */
   #inspect(): void {
     this.update();
     const isJob = !this.#handlers && this.#clients === undefined && this.#cluster.guarded;

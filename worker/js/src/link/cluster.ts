@@ -5,7 +5,7 @@
 
 import { setMaxListeners } from "node:events";
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { clearInterval, performance, setInterval, sleep } from "../timers.js";
+import { performance, sleep } from "../timers.js";
 import type { TlsOptions } from "../types.js";
 import { atMost, until } from "../wait.js";
 import type {
@@ -24,8 +24,9 @@ import { Backlog } from "./backlog.js";
 import { dial } from "./dial.js";
 import { Gate } from "./gate.js";
 import { bucketOf } from "./interest.js";
-import { Link, nextRequest, TICK_MS } from "./link.js";
+import { Link, nextRequest } from "./link.js";
 import { Positions } from "./positions.js";
+import { onTick, TICK_MS } from "./ticks.js";
 import { tlsFor } from "./tls.js";
 
 const BACKOFF_MS = { first: 50, max: 1000 };
@@ -80,7 +81,7 @@ export class Cluster {
   readonly positions = new Positions();
   readonly backlog: Backlog;
   readonly #gate = new Gate();
-  readonly #timer = setInterval(() => this.#tick(), TICK_MS).unref();
+  readonly #stopTicks = onTick(() => this.#tick());
   readonly #options: ClusterOptions;
   readonly #handler: ClusterHandler;
   readonly #views = new Map<Link, View>();
@@ -227,7 +228,7 @@ export class Cluster {
   stopDialling(): void {
     this.silence();
     this.#stopped.abort();
-    clearInterval(this.#timer);
+    this.#stopTicks();
     this.#handler.workersChanged();
   }
 

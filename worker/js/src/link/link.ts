@@ -9,12 +9,13 @@
 
 import type { Socket } from "node:net";
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { clearImmediate, clearInterval, setImmediate, setInterval, setTimeout, soon } from "../timers.js";
+import { clearImmediate, setImmediate, setTimeout, soon } from "../timers.js";
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames, POSITION_BYTES } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
 import type { Gate } from "./gate.js";
 import { Interest } from "./interest.js";
+import { onTick, TICK_MS } from "./ticks.js";
 import { Timings } from "./timings.js";
 
 /** The credit that a node gets for client packets, in bytes. */
@@ -23,12 +24,11 @@ const BATCH_BYTES = 256 * 1024;
 const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
 /** The longest wait of a frame that probably has no recipient on its node. Each write wakes the node. */
 const LAZY_MS = 20;
-/** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
-export const TICK_MS = 250;
 const PING_TICKS = 8;
 const TIMINGS_TICKS = 4;
 /** A node that has been silent for this long is avoided. With revision 1 it pings only every 2 s. */
 const SUSPECT_TICKS = { revised: 6, unrevised: 12 };
+/** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
 const SILENT_TICKS_MAX = 40;
 /** The most turns in one pass of the event loop for frames that are left over from the previous one. */
 const TURNS_MAX = 256;
@@ -87,7 +87,7 @@ export class Link {
   readonly #splitter = new Splitter();
   readonly #requests = new Map<number, Responder>();
   readonly #onSilent = new Set<() => void>();
-  readonly #heartbeat = setInterval(() => this.#tick(), TICK_MS);
+  readonly #stopTicks = onTick(() => this.#tick());
   #timings: Timings | undefined;
   #batch: Buffer[] = [];
   #batchBytes = 0;
@@ -127,7 +127,7 @@ export class Link {
     socket.on("error", (error) => this.fail("link_lost", error.message));
     socket.on("end", () => socket.destroy());
     socket.on("close", () => {
-      clearInterval(this.#heartbeat);
+      this.#stopTicks();
       this.#timings?.stop();
       if (Link.#open.delete(this) && Link.#open.size === 0) process.off("exit", Link.#flushAll);
       this.#state = "ended";
@@ -189,7 +189,7 @@ export class Link {
   }
 
   keepProcessAlive(isOn: boolean): void {
-    for (const handle of [this.#socket, this.#heartbeat]) handle[isOn ? "ref" : "unref"]();
+    this.#socket[isOn ? "ref" : "unref"]();
   }
 
   startTimings(): void {

@@ -4,8 +4,8 @@
 // has no report, and so costs no frames.
 
 import type { Cluster } from "../link/cluster.js";
-import { type Link, TICK_MS } from "../link/link.js";
-import { clearInterval, setInterval } from "../timers.js";
+import type { Link } from "../link/link.js";
+import { onTick } from "../link/ticks.js";
 import { frames, type SessionReport } from "../wire/outbound.js";
 import { type Packet, sizeOf } from "../wire/packet.js";
 
@@ -44,7 +44,7 @@ export class Reports {
   /** The links whose nodes take reports, and those of them that were fit to be backups at the last tick. */
   #links: Link[] = [];
   #fit: Link[] = [];
-  #timer: NodeJS.Timeout | undefined;
+  #stopTicks: (() => void) | undefined;
   #ticks = 0;
   #serial = 0;
 
@@ -93,8 +93,8 @@ export class Reports {
       for (const link of this.#links) link.send(frame);
     }
     if (this.#statuses.size > 0) return;
-    clearInterval(this.#timer);
-    this.#timer = undefined;
+    this.#stopTicks?.();
+    this.#stopTicks = undefined;
   }
 
   #open(session: Session): Status | undefined {
@@ -111,7 +111,7 @@ export class Reports {
     };
     this.#statuses.set(session, status);
     this.#pending.add(status);
-    this.#timer ??= setInterval(() => this.#tick(), TICK_MS).unref();
+    this.#stopTicks ??= onTick(() => this.#tick());
     return status;
   }
 
