@@ -1,11 +1,11 @@
 // Replaces the Engine.IO server: `io.engine`. It owns the connections of all links.
 
-import { randomBytes } from "node:crypto";
 import { EventEmitter } from "node:events";
 import type { IncomingMessage } from "node:http";
 import type { ServerOptions } from "socket.io";
 import type { Middleware } from "../hosts/socket_io.js";
 import { type Link, rethrow } from "../link/link.js";
+import { takeRandom } from "../random.js";
 import type { Scopes } from "../scopes.js";
 import { soon } from "../timers.js";
 import type { ConnectionError, Handshake } from "../wire/inbound.js";
@@ -19,7 +19,7 @@ import { AFTER_END } from "./work.js";
 /** The status for which a node closes the connection without a response. */
 const NO_RESPONSE = 444;
 
-const randomId = () => randomBytes(15).toString("base64url");
+const randomId = () => takeRandom(15).toString("base64url");
 
 export interface EngineEvents {
   /** Takes the place of the event `connection` for a trial, which the application's listeners do not get. */

@@ -3,7 +3,6 @@
 // Invariant: a resumed socket always runs the middleware, whatever `skipMiddlewares` is, because a deploy may have
 // changed who is allowed in.
 
-import { randomBytes } from "node:crypto";
 import type { Namespace, Socket } from "socket.io";
 import { admittedConnection, Connection, connectionOf, type Entry } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
@@ -20,6 +19,7 @@ import {
 } from "../hosts/socket_io.js";
 import type { Cluster } from "../link/cluster.js";
 import { Identities, type Identity } from "../presence/identities.js";
+import { takeRandom } from "../random.js";
 import { Adoption } from "../upgrade/adoption.js";
 import { digestCredentials } from "../upgrade/credentials.js";
 import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
@@ -43,7 +43,7 @@ const FINAL_REASONS = ["client namespace disconnect", "server namespace disconne
  * node waits for the record of a session that has only just begun.
  */
 function newPid(): string {
-  const bytes = randomBytes(16);
+  const bytes = takeRandom(16);
   bytes.writeUInt16BE(Math.floor(Date.now() / 1000) & 0xffff);
   return bytes.toString("base64url");
 }
