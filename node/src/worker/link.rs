@@ -308,6 +308,11 @@ impl Link {
         self.duty.is_foreign()
     }
 
+    /// Whether the worker belongs to another instance, and has none of this node's clients.
+    pub(crate) fn only_broadcasts(&self) -> bool {
+        self.is_foreign() && self.connections() == 0
+    }
+
     /// Whether the worker is linked and is not stopping.
     pub(crate) fn is_open(&self) -> bool {
         !self.is_stopping() && !self.has_ended()
