@@ -54,7 +54,7 @@ use crate::{
         admin_ui,
         backend::{Webhooks, backup_node, socket_backup},
     },
-    runtime::{self, clock, echo::Echo},
+    runtime::{self, clock, echo::Echo, time::next_tick},
     server::tls,
     shard::{
         context::Context,
@@ -249,7 +249,7 @@ async fn heartbeat(context: &Context) {
     loop {
         context.note_store();
         context.health.beat(context.threads.admin(), clock::now());
-        sleep(HEARTBEAT_INTERVAL).await;
+        next_tick(HEARTBEAT_INTERVAL).await;
     }
 }
 

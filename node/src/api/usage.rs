@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::all_peers;
 use crate::{
     metrics::Metrics,
-    runtime::{clock, time::sleep},
+    runtime::{clock, time::next_tick},
     state::NodeState,
 };
 
@@ -68,7 +68,7 @@ pub(crate) async fn watch(node: &NodeState) {
 async fn take_samples(metrics: &Metrics) {
     loop {
         metrics.recent.record(activity::sample(metrics, clock::wall_ms() / 1_000), || events::by_name(metrics));
-        sleep(Duration::from_millis(1_000 - clock::wall_ms() % 1_000)).await;
+        next_tick(Duration::from_secs(1)).await;
     }
 }
 
@@ -82,6 +82,6 @@ async fn review_names(node: &NodeState) {
             let chosen = chosen.concat();
             names.iter().for_each(|name| metrics.events.decide(name, chosen.contains(name)));
         }
-        sleep(Duration::from_secs(1)).await;
+        next_tick(Duration::from_secs(1)).await;
     }
 }

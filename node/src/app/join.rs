@@ -28,7 +28,7 @@ use self::{
     turn_away::turn_away,
 };
 use crate::{
-    runtime::clock,
+    runtime::{clock, time::next_tick},
     state::{NodeState, health::Condition, peers::Census},
 };
 
@@ -122,7 +122,7 @@ pub(super) async fn watch(node: &NodeState) {
     let mut last_size = LastSize::read(&node.settings().config.store);
     let (mut log, mut full_at) = (ShortfallLog::default(), clock::now());
     loop {
-        sleep(WATCH_POLL).await;
+        next_tick(WATCH_POLL).await;
         let (census, now) = (Census::of(node), clock::now());
         if !node.health.is(Condition::Joined) || node.health.is(Condition::Draining) {
             full_at = now;

@@ -16,22 +16,19 @@ use std::{
 };
 
 use rustix::fs::{FileType, fstat};
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    time::sleep,
-};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
     api::Keys,
     config::{KeyRow, NodeConfig, Problem, Sources, changes, merge_reloadable, preflight},
     metrics::ReloadResult,
     platform,
-    runtime::clock,
+    runtime::{clock, time::next_tick},
     state::{NodeState, settings::Settings},
 };
 
 /// How often the link of a mounted ConfigMap is read. A swap must apply within a second.
-const MOUNT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const MOUNT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Sets the log filter, or returns the reason why it cannot.
 pub(crate) type SetFilter = std::rc::Rc<dyn Fn(&str) -> Result<(), String>>;
@@ -84,7 +81,7 @@ impl ConfigReloader {
         loop {
             let why = tokio::select! {
                 _ = hangup.signal.recv() => "SIGHUP",
-                () = sleep(MOUNT_CHECK_INTERVAL) => {
+                () = next_tick(MOUNT_CHECK_INTERVAL) => {
                     let now = self.mounted();
                     if now == mounted {
                         continue;

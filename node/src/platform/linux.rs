@@ -5,7 +5,8 @@ mod processes;
 
 use std::{
     ffi::{OsStr, OsString},
-    fs, io,
+    fs,
+    io::{self, BufRead as _},
     net::{SocketAddr, TcpListener},
     os::{
         fd::AsFd,
@@ -16,7 +17,10 @@ use std::{
     time::Duration,
 };
 
-use procfs::{Current as _, Meminfo, process::Process};
+use procfs::{
+    FromRead as _,
+    process::{Process, StatM},
+};
 use rustix::net::SendFlags;
 use socket2::SockRef;
 
@@ -89,12 +93,22 @@ pub(crate) fn process_stats() -> ProcessStats {
 
 /// The resident set size of this process. It is much cheaper than [`process_stats`].
 pub(crate) fn resident_bytes() -> Option<u64> {
-    Some(Process::myself().ok()?.statm().ok()?.resident.saturating_mul(procfs::page_size()))
+    Some(StatM::from_file("/proc/self/statm").ok()?.resident.saturating_mul(procfs::page_size()))
 }
 
 /// The physical memory of the machine, in bytes.
 pub(crate) fn total_memory() -> Option<u64> {
-    Some(Meminfo::current().ok()?.mem_total)
+    Some(machine_memory()?.limit)
+}
+
+/// Reads only the first lines of `/proc/meminfo`, because an idle node does this several times a second.
+fn machine_memory() -> Option<SharedMemory> {
+    let mut lines = io::BufReader::new(fs::File::open("/proc/meminfo").ok()?).lines().map_while(Result::ok);
+    let mut bytes = |name: &str| {
+        let kibibytes: u64 = lines.find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())?;
+        kibibytes.checked_mul(1_024)
+    };
+    Some(SharedMemory { limit: bytes("MemTotal:")?, available: bytes("MemAvailable:")? })
 }
 
 /// Reads how much memory is left for this process and its neighbours.
@@ -114,13 +128,10 @@ impl MemoryGauge {
 
     /// The memory of the cgroup or of the machine, whichever has least available.
     pub(crate) fn read(&self) -> Option<SharedMemory> {
-        let machine = Meminfo::current()
-            .ok()
-            .and_then(|info| Some(SharedMemory { limit: info.mem_total, available: info.mem_available? }));
         let groups = self.groups.iter().filter_map(|(group, limit)| {
             Some(SharedMemory { limit: *limit, available: limit.saturating_sub(cgroup::used_bytes(group)?) })
         });
-        groups.chain(machine).min_by_key(|memory| memory.available)
+        groups.chain(machine_memory()).min_by_key(|memory| memory.available)
     }
 }
 

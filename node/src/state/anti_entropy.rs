@@ -10,14 +10,13 @@ use std::{
 
 use futures_util::future::join_all;
 use mesh::wire::request::Request;
-use tokio::time::sleep;
 
 use super::{
     node::NodeState,
     replicated_set::{ReplicatedSet, encode_request, file, read, write},
     view::others,
 };
-use crate::config::StoreKind;
+use crate::{config::StoreKind, runtime::time::next_tick};
 
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,7 +51,7 @@ pub(crate) async fn run_anti_entropy<T: ReplicatedSet>(context: &NodeState, set:
     }
     let mut persisted = set.digest();
     for round in 1.. {
-        sleep(SYNC_INTERVAL).await;
+        next_tick(SYNC_INTERVAL).await;
         set.expire();
         sync_with_peer(context, set, round).await;
         let known = set.digest();

@@ -13,10 +13,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mesh::{LinkState, NodeId, wire::request::Request};
-use tokio::time::sleep;
 
 use super::node::NodeState;
-use crate::runtime::clock;
+use crate::runtime::{clock, time::next_tick};
 
 /// The kind of the mesh request. The reply is the round trip of the node's fastest link, in JSON.
 pub(crate) const KIND: &str = "distance";
@@ -26,7 +25,7 @@ pub(crate) const DESCRIPTION: &str = "this node's round trips to all others take
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(50);
 /// How many times as long as a peer's fastest link the round trip to that peer must take.
 const SLOW_FACTOR: u32 = 5;
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const DISTANT_AFTER: Duration = Duration::from_secs(2);
 /// Much longer, because each change moves history.
@@ -41,7 +40,7 @@ pub(crate) async fn watch(node: &NodeState) {
     };
     let (mut verdict, mut should_be_near) = (Verdict::default(), node.settings().config.is_instance());
     loop {
-        sleep(INTERVAL).await;
+        next_tick(INTERVAL).await;
         let peers: Vec<NodeId> = mesh.view().members.iter().map(|it| it.node).filter(|it| *it != node.node).collect();
         let has_fast_link = fastest_link(node).is_some_and(|round_trip| round_trip < SLOW_ROUND_TRIP);
         should_be_near |= has_fast_link;

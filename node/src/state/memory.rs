@@ -8,8 +8,6 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
-
 use crate::{
     config::{Config, Size},
     metrics::RejectReason,
@@ -17,6 +15,7 @@ use crate::{
     runtime::{
         clock,
         pressure::{self, Level, Limit, Shortage},
+        time::next_tick,
     },
     state::NodeState,
 };
@@ -40,7 +39,7 @@ pub(crate) async fn watch(context: &NodeState) {
     let mut sampler = Sampler::default();
     loop {
         sampler.read_limits(context, clock::now());
-        sleep(sampler.interval()).await;
+        next_tick(sampler.interval()).await;
         sampler.sample(context);
     }
 }

@@ -16,7 +16,7 @@ use super::{directory, dispatch::Dispatcher};
 use crate::{
     logging::log_limit::warn_limited,
     metrics::WorkerLinkEnd,
-    runtime::{clock, time::sleep},
+    runtime::{clock, time::next_tick},
     shard::{context::Context, workers::audit},
     worker::{
         ProtocolError,
@@ -48,7 +48,7 @@ pub(crate) async fn watch(context: &Context) {
             let is_settled = compare(context, serving_since).await;
             due = clock::now() + if is_settled { IDLE_INTERVAL } else { Duration::ZERO };
         }
-        sleep(POLL_INTERVAL).await;
+        next_tick(POLL_INTERVAL).await;
     }
 }
 

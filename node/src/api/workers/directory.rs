@@ -272,12 +272,14 @@ pub(super) struct Directory {
     local: SocketAddr,
     port: Port,
     known: KnownPeers,
+    /// The other nodes at the last refresh, including those that have not replied.
+    peers: Vec<Peer>,
     nodes: Vec<Address>,
 }
 
 impl Directory {
     pub(super) fn new(local: SocketAddr, port: Port) -> Directory {
-        Directory { local, port, known: KnownPeers::default(), nodes: Vec::new() }
+        Directory { local, port, known: KnownPeers::default(), peers: Vec::new(), nodes: Vec::new() }
     }
 
     /// All nodes by number. Empty before the first refresh.
@@ -285,12 +287,19 @@ impl Directory {
         &self.nodes
     }
 
-    pub(super) async fn refresh(&mut self, node: &NodeState) {
+    /// Returns whether the nodes may have changed.
+    pub(super) async fn refresh(&mut self, node: &NodeState) -> bool {
+        let peers = peers(node);
+        if peers == self.peers && self.nodes.len() > peers.len() {
+            return false;
+        }
+        self.peers = peers;
         self.nodes = self.known.addresses(node, self.port).await;
         let mut own = own(node, Some(self.local.ip()));
         // A process of this instance stays on the admin port.
         own.worker_port.take_if(|address| *address != self.local);
         self.nodes.push(Address::of(&own, self.port));
         self.nodes.sort_by_key(|address| address.node);
+        true
     }
 }

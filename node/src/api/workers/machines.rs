@@ -20,14 +20,14 @@ use super::directory::{self, Peer};
 use crate::{
     metrics::WorkerLinkEnd,
     platform,
-    runtime::{clock, time::sleep},
+    runtime::{clock, time::next_tick},
     state::NodeState,
     worker::command::Hello,
 };
 
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "worker-machine";
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// A worker that falls silent later than this after a node went down has outlived that node.
 const SAME_FAULT: Duration = Duration::from_secs(5);
@@ -74,7 +74,7 @@ pub(crate) async fn watch(node: &NodeState) {
     let (mut machines, mut current) = (BTreeMap::<NodeId, Machine>::new(), BTreeSet::<Peer>::new());
     let mut links = node.workers.subscribe();
     loop {
-        sleep(INTERVAL).await;
+        next_tick(INTERVAL).await;
         let (running, now) = (directory::peers(node), clock::now());
         // A new link may be that of any peer's new process.
         if links.borrow_and_update().has_changed() {

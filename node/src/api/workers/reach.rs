@@ -10,6 +10,8 @@ use crate::{
 
 /// A running worker links within this time, so only a link that two rounds miss is reported.
 const INTERVAL: Duration = Duration::from_secs(3);
+/// The interval while no link is missing, and this node's own links and peers stay the same.
+const CALM_INTERVAL: Duration = Duration::from_secs(12);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Compares this node's workers with those of its peers. Never returns.
@@ -18,10 +20,17 @@ pub(crate) async fn watch(node: &NodeState) {
         return pending().await;
     }
     let (mut before, mut log_at) = (BTreeSet::new(), clock::now());
+    let (mut links, mut peers, mut due) = (node.workers.subscribe(), Vec::new(), clock::now());
     loop {
         sleep(INTERVAL).await;
+        let has_other_peers = std::mem::replace(&mut peers, directory::peers(node)) != peers;
+        if !links.borrow_and_update().has_changed() && !has_other_peers && clock::now() < due {
+            continue;
+        }
         let nodes = directory::report(node).await.nodes;
         let missing = missing_links(&nodes);
+        let is_calm = missing.is_empty() && nodes.iter().filter(|it| !it.workers.is_empty()).count() > peers.len();
+        due = clock::now() + if is_calm { CALM_INTERVAL } else { Duration::ZERO };
         let is_unreached = |it: &&NodeWorkers| missing.intersection(&before).any(|(at, _)| *at == it.ordinal);
         let unreached: Vec<String> = nodes.iter().filter(is_unreached).map(describe).collect();
         let why = (!unreached.is_empty() && !node.health.is(Condition::Draining)).then(|| {

@@ -24,7 +24,7 @@ use crate::{
     logging::log_limit::warn_limited,
     runtime::{
         clock,
-        time::{sleep, timeout},
+        time::{next_tick, sleep},
     },
     shard::{context::Context, workers::journals},
     state::{anti_entropy, health::Condition},
@@ -92,7 +92,11 @@ pub(crate) async fn watch(context: &Context) {
                 admit_clients(context, &links).await;
             }
         }
-        let _ = timeout(if is_behind { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }, changes.changed()).await;
+        tokio::select! {
+            biased;
+            _ = changes.changed() => {}
+            () = next_tick(if is_behind { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }) => {}
+        }
     }
 }
 

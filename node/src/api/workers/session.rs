@@ -26,10 +26,7 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{CauseClass, WorkerLinkEnd},
-    runtime::{
-        clock,
-        time::{MissedTickBehavior, interval},
-    },
+    runtime::{clock, time::next_tick},
     shard::{context::Context, handler::Node, trace::causes},
     state::shutdown::Urgency,
     trace::{Kind, Note, Subject},
@@ -200,11 +197,15 @@ fn welcome(context: &Context) -> Value {
 async fn announce(context: &Context, link: &Link, mut directory: Directory) {
     let (mut links, mut sent) = (context.workers.subscribe(), Value::Null);
     let mut draining = false;
-    let mut checks = interval(CLUSTER_INTERVAL);
-    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut check = pin!(next_tick(Duration::ZERO));
     loop {
         crate::runtime::random::select! {
-            _ = checks.tick() => directory.refresh(context).await,
+            () = &mut check => {
+                check.set(next_tick(CLUSTER_INTERVAL));
+                if !directory.refresh(context).await && sent["guarded"] == context.workers.facts().is_guarded() {
+                    continue;
+                }
+            }
             _ = links.changed() => {}
             () = context.shutdown.reaches(Urgency::Paced), if !draining => draining = true,
         }

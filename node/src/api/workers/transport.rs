@@ -17,7 +17,7 @@ use super::{dispatch::Dispatcher, edits, queries, socket::Stream};
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{Direction, Metrics, WorkerLinkEnd},
-    runtime::time::{sleep, timeout},
+    runtime::time::{next_tick, sleep, timeout},
     shard::context::Context,
     trace::{Kind, Note},
     worker::{
@@ -33,6 +33,8 @@ use crate::{
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A worker with revision 2 avoids a node that has missed a few of these pings.
 const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
+/// The same for a worker that only broadcasts to this node. The number of such links grows with the cluster.
+const FOREIGN_PING_INTERVAL: Duration = Duration::from_millis(500);
 /// A worker sends `PING` every 2 s.
 const PING_MISSED_AFTER: Duration = Duration::from_secs(3);
 /// A worker that has been silent for this long gets new connections only if no other is responsive.
@@ -138,7 +140,8 @@ impl Transport {
 /// Sends `PING`. Never returns.
 async fn ping(link: &Link) -> End {
     loop {
-        sleep(if link.hello().is_revised() { QUICK_PING_INTERVAL } else { PING_INTERVAL }).await;
+        let revised = if link.only_broadcasts() { FOREIGN_PING_INTERVAL } else { QUICK_PING_INTERVAL };
+        next_tick(if link.hello().is_revised() { revised } else { PING_INTERVAL }).await;
         link.send(Event::Ping);
     }
 }

@@ -5,7 +5,7 @@
 use std::{future::pending, time::Duration};
 
 use anyhow::anyhow;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     adapter,
@@ -16,7 +16,7 @@ use super::{
     vitals::{State, Troubles, Vitals},
     workers::POLL_INTERVAL,
 };
-use crate::api::workers::vetting::Vetting;
+use crate::{api::workers::vetting::Vetting, runtime::time::next_tick};
 
 /// A process that does not serve is examined this often. A reason is reported when it has been found twice in a row.
 const SLOW_START: Duration = Duration::from_secs(5);
@@ -114,7 +114,7 @@ impl<'a> Slot<'a> {
         };
         tokio::select! {
             status = instance.exited() => Change::Exited(status),
-            () = sleep(if self.findings.serves { WATCH_INTERVAL } else { POLL_INTERVAL }) => Change::CheckDue,
+            () = next_tick(if self.findings.serves { WATCH_INTERVAL } else { POLL_INTERVAL }) => Change::CheckDue,
         }
     }
 

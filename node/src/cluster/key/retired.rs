@@ -16,10 +16,10 @@ use std::{
 };
 
 use mesh::NodeId;
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::task::spawn_blocking;
 
 use super::request_all;
-use crate::{config::StoreKind, state::NodeState};
+use crate::{config::StoreKind, runtime::time::next_tick, state::NodeState};
 
 /// The name under which peers request the keys.
 pub(crate) const KIND: &str = "retired id keys";
@@ -49,7 +49,7 @@ pub(crate) async fn keep(node: &NodeState) {
     };
     let (mut peers, mut stored) = (Vec::new(), Vec::new());
     loop {
-        sleep(POLL_INTERVAL).await;
+        next_tick(POLL_INTERVAL).await;
         if std::mem::replace(&mut peers, linked()) != peers {
             fetch(node).await;
         }

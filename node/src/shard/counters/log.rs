@@ -5,15 +5,13 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
-
 use crate::{
     metrics::{DropReason, Label, Metrics, RejectReason},
-    runtime::clock,
+    runtime::{clock, time::next_tick},
 };
 
 /// How often the counters are read.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// The shortest time between two lines for one reason.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 /// Refusals that are part of normal operation, and so are not warnings.
@@ -51,7 +49,7 @@ pub(crate) async fn log_refusals(metrics: &Metrics) {
     let mut rejected = [Logged::default(); RejectReason::ALL.len()];
     let mut dropped = [Logged::default(); DropReason::ALL.len()];
     loop {
-        sleep(CHECK_EVERY).await;
+        next_tick(CHECK_EVERY).await;
         let now = clock::now();
         for (why, logged) in RejectReason::ALL.iter().zip(&mut rejected) {
             let Some(count) = logged.due(metrics.rejected.of(*why).get(), now) else { continue };
