@@ -24,6 +24,9 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 /// The interval while less than half of the memory, and less than `AMPLE_BYTES`, is available.
 const SAMPLE_CLOSELY: Duration = Duration::from_millis(50);
 const AMPLE_BYTES: u64 = 1 << 30;
+/// How often the heap is measured while more than half of the memory is available. Nothing is short then, and the
+/// allocator's statistics cost more than the rest of a sample.
+const MEASURE_HEAP_EVERY: Duration = Duration::from_secs(2);
 /// How often the limits are read again, because a running container can be resized.
 const LOCATE_EVERY: Duration = Duration::from_secs(10);
 /// Memory that the node has kept for about this long no longer counts as growth. Queues do not last that long.
@@ -54,6 +57,7 @@ struct Sampler {
     shared: Option<SharedMemory>,
     /// The size of the heap without recent growth. It follows a decrease at once, and an increase slowly.
     settled: Option<u64>,
+    heap_measured_at: Option<Instant>,
 }
 
 impl Sampler {
@@ -97,9 +101,15 @@ impl Sampler {
 
     fn assess(&mut self, context: &NodeState, resident: u64) -> Shortage {
         let Some(SharedMemory { limit, available }) = self.shared else { return Shortage::default() };
+        let now = clock::now();
+        let elapsed = self.heap_measured_at.map_or(Duration::MAX, |at| now - at).min(MEASURE_HEAP_EVERY);
+        if available > limit / 2 && elapsed < MEASURE_HEAP_EVERY {
+            return Shortage::default();
+        }
+        self.heap_measured_at = Some(now);
         let heap = platform::heap_stats().map_or(resident, |heap| heap.allocated);
         let settled = self.settled.unwrap_or(heap).min(heap);
-        let step = u128::from(heap - settled) * self.interval().as_millis() / SETTLING_MS;
+        let step = u128::from(heap - settled) * elapsed.as_millis() / SETTLING_MS;
         self.settled = Some(settled + u64::try_from(step).unwrap_or(0));
         let http_bytes = context.permits.http().count() as u64 * HTTP_CONNECTION_BYTES;
         Shortage::assess(limit, available, heap - settled, http_bytes)
