@@ -62,6 +62,8 @@ const RARE: &[(Scenario, u64)] = &[
     (Scenario::Mixed, 2041),
     // A node that has paused receives an emitter's stored message before that emitter's first batch.
     (Scenario::Pauses, 1598),
+    // A session is closed for the events of a dead sender that has never reached its node, and recovers.
+    (Scenario::Machines, 2649),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {

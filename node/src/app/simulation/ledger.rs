@@ -262,7 +262,7 @@ impl Ledger {
             Source::Worker(_) => self.faults.has_lost(&event.room),
             Source::Emitter(..) => self.has_faulty_path(event),
             // Workers publish through any node. If that was cut off, the merge gives the room a new epoch.
-            Source::Api if event.room == HISTORY_ROOM => has_room_gaps && self.faults.has_any_node(),
+            Source::Api if event.room == HISTORY_ROOM && self.faults.has_any_node() => has_room_gaps,
             Source::Api => has_room_gaps && (self.has_faulty_path(event) || self.features.short_history),
         };
         let is_concerned = |stay: &Stay| self.events.iter().any(|event| event.room == stay.room && may_be_lost(event));

@@ -93,6 +93,11 @@ impl<'a, G: Host> Driver<'a, G> {
             Missing::Nothing => {}
             Missing::Harmless => Tracker::new(self.gateway, self.now).renew_all(),
             Missing::Events => {
+                // The last checkpoints must list even a sender that has never reached this node, or no recovery would
+                // look for its operations.
+                if hello.is_revised() {
+                    self.gateway.workers_mut().sessions.received.advance(hello.source(), 0);
+                }
                 continuity::handle_link_gap(self.gateway, &hello.name, hello.lost_rooms.as_deref(), self.now);
             }
         }
