@@ -74,8 +74,8 @@ function limitOf(steps, p99Ms) {
  */
 export async function cost(deployment, application, users) {
   const plan = `0..${inGroups(users)}@1s, hold 5s, hold 5s`;
-  const { steps: [, step], timeline } = await run(deployment, [journeyOf(application), "--plan", plan]);
-  assert.deepEqual(failures(step), []);
+  const { steps: [warmUp, step], timeline } = await run(deployment, [journeyOf(application), "--plan", plan]);
+  assert.deepEqual([...Object.keys(warmUp.connect_failures), ...failures(step)], []);
   const total = (1000 * step.server.cpu_seconds) / step.sent;
   const [start, end] = step.span_s;
   const seconds = timeline.seconds.filter(({ at_s }) => at_s > start + 1 && at_s <= end);
