@@ -88,10 +88,10 @@ describe("the hosting guide", { concurrency: 2 }, () => {
       await app.spawn(["unshare", ...NAMESPACE, "sh", "-ec", `${readOnly}; exec ${line ?? JSON.parse(words).join(" ")}`], variables).serving();
       assert.equal(await app.page("/write"), "200 EROFS");
       await app.until(async () => (await app.page("/orphan")) === "200 false");
-      // Only a listener on all interfaces has this address.
-      assert.equal((await fetch(`http://127.0.0.2:${app.port}/healthz`)).status, 200);
-      await assert.rejects(fetch(`http://127.0.0.2:${app.port + 1}/readyz`));
-      await app.deploy("restart", ["--update-env"]);
+      assert.equal((await fetch(`${app.url}/healthz`)).status, 200);
+      // The application has requested only 127.0.0.1.
+      await assert.rejects(fetch(`http://127.0.0.2:${app.port}/healthz`));
+      await restart(app);
       await connected(app);
       process.kill(app.processes().find((pid) => /^NSpid:.*\t1$/m.test(readFileSync(`/proc/${pid}/status`, "utf8"))), "SIGTERM");
       assert.deepEqual([await app.exited, app.log.at(-1)], [0, "saved 1"]);
