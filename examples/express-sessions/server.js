@@ -23,7 +23,7 @@ const app = express();
 const server = createServer(app);
 const io = new Server(server);
 
-// Starling is the one proxy. It reports whether the client uses HTTPS, which makes the cookie secure.
+// In production, your one proxy reports whether the client uses HTTPS, which makes the cookie secure.
 app.set("trust proxy", 1);
 app.use(express.static("public"), express.urlencoded(), sessions);
 

@@ -6,7 +6,6 @@ import uuid
 from flask import Flask, Response, abort, session
 from flask_socketio import SocketIO, join_room
 from jobs import export
-from starling_worker import use_starling
 
 app = Flask(__name__, static_folder="public", static_url_path="")
 app.config.update(SECRET_KEY=os.environ["SECRET_KEY"], SESSION_COOKIE_SAMESITE="Lax")
@@ -34,7 +33,3 @@ def connect() -> bool:
         return False
     join_room(f"user:{session['user']}")
     return True
-
-
-# This call comes after the handlers, because clients arrive at once.
-use_starling(socketio, recover=True)

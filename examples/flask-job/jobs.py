@@ -9,7 +9,7 @@ from starling_worker import Emitter
 STEPS = 20
 
 celery = Celery(broker=os.environ.get("REDIS_URL", "redis://127.0.0.1:6379"))
-emitter = Emitter()  # It reads STARLING_URL and STARLING_KEY.
+emitter = Emitter()  # It reads STARLING_CLUSTER and STARLING_SECRET_FILE.
 
 
 @celery.task

@@ -91,4 +91,4 @@ io.on("connection", async (socket) => {
   socket.emit("state", Y.encodeStateAsUpdate(document.content));
 });
 
-server.listen(Number(process.env.PORT ?? 8080));
+server.listen(Number(process.env.PORT ?? 3000));

@@ -9,7 +9,7 @@ import { standInModel } from "./model.js";
 
 /** As many events as `store.history.size` keeps. */
 const WHOLE_ANSWER = { last: 10_000 };
-/** `starling run` kills a process 15 s after its signal. */
+/** The time for running answers after the signal. In a deploy, `starling start` allows at most 60 s. */
 const FINISH_MS = 12_000;
 
 const app = express().use(express.static("public"), express.urlencoded());
@@ -65,4 +65,4 @@ async function stop() {
 }
 process.once("SIGINT", stop).once("SIGTERM", stop);
 
-server.listen(Number(process.env.PORT ?? 8080));
+server.listen(Number(process.env.PORT ?? 3000));

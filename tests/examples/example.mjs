@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { cpSync, readFileSync, rmSync } from "node:fs";
+import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, delimiter, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Admin } from "../apps/sites/admin.mjs";
@@ -16,7 +16,7 @@ const WAIT_MS = 600_000;
 const INSTALLS = /^(npm install|python3 -m venv .*|\. \.venv\/bin\/activate|pip install -r requirements\.txt)$/gm;
 const DEPLOY = /starling (restart|reload)/;
 /** What a run by hand leaves in an example's folder. */
-const LEFTOVERS = ["node_modules", "package-lock.json", ".venv", ".next", "dist", "starling-data"];
+const LEFTOVERS = ["node_modules", "package-lock.json", ".venv", ".next", "dist", "starling-data", "cluster.secret"];
 
 export const pathOf = (/** @type {string} */ relative) => fileURLToPath(new URL(relative, import.meta.url));
 
@@ -26,6 +26,8 @@ export function copyExamples() {
   for (const folder of [pathOf("target"), worker]) rmSync(folder, { recursive: true, force: true });
   cpSync(pathOf("../../examples"), pathOf("target"), { recursive: true, filter: (path) => !LEFTOVERS.includes(basename(path)) });
   for (const name of ["package.json", "dist"]) cpSync(pathOf(`../../worker/js/${name}`), join(worker, name), { recursive: true });
+  // Python then reads the package's .pth file, as after `pip install`.
+  writeFileSync(pathOf("target/sitecustomize.py"), `import site; site.addsitedir(${JSON.stringify(pathOf("../../worker/python"))})`);
 }
 
 /** @type {Set<import("node:child_process").ChildProcess>} The leaders of the process groups that still run. */
@@ -60,9 +62,11 @@ export class Example {
       example.#serve(`redis-server --bind 127.0.0.1 --port ${new URL(example.#env.REDIS_URL).port} --save ""`);
       await example.until(() => example.#output.includes("Ready to accept connections"));
     }
-    for (const block of example.#blocks.filter((block) => !DEPLOY.test(block))) example.#serve(block);
-    const workers = Number(/--workers (\d+)/.exec(example.#blocks[0])?.[1] ?? 1);
+    const [application, ...jobs] = example.#blocks.filter((block) => !DEPLOY.test(block));
+    example.#serve(application);
+    const workers = Number(/--workers (\d+)/.exec(application)?.[1] ?? 1);
     await example.until(() => example.#output.split("the application serves").length > workers);
+    for (const job of jobs) example.#serve(job);
     return example;
   }
 
@@ -70,23 +74,24 @@ export class Example {
    * @param {string} name
    * @param {number[]} ports
    */
-  constructor(name, [port, adminPort, ...spare]) {
-    const adminUrl = `http://127.0.0.1:${adminPort}`;
+  constructor(name, [port, adminPort, meshPort, ...spare]) {
     this.folder = pathOf(`target/${name}`);
     this.url = `http://127.0.0.1:${port}`;
-    this.admin = new Admin(adminUrl);
+    this.admin = new Admin(`http://127.0.0.1:${adminPort}`);
     this.#blocks = [...readFileSync(join(this.folder, "README.md"), "utf8").matchAll(/^```sh\n([^]*?)^```$/gm)].map(([, block]) =>
       block
         .replace(INSTALLS, "")
-        .replace("http://127.0.0.1:3001", adminUrl)
-        .replace("starling run", `$& --port ${port}`)
-        .replace(DEPLOY, `$& --admin ${adminUrl} --timeout ${WAIT_MS / 1000}`),
+        .replace("3000", String(port))
+        .replace("STARLING_CLUSTER=127.0.0.1", `$&:${meshPort} STARLING_CLUSTER__MESH_LISTEN=127.0.0.1:${meshPort}`)
+        .replace(DEPLOY, `$& --timeout ${WAIT_MS / 1000}`),
     );
     assert.ok(process.env.EXAMPLES_PYTHON, "set EXAMPLES_PYTHON to the interpreter of an environment with requirements.txt");
     this.#env = {
       ...process.env,
       PATH: [dirname(starling()), dirname(process.env.EXAMPLES_PYTHON), process.env.PATH].join(delimiter),
-      PYTHONPATH: pathOf("../../worker/python/src"),
+      PORT: String(port),
+      STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${adminPort}`,
+      PYTHONPATH: [pathOf("target"), pathOf("../../worker/python/src")].join(delimiter),
       PYTHONDONTWRITEBYTECODE: "1",
       REDIS_URL: `redis://127.0.0.1:${spare.at(-1)}`,
       GUNICORN_CMD_ARGS: "--no-control-socket",

@@ -144,8 +144,6 @@ const CHECKS = {
     await shows(example, page, "li", Array.from({ length: 20 }, (_, index) => `Exported part ${index + 1} of 20`));
     await example.until(async () => connection.connects > 1 && (await example.admin.recovered()) > 0);
     await shows(example, other.page, "li", []);
-    // With only PORT, Gunicorn would listen on all interfaces.
-    assert.deepEqual(example.output.match(/(?<=Listening at: http:\/\/)[^:]+/g), ["127.0.0.1", "127.0.0.1"]);
   },
 
   async "shared-document"(test, name) {

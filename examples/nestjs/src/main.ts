@@ -12,4 +12,4 @@ const app = await NestFactory.create<NestExpressApplication>(AppModule);
 app.useWebSocketAdapter(new StarlingIoAdapter(app, { resume: true }));
 app.useStaticAssets("public");
 app.enableShutdownHooks();
-await app.listen(process.env.PORT ?? 8080);
+await app.listen(process.env.PORT ?? 3000);

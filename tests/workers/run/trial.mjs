@@ -13,6 +13,7 @@ import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { parseArgs } from "node:util";
 import { io } from "socket.io-client";
+import { starling } from "../../support/cluster.mjs";
 import { freshFolder } from "../../support/scratch.mjs";
 import { Application, chat, inPackage } from "./harness.mjs";
 
@@ -20,11 +21,11 @@ const options = { reloads: { type: "string" }, clients: { type: "string" }, requ
 const size = Object.fromEntries(Object.entries(parseArgs({ options }).values).map(([name, value]) => [name, +value]));
 const EVENT_MS = 200;
 
-async function started(t, flags = [], prepare = () => "") {
+async function started(t) {
   const app = await Application.create();
   t.after(() => app.kill());
-  app.write("server.js", chat(0, app.port, prepare(app)));
-  await app.start(["--recover", ...flags, "--", "node", "server.js"]).serving();
+  app.write("server.js", chat(0, app.port));
+  await app.start(["--recover", "--", "node", "server.js"]).serving();
   return app;
 }
 
@@ -106,10 +107,11 @@ function recipe(name) {
 }
 
 test("the recipe for one machine serves HTTP/2 and WebSockets through Caddy, and survives a reload", async (t) => {
-  const app = await started(t, ["--config", "starling.toml"], (application) => {
-    application.write("starling.toml", recipe("starling.toml").replace("/var/lib/chat", freshFolder()));
-    return `app.get("/headers", ({ headers }, response) => response.json(headers));`;
-  });
+  const app = await Application.create(t);
+  app.write("server.js", chat(0, app.port, `app.get("/headers", ({ headers }, response) => response.json(headers));`));
+  app.write("starling.toml", recipe("starling.toml").replace("/var/lib/chat", freshFolder()));
+  const variables = { STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${app.port + 1}` };
+  await app.spawn([starling(), "start", "--recover", "--config", "starling.toml", "--", "node", "server.js"], variables).serving();
   const [home, plain, secure] = [freshFolder(), app.port + 10, app.port + 11];
   // Only on loopback, and with Caddy's own authority, which is not installed on this machine.
   const local = `{\nadmin off\nlocal_certs\nskip_install_trust\ndefault_bind 127.0.0.1\nhttp_port ${plain}\nhttps_port ${secure}\n}\n`;
