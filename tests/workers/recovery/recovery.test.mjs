@@ -179,6 +179,8 @@ describe("recovery", () => {
     drop(clients[2]);
     Object.assign(clients[2], { _pid: "A".repeat(22), _lastOffset: "forged" });
     assert.equal(await reconnect(clients[2], nodes[1]), "bad_token");
+    // The next test shares these nodes.
+    await harness.healed(nodes);
   });
 
   test("a session with many rooms survives a crash of the only worker", async () => {

@@ -136,7 +136,7 @@ mod tests {
     fn the_workers_of_other_instances_get_all_rooms_in_fewer_reports() {
         let link = |id| Link::new(LinkId(id), Hello { interest: true, ..Hello::default() }, 0);
         let (links, mut interest, start) = (Vec::from_iter((0..9).map(link)), Interest::default(), clock::now());
-        links[1..].iter().for_each(|link| link.set_foreign(true));
+        links[1..].iter().for_each(|link| link.duty().set_foreign(true));
 
         for (step, room) in (0..).zip(["a", "b", "c"]) {
             interest.add(room);
