@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::balancer::Backend;
 use crate::http;
 use crate::network::Network;
-use crate::ports::free_ports;
+use crate::ports::free_port;
 use crate::round_state::Door;
 use crate::status::{Report, Status};
 
@@ -106,7 +106,7 @@ impl Cluster {
         File::open("/dev/urandom")?.read_exact(&mut secret)?;
         std::fs::write(&key, secret.map(|byte| format!("{byte:02x}")).concat())?;
         rustix::fs::chmod(&key, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR)?;
-        let ports = (0..size).map(|_| free_ports()).collect::<Result<Vec<_>>>()?;
+        let ports = (0..size).map(|_| Ok((free_port()?, free_port()?, free_port()?))).collect::<Result<Vec<_>>>()?;
         let node = |(index, (client, admin, mesh)): (usize, (u16, u16, u16))| {
             let ip = network.as_ref().map_or(std::net::Ipv4Addr::LOCALHOST, |_| Network::address(index));
             Node {

@@ -1,4 +1,4 @@
-//! Finds free loopback ports for the nodes under test.
+//! Finds free loopback ports for the nodes under test. `xtask` and the process tests of `node` include this file too.
 //!
 //! Invariant: no other test receives a port, even while its node is stopped. The process reserves blocks of ports by
 //! listening on the first port of each, as `tests/support/ports.mjs` does.
@@ -21,10 +21,9 @@ struct Reserved {
 
 static RESERVED: Mutex<Reserved> = Mutex::new(Reserved { listeners: Vec::new(), unused: 0..0 });
 
-/// Free ports for clients, admin (TCP) and the mesh (UDP).
-pub(crate) fn free_ports() -> Result<(u16, u16, u16)> {
-    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok((reserved.free_port()?, reserved.free_port()?, reserved.free_port()?))
+/// A port that is free for TCP and UDP, and a different one on each call.
+pub(crate) fn free_port() -> Result<u16> {
+    RESERVED.lock().unwrap_or_else(PoisonError::into_inner).free_port()
 }
 
 impl Reserved {

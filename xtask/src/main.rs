@@ -27,6 +27,8 @@ mod macos;
 mod markdown;
 mod model;
 mod notices;
+#[path = "../../chaos/src/ports.rs"]
+mod ports;
 mod released;
 mod run;
 mod server;

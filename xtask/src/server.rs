@@ -2,13 +2,13 @@
 //!
 //! Invariants: dropping the value kills the process; its standard error goes to the terminal.
 
+use crate::ports::free_port;
 use crate::{clock, run};
 use anyhow::{Context, Result, bail, ensure};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// How long the server may take to start listening.
@@ -83,20 +83,4 @@ pub(crate) fn metric(port: u16, sample: &str) -> Result<f64> {
     let metrics = get(port, "/metrics")?;
     let value = metrics.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("the node's metrics lack {sample}"))?.trim().parse()?)
-}
-
-/// Returns a currently free port, a different one on each call. Ports from 32,768 up are avoided: the system could
-/// assign one to an outgoing connection before the server binds it.
-pub(crate) fn free_port() -> Result<u16> {
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    const PORTS: std::ops::Range<u32> = 10_000..32_768;
-    let first = std::process::id().wrapping_mul(101);
-    for _ in PORTS {
-        let next = first.wrapping_add(TRIED.fetch_add(1, Ordering::Relaxed));
-        let port = u16::try_from(PORTS.start + next % (PORTS.end - PORTS.start))?;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    bail!("no port is free")
 }

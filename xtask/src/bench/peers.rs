@@ -4,7 +4,8 @@
 //! the two events `join` and `publish`.
 
 use super::wire::{Wire, create_certificate};
-use crate::server::{Server, free_port};
+use crate::ports::free_port;
+use crate::server::Server;
 use crate::{install, run};
 use anyhow::{Context, Result, bail};
 use std::ffi::{OsStr, OsString};

@@ -4,7 +4,8 @@
 
 use super::peers::{self, Deployment, Peer, Program};
 use super::wire::Wire;
-use crate::server::{self, Server, free_port};
+use crate::ports::free_port;
+use crate::server::{self, Server};
 use crate::{clock, install, run};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;

@@ -2,7 +2,8 @@
 
 use super::schema;
 use super::surface::Surface;
-use crate::server::{self, Server, free_port};
+use crate::ports::free_port;
+use crate::server::{self, Server};
 use crate::{clock, run};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;

@@ -3,7 +3,8 @@
 //! Invariants: the server is the `echo` example, which has no code specific to the suite; the server is always stopped
 //! afterwards. The driver and its pinned packages are in `tests/autobahn`.
 
-use crate::server::{self, Server};
+use crate::ports::free_port;
+use crate::server::Server;
 use crate::{binaries, install, run};
 use anyhow::Result;
 use clap::Args;
@@ -22,7 +23,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let folder = run::root().join("tests/autobahn");
     let python = install::environment("autobahn", &folder.join("requirements.txt"))?;
     binaries::build()?;
-    let port = server::free_port()?;
+    let port = free_port()?;
     let mut echo = run::command(run::target().join("debug/examples/echo"));
     let _server = Server::start(echo.args(["--engine", "--large", &port.to_string()]), port)?;
     let mut driver = run::command(python);

@@ -8,8 +8,9 @@
 
 mod clients;
 
+use crate::ports::free_port;
 use crate::run;
-use crate::server::{Server, free_port};
+use crate::server::Server;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use clients::Clients;

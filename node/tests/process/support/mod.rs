@@ -1,6 +1,8 @@
 //! Shared helpers for tests against a real node process: starting the process, raw clients, and reading its metrics.
 
 pub(crate) mod node;
+#[path = "../../../../chaos/src/ports.rs"]
+mod ports;
 pub(crate) mod row;
 pub(crate) mod wire;
 
