@@ -182,6 +182,10 @@ impl Slots {
         match outcome {
             PublishOutcome::Committed(frame, position) => {
                 fan_out(self.slots.log(number)?, &frame, || frame.encode(), &mut self.cx);
+                if !self.cx.disk.is_sorted(number) {
+                    // Only a tick starts the sort, and an owner without a replica has not touched the slot's term.
+                    self.terms.active_mut().activate(number);
+                }
                 Some(Ok(position))
             }
             PublishOutcome::Appended(position) => {
