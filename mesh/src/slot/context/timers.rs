@@ -1,5 +1,8 @@
 //! The clock and the deadlines of one shard: the tick, the heartbeat, the sweep, and the slots that wait for a retry.
 //!
+//! Ticks and heartbeats move towards multiples of their intervals in wall time. The heartbeats of nodes whose clocks agree
+//! then share a wake-up, and carry each other's ACKs. A wrong clock delays neither.
+//!
 //! Invariant: no deadline is cancelled. Ticks begin with the first view, so a node without a mesh has none.
 
 use std::{
@@ -10,8 +13,13 @@ use std::{
 use crate::SLOTS;
 
 /// The interval between checks of the slots' terms.
-const TICK: Duration = Duration::from_millis(100);
-/// The heartbeat interval.
+const TICK: Duration = Duration::from_millis(TICK_MS);
+const TICK_MS: u64 = 100;
+/// The most by which a tick comes early to approach a multiple of `TICK`.
+const TICK_SHIFT_MAX: Duration = Duration::from_millis(10);
+/// `HEARTBEAT_INTERVAL` in whole ticks.
+const HEARTBEAT_PERIOD_MS: u64 = 3 * TICK_MS;
+/// A heartbeat leaves with the first tick after this interval, or with the first of a new period.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A longer interval between two ticks means that this node was paused.
 const LATE_TICK: Duration = Duration::from_millis(500);
@@ -39,9 +47,12 @@ pub(crate) struct Timers {
     now: Option<Instant>,
     now_ms: u64,
     ticked: Option<Instant>,
+    /// How early the next tick is.
+    shift: Duration,
     ticks: u32,
     long_pause_ended: Option<Instant>,
     heartbeat_at: Option<Instant>,
+    heartbeat_period: u64,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
     /// The next retry of each slot in which a request waits for the owner, or an unused subscription will expire.
@@ -97,7 +108,10 @@ impl Timers {
     /// When the next tick, sweep or retry is due.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let retry_at = self.retries.first().map(|(at, _)| *at);
-        [self.sweep_at, self.ticked.map(|at| at + TICK), retry_at].into_iter().flatten().min()
+        [self.sweep_at, self.ticked.map(|at| at + TICK.saturating_sub(self.shift)), retry_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether the next tick is so late that this node must have been paused.
@@ -112,13 +126,16 @@ impl Timers {
 
     /// Begins a tick if one is due.
     pub(crate) fn begin_tick(&mut self, now: Instant) -> Option<Tick> {
-        let before = self.ticked.filter(|at| *at + TICK <= now)?;
+        let before = self.ticked.filter(|at| *at + TICK <= now + self.shift)?;
         if before + LONG_PAUSE < now {
             self.long_pause_ended = Some(now);
         }
         let is_late = self.is_late(now);
         self.ticked = Some(now);
-        let heartbeat_due = self.heartbeat_at.is_none_or(|at| at <= now);
+        self.shift = Duration::from_millis(self.now_ms % TICK_MS).min(TICK_SHIFT_MAX);
+        let period = self.now_ms / HEARTBEAT_PERIOD_MS;
+        let is_new_period = std::mem::replace(&mut self.heartbeat_period, period) != period;
+        let heartbeat_due = is_new_period || self.heartbeat_at.is_none_or(|at| at <= now);
         if heartbeat_due {
             self.heartbeat_at = Some(now + HEARTBEAT_INTERVAL);
         }
@@ -160,5 +177,37 @@ impl Timers {
     /// Schedules a sweep unless one is already scheduled.
     pub(crate) fn sweep_soon(&mut self, now: Instant) {
         self.sweep_at.get_or_insert(now + RETRY);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The milliseconds from the start to each heartbeat. `wall_ms` converts those to wall time.
+    fn heartbeats(wall_ms: impl Fn(u64) -> u64) -> Vec<u64> {
+        let (mut timers, start) = (Timers::default(), crate::clock::now());
+        timers.start_ticking(start);
+        let tick = |_| {
+            let now = timers.poll_timeout().unwrap();
+            let elapsed = u64::try_from((now - start).as_millis()).unwrap();
+            timers.set_time(now, wall_ms(elapsed));
+            timers.begin_tick(now).unwrap().heartbeat_due.then_some(elapsed)
+        };
+        (0..20).filter_map(tick).collect()
+    }
+
+    #[test]
+    fn nodes_that_start_at_different_times_send_their_heartbeats_together() {
+        for started in [0, 37, 199, 250] {
+            assert_eq!((started + heartbeats(|elapsed| started + elapsed).pop().unwrap()) % HEARTBEAT_PERIOD_MS, 0);
+        }
+    }
+
+    #[test]
+    fn a_wrong_clock_delays_no_heartbeat() {
+        for times in [heartbeats(|_| 42), heartbeats(|elapsed| 9_000 - elapsed)] {
+            assert!(times.len() >= 7 && times.windows(2).all(|pair| pair[1] - pair[0] <= 300), "{times:?}");
+        }
     }
 }

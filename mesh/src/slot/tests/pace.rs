@@ -122,6 +122,8 @@ fn a_slow_subscriber_delays_a_hot_room_for_three_seconds() {
 fn a_large_message_crosses_each_link_once_although_its_replies_are_late() {
     const BYTES: usize = 4 << 20;
     let mut scene = Scene::of(1);
+    // The replica's silence counts from this reply. From its last heartbeat, it could last long enough for a new term.
+    scene.world.publish_and_settle(FAR, &scene.rooms[0], "small");
     let token = scene.world.publish(FAR, &scene.rooms[0], &"x".repeat(BYTES));
     (0..600).for_each(|_| _ = scene.step((1, 0), 0));
     (0..1_400).for_each(|_| _ = scene.step((0, FAR), 0));
