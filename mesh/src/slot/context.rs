@@ -17,6 +17,7 @@ use crate::{
     },
 };
 
+mod announcements;
 mod disk;
 mod durable_replies;
 mod edits;
@@ -29,6 +30,7 @@ mod stats;
 mod stores;
 mod timers;
 
+use announcements::Announcements;
 pub(crate) use disk::Disk;
 use durable_replies::DurableReplies;
 pub(crate) use durable_replies::HeldReply;
@@ -52,6 +54,7 @@ pub(crate) struct Context {
     pub(crate) timers: Timers,
     pub(crate) liveness: Liveness,
     pub(crate) outputs: Outputs,
+    pub(crate) announcements: Announcements,
     pub(crate) pace: Pace,
     pub(crate) disk: Disk,
     pub(crate) durable_replies: DurableReplies,
@@ -72,6 +75,7 @@ impl Context {
             timers: Timers::default(),
             liveness: Liveness::new(me, config.limits.cold),
             outputs: Outputs::default(),
+            announcements: Announcements::default(),
             pace: Pace::default(),
             disk: Disk::new(&config.heads),
             durable_replies: DurableReplies::default(),
@@ -90,6 +94,9 @@ impl Context {
     /// Sends a frame in the lane of `slot`, if the peer has a link.
     pub(super) fn send(&mut self, to: NodeId, slot: u16, frame: Bytes) {
         if self.liveness.is_linked(to) {
+            for (number, term) in self.announcements.take(to) {
+                self.send_term_message_to_node(number, to, TermMessage::Exists(term));
+            }
             let lane = lane_of(slot);
             self.pace.note(to, lane, frame.len());
             self.outputs.push_back(Output::Send { to, lane, frame });

@@ -82,6 +82,7 @@ impl Slots {
         self.cx.liveness.link_down(node);
         self.terms.active_mut().activate_all();
         self.cx.stores.forget_peer(node);
+        self.cx.announcements.forget(node);
         self.cold_start.handle_link_down(node);
         self.cx.pace.forget_overflows(node);
         self.slots.handle_link_down(node, now, &mut self.cx);

@@ -44,9 +44,16 @@ impl<'a> Owner<'a> {
         let term = self.state.term;
         self.log.begin(term.id);
         self.send_term_start();
-        for node in self.cx.liveness.linked().collect::<Vec<_>>() {
-            let member = term.triple.members().any(|incarnation| incarnation.node == node);
-            if !member {
+        // A node that knows no term sends its requests to the ring's choice, so it does not need this one at once.
+        let liveness = &self.cx.liveness;
+        let is_expected = term.id.number == 1
+            && liveness.table().is_some_and(|table| table.owner(self.number) == Some(term.triple.owner.node))
+            && self.cx.timers.now().is_some_and(|now| liveness.is_calm(now));
+        let others = liveness.linked().filter(|node| term.triple.members().all(|member| member.node != *node));
+        for node in others.collect::<Vec<_>>() {
+            if is_expected {
+                self.cx.announcements.hold(node, self.number, term);
+            } else {
                 self.cx.send_term_message_to_node(self.number, node, TermMessage::Exists(term));
             }
         }

@@ -51,3 +51,14 @@ fn slots_that_wait_for_a_backfill_or_a_move_are_not_checked_at_every_tick_and_st
     let owned = rooms.iter().filter(|room| world.nodes[2].slots.terms.as_owner(room.slot()).is_some());
     assert!(owned.count() > rooms.len() / 5);
 }
+
+#[test]
+fn a_node_that_a_new_slot_does_not_concern_receives_its_term_with_the_next_heartbeat() {
+    let (mut world, room) = (World::new(6), room_of(0, 6));
+    world.pass(Limits::default().cold + Duration::from_secs(1));
+    let knowing = |world: &World| world.nodes.iter().filter(|node| node.slots.terms.contains(room.slot())).count();
+    world.publish_and_settle(0, &room, "x");
+    assert_eq!(knowing(&world), 3);
+    world.pass(Duration::from_millis(350));
+    assert_eq!(knowing(&world), 6);
+}
