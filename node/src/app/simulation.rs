@@ -64,6 +64,9 @@ const RARE: &[(Scenario, u64)] = &[
     (Scenario::Pauses, 1598),
     // A session is closed for the events of a dead sender that has never reached its node, and recovers.
     (Scenario::Machines, 2649),
+    // A frozen worker emits to a socket while its session is being recovered, and afterwards.
+    (Scenario::Pauses, 521),
+    (Scenario::Pauses, 1123),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {

@@ -67,7 +67,7 @@ struct Received {
     time_us: u64,
 }
 
-/// A report or `PARK` from which this node has recovered a session. Its node or worker may only have been cut off.
+/// The state from which this node has recovered a session. Its node or worker may only have been cut off.
 #[derive(Debug)]
 struct Used {
     source: u64,
@@ -153,6 +153,13 @@ impl Reports {
         self.used.insert(SocketHash::of(socket), Used { source, park, time_us: now_us, is_refuted: false });
     }
 
+    /// As [`Reports::note_used`], unless a recovery from this claim or a later one is already recorded.
+    pub(crate) fn note_presumed(&mut self, source: u64, socket: &str, park: &Park, now_us: u64) {
+        if self.used.get(&SocketHash::of(socket)).is_none_or(|used| used.park.claim < park.claim) {
+            self.note_used(source, socket, park, now_us);
+        }
+    }
+
     /// Drops what no recovery can need any more. `linked` lists the workers that have a link.
     pub(crate) fn expire(&mut self, linked: impl Iterator<Item = u64>, retention: Duration, now_us: u64) {
         let before_us = now_us.saturating_sub(clock::micros(retention));
@@ -185,7 +192,7 @@ impl Reports {
         let Some(used) = self.used.get_mut(&socket).filter(|used| !used.is_refuted) else { return false };
         // Another worker has resumed the socket, and counts from zero.
         let (changes, last) = if source == used.source { (used.park.changes, used.park.last) } else { (0, 0) };
-        used.is_refuted = park.claim == used.park.claim && (has_ended || park.changes != changes || park.last > last);
+        used.is_refuted = park.refutes(&Park { changes, last, ..used.park.clone() }, has_ended);
         used.is_refuted
     }
 }

@@ -84,6 +84,10 @@ impl Faults {
         !self.used_before[client].is_disjoint(&self.faulty)
     }
 
+    pub(super) fn concern_past_worker_of(&self, client: usize) -> bool {
+        self.used_before[client].intersection(&self.faulty).any(|process| matches!(process, Process::Worker(_)))
+    }
+
     /// The output for the members of a history room waits for its order, in which every process takes part.
     pub(super) fn may_delay(&self, client: usize) -> bool {
         self.concern(client) || (self.features.history && !self.is_empty())

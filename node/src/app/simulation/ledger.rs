@@ -266,8 +266,9 @@ impl Ledger {
             Source::Api => has_room_gaps && (self.has_faulty_path(event) || self.features.short_history),
         };
         let is_concerned = |stay: &Stay| self.events.iter().any(|event| event.room == stay.room && may_be_lost(event));
-        // Its earlier node may have given the old connection to another worker, which has changed the socket.
-        let may_be_refuted = self.features.resume && self.faults.has_any_node() && self.faults.concern_past_of(*client);
+        // Its earlier worker may have changed the old socket, or another one to which its earlier node has moved that.
+        let may_have_moved = self.features.resume && self.faults.has_any_node() && self.faults.concern_past_of(*client);
+        let may_be_refuted = may_have_moved || self.faults.concern_past_worker_of(*client);
         if may_be_refuted || self.faults.concern(*client) || self.stays.of(socket).iter().any(is_concerned) {
             return Ok(());
         }

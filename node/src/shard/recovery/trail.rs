@@ -16,6 +16,7 @@ use crate::{
     },
     policy::recovery::RECORD_TTL,
     runtime::clock,
+    worker::journal::Park,
 };
 
 /// The most checkpoints of a trail. A client that lacks events from before the oldest does not recover.
@@ -84,6 +85,22 @@ pub(crate) struct RoomMark {
     pub(crate) sent: Positions,
 }
 
+/// How a recovery has assumed that the previous socket ended, because its worker had not parked it. That worker may
+/// only be frozen or cut off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PresumedEnd {
+    pub(crate) source: u64,
+    pub(super) claim: u64,
+    pub(super) last: u64,
+    pub(super) changes: u32,
+}
+
+impl PresumedEnd {
+    pub(crate) fn to_park(self) -> Park {
+        Park { claim: self.claim, last: self.last, changes: self.changes, state: Bytes::new() }
+    }
+}
+
 /// The recent checkpoints of a session, and its relation to its worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -112,6 +129,8 @@ pub(crate) struct Trail {
     /// When the session last changed after its worker had reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     changed_us: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    presumed_end: Option<Box<PresumedEnd>>,
     /// When the session was last recovered. Its client may not have received the replay yet.
     #[serde(skip)]
     recovered_us: u64,
@@ -202,6 +221,17 @@ impl Trail {
     /// Whether an `EMIT` belongs to a chain that the trail lists.
     pub(super) fn has_emit(&self, source: u64, position: u64) -> bool {
         self.emits.iter().any(|last| last.0 == source && last.1 >= position)
+    }
+
+    pub(crate) fn presumed_end(&self) -> Option<PresumedEnd> {
+        self.presumed_end.as_deref().copied()
+    }
+
+    /// Assumes that the socket's worker has done nothing under this claim beyond what the trail lists.
+    pub(super) fn presume_end(&mut self, claim: u64) {
+        let source = self.owner();
+        let last = self.emits.iter().filter(|it| it.0 == source).map(|it| it.1).max().unwrap_or(0);
+        self.presumed_end = Some(Box::new(PresumedEnd { source, claim, last, changes: self.changes }));
     }
 
     pub(crate) fn note_recovery(&mut self, now_us: u64) {

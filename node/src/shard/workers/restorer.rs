@@ -158,6 +158,11 @@ impl<'a, G: Host> Restorer<'a, G> {
         let source = self.gateway.workers().connections.get(socket.key).ok_or(CANCELLED)?.link.hello().source();
         let owner = (source, self.gateway.workers().sessions.received.of(source));
         taken.session.take_over(entries, claim, self.gateway.env().context.node.0, owner);
+        if let Some(end) = taken.session.trail().presumed_end() {
+            // The replay finds a `PARK` that has already arrived. This makes a later one end the session.
+            let (workers, id) = (&self.gateway.env().context.workers, &taken.session.query().socket);
+            workers.reports().note_presumed(end.source, id, &end.to_park(), clock::wall_us());
+        }
         let record = taken.session.to_record(Kind::Live);
         self.gateway.workers_mut().sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.take(taken);
         Ok(record)

@@ -66,6 +66,13 @@ pub(crate) struct Park {
     pub(crate) state: Bytes,
 }
 
+impl Park {
+    /// Whether the worker has done more to the socket than a recovery has `assumed`.
+    pub(crate) fn refutes(&self, assumed: &Park, has_ended: bool) -> bool {
+        self.claim == assumed.claim && (has_ended || self.changes != assumed.changes || self.last > assumed.last)
+    }
+}
+
 impl Entry {
     /// An unnumbered operation that has just arrived. Without `rooms` it selects the whole namespace.
     pub(crate) fn new(rooms: &[ByteString], except: &[ByteString], effect: Effect) -> Entry {

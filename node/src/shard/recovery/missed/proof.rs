@@ -126,6 +126,18 @@ impl ClaimedSession {
         Ok(())
     }
 
+    /// Fails if a worker has parked an earlier socket of the session in another state than a recovery has assumed.
+    /// The session's node has checked each `PARK` up to the last checkpoint.
+    fn check_presumed_end(&self, excerpt: &Excerpt) -> Result<(), RecoveryResult> {
+        let Some(end) = self.trail.presumed_end() else { return Ok(()) };
+        let refutes = |entry: &Arc<Entry>| {
+            matches!(&entry.effect, Effect::Park(park) if park.refutes(&end.to_park(), park.state.is_empty()))
+                && entry.source == end.source
+                && entry.position > self.last.applied.of(end.source)
+        };
+        if excerpt.entries.iter().any(refutes) { Err(RecoveryResult::Ended) } else { Ok(()) }
+    }
+
     /// The worker's report on the connected socket, if neither the nodes nor the client have anything later.
     pub(crate) fn matching_report(&self, evidence: Evidence) -> Option<Park> {
         let recorded_us = self.trail.recorded_us();
@@ -185,7 +197,7 @@ impl ClaimedSession {
         if !is_old_enough || !sources.iter().all(|source| self.is_covered(*source, &spans)) {
             return Err(RecoveryResult::NotRetained);
         }
-        excerpts.clone().try_for_each(|excerpt| self.check_owner(excerpt))?;
+        excerpts.clone().try_for_each(|excerpt| self.check_owner(excerpt).and(self.check_presumed_end(excerpt)))?;
         let mut entries = Entries::new();
         for entry in excerpts.flat_map(|excerpt| &excerpt.entries) {
             if entry.source == UNNUMBERED || sources.contains(&entry.source) || self.park([entry]).is_some() {
@@ -284,6 +296,8 @@ impl ClaimedSession {
         if let Some((entry, park)) = self.park(entries.values()) {
             self.trail.note_emit(entry.source, 0, park.last);
             self.trail.save(park.state.clone());
+        } else {
+            self.trail.presume_end(self.record.claim);
         }
         self.trail.set_owner(owner.0, owner.1);
         (self.record.kind, self.record.claim, self.record.node) = (Kind::Away, claim, node);

@@ -131,6 +131,30 @@ fn payloads(replay: &Replay) -> Vec<Bytes> {
     replay.events.iter().map(|event| event.frames.clone()).collect()
 }
 
+#[test]
+fn a_frozen_worker_ends_a_recovered_session_only_if_it_has_changed_the_old_socket() {
+    for (emits, joins, state, expected) in [
+        (false, 0, "data", Ok(())),
+        (true, 0, "data", Err(RecoveryResult::Ended)),
+        (false, 1, "data", Err(RecoveryResult::Ended)),
+        (false, 0, "", Err(RecoveryResult::Ended)),
+    ] {
+        let mut world = World::new();
+        world.emit();
+        world.trail.save("data".into());
+        let record = Record { kind: Kind::Away, trail: Some(world.trail.for_record(true)), ..world.record() };
+        let mut claimed = ClaimedSession::new("/", record, None).unwrap();
+        let entries = claimed.prove(world.journal.excerpt(claimed.query()).iter()).unwrap();
+        claimed.take_over(&entries, 1, 0, (source_of(WORKERS[1]), world.clock));
+        if emits {
+            world.emit();
+        }
+        world.park(joins, state);
+        let record = Record::decode(&claimed.to_record(Kind::Away).encode()).unwrap();
+        assert_eq!(world.recover(record, 0, &[]).map(drop), expected, "{emits} {joins} {state}");
+    }
+}
+
 proptest! {
     #[test]
     fn the_replay_is_the_rest_of_what_a_connected_socket_gets_however_old_the_record_and_the_token_are(
