@@ -69,7 +69,7 @@ export class Stopper implements ControlHandler {
   #track({ server, response }: Exchange): void {
     if (!this.#servers.has(server)) return;
     this.#responses.add(response);
-    response.once("close", () => {
+    response.on("close", () => {
       this.#responses.delete(response);
       // The node would keep the connection for its next request, and so delay the server's `close` event.
       if (this.#isStopping && !server.listening) setImmediate(() => server.closeIdleConnections());

@@ -52,8 +52,11 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
     if (last?.request === request) return last;
     const header = takeHeader(request);
     if (header === undefined || !(last ? header.startsWith(token) : hasSecret(header, secret))) return undefined;
-    if (last?.header === header) return Object.assign(last, { request, isEmitted: false });
-    return setPeer({ request, header, peer: peerIn(header, requested), isEmitted: false }, last);
+    if (last?.header !== header)
+      return setPeer({ request, header, peer: peerIn(header, requested), isEmitted: false }, last);
+    last.request = request;
+    last.isEmitted = false;
+    return last;
   };
   // This precedes the event, so a tracing agent that wraps `emit` later does not record the header.
   subscribe("http.server.request.start", (message) => {
@@ -92,13 +95,17 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
 }
 
 function takeHeader(request: IncomingMessage): string | undefined {
-  const { headers, rawHeaders } = request;
-  const value = headers[HEADER];
-  if (typeof value !== "string") return undefined;
-  delete headers[HEADER];
-  const index = rawHeaders.findIndex((name, at) => at % 2 === 0 && name.toLowerCase() === HEADER);
-  if (index >= 0) removeRawHeader(request, index);
+  const index = request.rawHeaders.findIndex(isHeaderName);
+  if (index < 0) return undefined;
+  const value = request.rawHeaders[index + 1];
+  removeRawHeader(request, index);
+  // Node.js builds `headers` on first use, so it mostly lacks the header. A deletion slows every later read of it.
+  if (HEADER in request.headers) delete request.headers[HEADER];
   return value;
+}
+
+function isHeaderName(text: string, index: number): boolean {
+  return index % 2 === 0 && text.length === HEADER.length && text.toLowerCase() === HEADER;
 }
 
 function hasSecret(header: string, secret: Buffer): boolean {
