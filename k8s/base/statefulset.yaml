@@ -57,7 +57,7 @@ spec:
               starling-cluster: starling
       containers:
         - name: starling
-          image: starling:0.4.0
+          image: starling:0.5.0
           args:
             - serve
             - --config
