@@ -10,7 +10,7 @@ pub(super) enum Part {
     Quick,
     /// The linters, the tests that are slow to compile or to run, and those that need system packages.
     Rest,
-    /// The fault trials and the costliest system tests, which do not fit into the hour of CI.
+    /// The fault trials, the costliest system tests and the fuzz targets, which do not fit into the hour of CI.
     Long,
 }
 
@@ -82,11 +82,11 @@ const REST: &[Stage] = &[
     &[Lane::Normal(&["nextest"]), Lane::Normal(&["compat", "k8s", "docs"])],
     // A shard yields its core even to a process of the lowest priority, so the steps with tight time limits run alone.
     &[Lane::Normal(&["nextest-slow", "promises"])],
-    &[Lane::Normal(&["apps", "browser"]), Lane::Background(&["fuzz-check", "rust-api"])],
+    &[Lane::Normal(&["apps", "browser"]), Lane::Background(&["rust-api"])],
 ];
 
 const LONG: &[Stage] = &[
     &[Lane::Normal(&["install", PACKAGES]), Lane::Normal(&[BUILD])],
-    &[Lane::Normal(&["e2e-js", "worker-py"]), Lane::Normal(&["worker-js"])],
+    &[Lane::Normal(&["e2e-js", "worker-py"]), Lane::Normal(&["worker-js"]), Lane::Background(&["fuzz-check"])],
     &[Lane::Normal(&["worker-chaos", "chaos"])],
 ];
