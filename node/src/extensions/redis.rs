@@ -57,6 +57,7 @@ mod publisher;
 pub(crate) mod python;
 mod python_handler;
 mod recipients;
+mod rejoin;
 mod request_handler;
 pub(crate) mod requests;
 pub(crate) mod resp;
@@ -291,7 +292,7 @@ impl Bridge {
         self.context.sid_keys.find(|key| socket_id::place(uid, key)).map(|place| NodeId(place.node))
     }
 
-    /// Whether `uid` belongs to a node of this cluster that is not down. Only such nodes count in the leader election.
+    /// Whether `uid` belongs to a node of this cluster that is not down.
     fn is_peer(&self, uid: &str) -> bool {
         let Some(node) = self.node_of(uid) else { return false };
         let Some(mesh) = &self.context.mesh else { return true };

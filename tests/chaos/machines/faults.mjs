@@ -15,6 +15,8 @@ const DELAY_MS = 150;
 const FAULT_MS = 10_000;
 /** Longer than a worker keeps its events for a node without a link. */
 const AWAY_MS = 45_000;
+/** The mesh can take this much longer than TCP to find a machine that has returned. */
+const MESH_LAG_MS = 5_000;
 /** Longer than the nodes take to notice that a worker is silent. */
 const STUCK_MS = 6_000;
 const READY_MAX_MS = 5_000;
@@ -42,7 +44,10 @@ export const FAULTS = {
   async away({ faulty }) {
     await faulty.machine.unplug();
     await pause(AWAY_MS);
+    await faulty.machine.block("udp");
     await faulty.machine.plug();
+    await pause(MESH_LAG_MS);
+    await faulty.machine.unblock();
     await pause(FAULT_MS);
   },
   async stuck(scene) {

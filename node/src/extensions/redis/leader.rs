@@ -12,7 +12,7 @@
 //!
 //! Nodes that are unreachable over the mesh are ignored, so each side of a partition has a leader and its clients keep
 //! receiving messages. After the partition heals, there are two leaders until the next heartbeat, and both may publish
-//! the messages of that half second.
+//! the messages of that half second. `rejoin` makes an exception for a node that has also been cut off from Redis.
 //!
 //! Invariants:
 //! - This is a pure state machine, without a clock or a connection.

@@ -18,6 +18,7 @@ use super::{
     connection::{Link, LinkError},
     inbound::{Inbound, decoder_limits},
     leader::{Election, ElectionMessage, Output},
+    rejoin::Rejoin,
     resp::{Part, Reply, put_command},
 };
 use crate::{
@@ -37,7 +38,7 @@ const OPTIONAL: &str = "optional";
 pub(super) async fn run(bridge: &Bridge) {
     let mut election = Election::new(bridge.uid.clone());
     let mut inbound = Inbound::new(bridge);
-    let (mut backoff, mut led) = (Backoff::new(), false);
+    let (mut backoff, mut rejoin, mut led) = (Backoff::new(), Rejoin::default(), false);
     loop {
         let name = format!("starling-{}-hears", bridge.context.settings().config.cluster.node);
         let error = match Link::open(&bridge.redis, &bridge.url, &name, decoder_limits(bridge).bytes).await {
@@ -46,6 +47,7 @@ pub(super) async fn run(bridge: &Bridge) {
                     bridge,
                     link,
                     election: &mut election,
+                    rejoin: &mut rejoin,
                     inbound: &mut inbound,
                     owes_rests: false,
                     surveyed: BTreeSet::new(),
@@ -68,6 +70,7 @@ struct Subscriber<'a, 'b> {
     bridge: &'b Bridge,
     link: Link,
     election: &'a mut Election,
+    rejoin: &'a mut Rejoin,
     inbound: &'a mut Inbound<'b>,
     /// Whether this node has stepped down and must still send `ElectionMessage::Rests`, which is due once all its
     /// messages are acknowledged.
@@ -82,7 +85,8 @@ impl Subscriber<'_, '_> {
     async fn run(&mut self, led: bool) -> Result<Infallible, LinkError> {
         self.say(&[&[b"SUBSCRIBE", self.bridge.channels.election().as_bytes()]]).await?;
         self.bridge.set_status(Side::Subscriber, None);
-        self.election.handle_connected(led, clock::now());
+        self.note_reply();
+        self.election.handle_connected(led && !self.rejoin.is_pending(clock::now()), clock::now());
         let mut second = interval(Duration::from_secs(1));
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut surveys = self.bridge.surveyed.subscribe();
@@ -101,6 +105,7 @@ impl Subscriber<'_, '_> {
             tokio::select! {
                 reply = self.link.next(), if !self.inbound.is_full() => {
                     let mut reply = Some(reply?);
+                    self.note_reply();
                     while let Some(next) = reply {
                         self.handle(next).await?;
                         reply = self.link.next_buffered()?;
@@ -121,6 +126,11 @@ impl Subscriber<'_, '_> {
                 () = &mut leaving, if !self.election.is_leaving() => self.election.leave(clock::now()),
             }
         }
+    }
+
+    fn note_reply(&mut self) {
+        let now = clock::now();
+        self.rejoin.note_reply(now, |within| self.bridge.context.absences.has_recent(within, now));
     }
 
     async fn perform(&mut self) -> Result<(), LinkError> {
@@ -271,14 +281,14 @@ impl Subscriber<'_, '_> {
         }
     }
 
-    /// Handles an election message. Those from other clusters and from unreachable nodes are ignored.
+    /// Handles an election message. Those from other clusters and from beyond a partition are ignored.
     fn handle_election_message(&mut self, payload: &[u8]) {
         let text = std::str::from_utf8(payload).ok().and_then(|text| text.split_once(' '));
         let Some((word, by)) = text.and_then(|(word, by)| Some((ElectionMessage::parse(word)?, by))) else {
             warn_limited!("ignoring a malformed message on the Redis channel in which nodes elect their leader");
             return self.bridge.count_dropped(BridgeDrop::Malformed, 1);
         };
-        if self.bridge.is_peer(by) {
+        if self.bridge.is_peer(by) || (self.rejoin.is_pending(clock::now()) && self.bridge.is_ours(by)) {
             self.election.handle_message(word, by, clock::now());
         }
     }
