@@ -102,6 +102,10 @@ pub(crate) struct Election {
     /// The previous leader, until it reports that its messages are acknowledged. This node's messages must wait for
     /// those.
     awaited: Option<Peer>,
+    /// Until then, another node's heartbeat only shows that it has not read this leader's claim yet.
+    claim_spreads_until: Option<Instant>,
+    /// This node has claimed again as the leader, and Redis has not echoed that yet.
+    has_open_claim: bool,
     leaving: bool,
     /// This node is far from the others, so it leads only while none of them does.
     is_distant: bool,
@@ -150,7 +154,7 @@ impl Election {
 
     /// Handles the loss of the connection. Returns whether this node was the leader.
     pub(crate) fn handle_disconnected(&mut self) -> bool {
-        (self.last, self.awaited) = (None, None);
+        (self.last, self.awaited, self.has_open_claim) = (None, None, false);
         self.outputs.clear();
         matches!(std::mem::replace(&mut self.state, State::Disconnected), State::Leader(_))
     }
@@ -176,12 +180,13 @@ impl Election {
     /// Handles an election message from a node of this cluster, which may be this node.
     pub(crate) fn handle_message(&mut self, message: ElectionMessage, sender: &str, now: Instant) {
         if sender == self.name {
+            self.has_open_claim &= message != ElectionMessage::Claims;
             // This node's own claim makes it leader only if it is still a candidate. Otherwise another node's claim has
             // superseded it.
             if let (ElectionMessage::Claims, State::Candidate(_)) = (message, self.state) {
                 let last = self.last.take().filter(|other| other.until > now);
                 self.awaited = last.map(|other| Peer { until: now + LEADER_TIMEOUT, ..other });
-                self.state = State::Leader(now);
+                (self.state, self.claim_spreads_until) = (State::Leader(now), Some(now + LEADER_TIMEOUT));
                 self.handle_timeout(now);
             }
             return;
@@ -194,9 +199,15 @@ impl Election {
             // Either a partition left two leaders, or the other node has not read this node's claim yet. The node with
             // the lower name claims again.
             (State::Leader(_), ElectionMessage::Leads | ElectionMessage::Leaves) => {
-                if self.name.as_str() < sender && !self.wants_successor() {
+                let has_spread = self.claim_spreads_until.is_none_or(|until| until <= now);
+                if has_spread && self.name.as_str() < sender && !self.wants_successor() {
+                    (self.has_open_claim, self.claim_spreads_until) = (true, Some(now + LEADER_TIMEOUT));
                     self.outputs.push_back(Output::Publish(ElectionMessage::Claims));
                 }
+            }
+            // The open claim will replace the sender. If this node stepped down too, none would lead.
+            (State::Leader(_), ElectionMessage::Claims) if self.has_open_claim => {
+                self.state = State::Candidate(now + LEADER_TIMEOUT);
             }
             (State::Follower(_), ElectionMessage::Leaves) if !self.wants_successor() => self.prepare(),
             (State::Subscribing, ElectionMessage::Leaves) => {}

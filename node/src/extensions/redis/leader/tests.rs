@@ -161,6 +161,46 @@ fn a_killed_leader_causes_a_gap_but_no_duplicates() {
 }
 
 #[test]
+fn a_third_candidate_whose_claim_arrives_late_takes_over_without_a_gap() {
+    let mut cluster = Cluster::new(3);
+    cluster.now += LEADER_TIMEOUT;
+    // All three claim before any has read another's claim.
+    for at in 0..3 {
+        cluster.run(at);
+        cluster.order.clear();
+    }
+    cluster.order.push(LogEntry::Election(ElectionMessage::Claims, 1));
+    cluster.run(1);
+    cluster.order.insert(1, LogEntry::Election(ElectionMessage::Claims, 0));
+    let read = cluster.order.len();
+    cluster.run(0);
+    cluster.order.insert(read, LogEntry::Election(ElectionMessage::Claims, 2));
+    cluster.pass(5 * STEP);
+    cluster.settle();
+    assert_eq!((cluster.leaders(), cluster.missed(0)), (vec![2], 0));
+}
+
+#[test]
+fn one_of_three_leaders_remains_after_a_partition_although_two_claim_at_once() {
+    let mut cluster = Cluster::new(3);
+    cluster.now += LEADER_TIMEOUT;
+    for at in 0..3 {
+        (0..2).for_each(|_| cluster.run(at));
+        cluster.order.clear();
+        cluster.nodes[at].read = 0;
+    }
+    assert_eq!(cluster.leaders(), [0, 1, 2]);
+    cluster.now += LEADER_TIMEOUT;
+    cluster.run(2);
+    cluster.run(0);
+    let in_flight = cluster.order.split_off(1);
+    cluster.run(1);
+    cluster.order.extend(in_flight);
+    cluster.settle();
+    assert_eq!(cluster.leaders(), [0]);
+}
+
+#[test]
 fn election_messages_round_trip() {
     for message in ElectionMessage::ALL {
         assert_eq!(ElectionMessage::parse(message.as_str()), Some(message));
