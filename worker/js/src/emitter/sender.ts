@@ -2,6 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 import { messageOf, StarlingError } from "../errors.js";
+import { reset } from "../link/worker_port.js";
 import { performance, sleep } from "../timers.js";
 import type { Member } from "../wire/inbound.js";
 import { type Nodes, type Pool, type Reply, replyTo } from "./nodes.js";
@@ -80,7 +81,11 @@ export class Sender {
     const headers = { "content-length": batch.length, ...(isLarge && { expect: "100-continue" }) };
     const options = { method: "POST", headers, timeout: CONNECT_MS };
     const request = this.#nodes.request(url, round, this.#pool, options);
-    request.setTimeout(limit, () => request.destroy(new Error("no response in time")));
+    request.setTimeout(limit, () => {
+      // TCP would still deliver the batch when the machine returns, whose node may not know yet that it is a repeat.
+      if (request.socket) reset(request.socket);
+      request.destroy(new Error("no response in time"));
+    });
     if (isLarge) request.on("continue", () => request.end(batch));
     else request.end(batch);
     return replyTo(request);

@@ -4,8 +4,9 @@
 
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { Agent, type AgentOptions, ClientRequest, type ClientRequestArgs, type RequestOptions } from "node:http";
+import { createConnection, type Socket, type TcpNetConnectOpts } from "node:net";
 import type { Duplex } from "node:stream";
-import { connect, type ConnectionOptions, type TLSSocket } from "node:tls";
+import { connect, TLSSocket } from "node:tls";
 import { urlToHttpOptions } from "node:url";
 import { StarlingError } from "../errors.js";
 import { clearTimeout, setTimeout } from "../timers.js";
@@ -16,6 +17,15 @@ const MISMATCHES_MAX = 3;
 const TAG_BYTES = 32;
 
 export const isWorkerPort = (url: string): boolean => url.startsWith(WORKER_PORT_SCHEME);
+
+/** The connection beneath each TLS socket of a worker port. */
+const carriers = new WeakMap<Socket, Socket>();
+
+/** Resets a connection, so that the system discards its undelivered bytes. Node.js cannot do that for HTTPS. */
+export function reset(socket: Socket): void {
+  const tcp = socket instanceof TLSSocket ? carriers.get(socket) : socket;
+  if (tcp?.readyState === "open") tcp.resetAndDestroy();
+}
 
 export class WorkerPortAgent extends Agent {
   readonly #key: string;
@@ -32,7 +42,8 @@ export class WorkerPortAgent extends Agent {
   }
 
   createConnection(options: ClientRequestArgs, done: (error: Error | null, socket: Duplex) => void): undefined {
-    const socket = connect({ ...(options as ConnectionOptions), minVersion: "TLSv1.3", rejectUnauthorized: false });
+    const tcp = createConnection(options as TcpNetConnectOpts);
+    let socket = tcp;
     const silence = `no response in ${CONNECT_MS} ms; a firewall may block TCP port ${options.port}`;
     const timer = setTimeout(() => socket.destroy(new Error(silence)), CONNECT_MS);
     const finish = (error: Error | null) => {
@@ -40,11 +51,16 @@ export class WorkerPortAgent extends Agent {
       socket.off("error", finish);
       done(error, socket);
     };
-    socket.setNoDelay(true).on("error", finish);
-    socket.once("secureConnect", () => {
-      if (!isSigned(socket.getPeerCertificate().raw, this.#key)) return void socket.destroy(this.#mismatch(socket));
-      this.#mismatches = undefined;
-      finish(null);
+    tcp.setNoDelay(true).on("error", finish);
+    tcp.once("connect", () => {
+      const secure = connect({ socket: tcp.off("error", finish), minVersion: "TLSv1.3", rejectUnauthorized: false });
+      socket = secure.on("error", finish);
+      carriers.set(secure, tcp);
+      secure.once("secureConnect", () => {
+        if (!isSigned(secure.getPeerCertificate().raw, this.#key)) return void secure.destroy(this.#mismatch(secure));
+        this.#mismatches = undefined;
+        finish(null);
+      });
     });
   }
 

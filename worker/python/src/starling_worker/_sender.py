@@ -11,6 +11,7 @@ import json
 import os
 import secrets
 import socket
+import struct
 import threading
 import time
 from collections import deque
@@ -66,6 +67,13 @@ class _Channel:
         if self.connection:
             self.connection.close()
         self.connection = None
+
+    def reset(self) -> None:
+        """Also discards the undelivered bytes. A node that returns may not know yet that their batch is a repeat."""
+        if self.connection and self.connection.sock:
+            with contextlib.suppress(OSError):
+                self.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self.disconnect()
 
 
 class _Process:
@@ -200,7 +208,7 @@ class Sender:
         try:
             return self._exchange(channel, address, path, body, seconds)
         except BaseException as error:
-            channel.disconnect()
+            channel.reset()
             if isinstance(error, OSError) and (failure := _tls.explain(error)):
                 return _Refusal(failure.code, failure.message)
             if isinstance(error, (OSError, http.client.HTTPException)):
