@@ -15,8 +15,8 @@ import { TARGET } from "./deployment.mjs";
 /** The exit codes of runs that have a report: passed, invalid and failed. */
 const REPORTED = [0, 98, 99];
 const P99_MS = 100;
-/** A staircase goes on until this p99, so that one pause of the machine does not end it. */
-const OVERLOAD_MS = 250;
+/** A staircase goes on until this p99, so that it outlasts a full garbage collection in all instances at once. */
+const OVERLOAD_MS = 1000;
 /** The factor between the users of two stairs. */
 const STAIR = 1.12;
 /** Every journey has whole groups with a multiple of this. */
