@@ -6,6 +6,8 @@
 //!   leaves some nodes out of date for minutes, and never reconnects two nodes that declared each other down.
 //! - A suspect is contacted over its link before it is declared down, because too few refutations arrive at 30 % packet
 //!   loss.
+//! - So is a member that has just been reported as down. A node that was cut off reports that of all others when it
+//!   returns, and they must refute it before the next view.
 //! - Failure detection pauses while local timers are late, so a stalled process does not declare its peers dead.
 //! - The view is regularly compared with foca's member list instead of relying only on notifications.
 //! - A process stops if it learns of an edition of itself that it never announced.
@@ -332,6 +334,7 @@ impl Membership {
             }
             self.timers.push(now + after, timer);
         }
+        self.outputs.extend(self.effects.down.drain(..).map(|with| Output::PushPull { with }));
         if std::mem::take(&mut self.effects.changed) {
             self.roster.touch(now);
             self.outputs.push_back(Output::Changed);
@@ -355,6 +358,8 @@ impl Membership {
 struct Effects {
     packets: Vec<(Identity, Bytes)>,
     timers: Vec<(Timer<Identity>, Duration)>,
+    /// The members that have gone down without a graceful shutdown.
+    down: Vec<NodeId>,
     changed: bool,
     renewed: bool,
 }
@@ -362,7 +367,11 @@ struct Effects {
 impl foca::Runtime<Identity> for Effects {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         match notification {
-            Notification::MemberUp(_) | Notification::MemberDown(_) | Notification::Rename(..) => self.changed = true,
+            Notification::MemberDown(member) => {
+                self.down.extend((!member.draining).then_some(member.node));
+                self.changed = true;
+            }
+            Notification::MemberUp(_) | Notification::Rename(..) => self.changed = true,
             Notification::Rejoin(_) => self.renewed = true,
             Notification::Active | Notification::Idle | Notification::Defunct => {}
         }

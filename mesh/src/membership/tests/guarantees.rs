@@ -116,6 +116,19 @@ fn both_sides_of_a_partition_keep_serving_and_merge_afterwards() {
 }
 
 #[test]
+fn a_node_that_returns_removes_no_other_from_the_views_of_the_rest() {
+    for (seed, count) in (0..40).zip([4, 12].into_iter().cycle()) {
+        let (mut world, away) = (formed(count, 0, seed), count - 1);
+        world.split(&[away].into(), count);
+        world.pass(seconds(45));
+        world.heal();
+        let lacks_one = |world: &World| (0..away).any(|node| !world.owners(node).starts_with(&all_nodes(away)));
+        assert_eq!(world.wait(seconds(20), lacks_one), None, "seed {seed}");
+        assert!(world.agree(&all_nodes(count)), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_draining_node_owns_nothing_and_a_leaving_one_is_gone_at_once() {
     let mut world = formed(5, 0, 1);
     world.update(4, |membership, now| membership.handle_drain(now));
