@@ -5,12 +5,12 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import { Emitter } from "../../../worker/js/dist/emitter.js";
+import { listen } from "../../support/ports.mjs";
 
 test("an emitter resets its connection to a node that does not reply", async (t) => {
-  const server = createServer().listen(0, "127.0.0.1");
+  const server = createServer();
   t.after(() => server.close());
-  await once(server, "listening");
-  const emitter = new Emitter({ url: `http://127.0.0.1:${server.address().port}`, timeout: 1 });
+  const emitter = new Emitter({ url: await listen(server), timeout: 1 });
   emitter.emit("event");
   const failed = assert.rejects(emitter.close(), { code: "node_unreachable" });
   const [socket] = await once(server, "connection");
