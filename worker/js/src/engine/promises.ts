@@ -4,7 +4,7 @@
 // application may have handled it.
 
 import { isPending } from "../hosts/node.js";
-import { clearInterval, performance, setInterval } from "../timers.js";
+import { clearInterval, performance, setImmediate, setInterval } from "../timers.js";
 
 const STEP_MS = 10;
 const PAUSE_MS_MAX = 250;
@@ -23,8 +23,12 @@ let timer: NodeJS.Timeout | undefined;
 /** Calls `done` once: soon after the promise has settled, or after `ms`. */
 export function watchPromise(promise: Promise<unknown>, ms: number, done: () => void): void {
   const since = performance.now();
-  watches.add({ promise, since, deadline: since + ms, done, due: since });
-  timer ??= setInterval(step, STEP_MS).unref();
+  // Most handlers wait for no I/O. Their promises have settled by then, and need no timer to wake the process.
+  setImmediate(() => {
+    if (!isPending(promise)) return done();
+    watches.add({ promise, since, deadline: since + ms, done, due: since });
+    timer ??= setInterval(step, STEP_MS).unref();
+  });
 }
 
 function step(): void {

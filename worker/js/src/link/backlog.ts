@@ -14,6 +14,8 @@ const ABSENT_TICKS_MAX = 120;
 /** For how much longer the rooms of the dropped operations are recorded for it: 5 min. */
 const RECORD_TICKS = 1200;
 const NOTICE_BYTES_MAX = 4 * 1024 * 1024;
+/** Each confirmation wakes a node and the worker. It is due once a second, or at each tick above a share of the limit. */
+const CONFIRM = { ticks: 4, share: 1 / 64 };
 const START: Mark = { last: 0, shared: 0, visible: 0 };
 
 type Node = Member["node"];
@@ -49,6 +51,11 @@ export class Backlog {
   /** Whether any node can still receive every operation. */
   get isIntact(): boolean {
     return this.#awaited().some(({ confirmed }) => confirmed.last >= this.#dropped.visible);
+  }
+
+  /** Whether the nodes should confirm their operations at this tick. */
+  get isConfirmationDue(): boolean {
+    return this.#ticks % CONFIRM.ticks === 0 || this.#bytes > CONFIRM.share * this.#bytesMax;
   }
 
   /** Takes the result of `frames.at` for the newest position. Operations before the first link concern no client. */

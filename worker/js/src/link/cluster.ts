@@ -347,8 +347,10 @@ export class Cluster {
 
   #tick(): void {
     this.backlog.tick();
-    // Until a node has listed the others, its confirmation would drop what they need.
-    for (const [link, view] of this.#views) if (!view.settle) this.#confirm(link, view);
+    if (this.backlog.isConfirmationDue) {
+      // Until a node has listed the others, its confirmation would drop what they need.
+      for (const [link, view] of this.#views) if (!view.settle) this.#confirm(link, view);
+    }
     const wasIntact = this.#wasIntact;
     this.#wasIntact = this.backlog.isIntact;
     if (!wasIntact || this.#wasIntact) return;

@@ -3,8 +3,9 @@
 //
 // Invariant: only the application adds timed names, by adding listeners. All other events count under the empty name.
 
-import { performance, setInterval } from "../timers.js";
+import { performance } from "../timers.js";
 import { frames } from "../wire/outbound.js";
+import { BlockedTime } from "./blocked.js";
 import { watchExceptions } from "./exceptions.js";
 
 const NAMES_MAX = 256;
@@ -15,22 +16,8 @@ const UNHANDLED_NAMES_MAX = 16;
 const NAME_LENGTH_MAX = 100;
 /** Up to 1, 2, 4 … 2048 ms, and longer. */
 const BUCKETS = 13;
-/** The event loop counts as blocked for as long as a timer with this period is late, if that is at least `LATE_MS`. */
-const PROBE_MS = 50;
-const LATE_MS = 10;
 
-let blockedMs = 0;
-let probe: NodeJS.Timeout | undefined;
-
-function startProbe(): NodeJS.Timeout {
-  let last = performance.now();
-  return setInterval(() => {
-    const now = performance.now();
-    const late = now - last - PROBE_MS;
-    if (late >= LATE_MS) blockedMs += Math.round(late);
-    last = now;
-  }, PROBE_MS).unref();
-}
+let blockedTime: BlockedTime | undefined;
 
 /** The name under which an event is reported. It is empty for a long one, and for one that JSON cannot carry. */
 function nameOf(event: unknown): string {
@@ -69,12 +56,12 @@ export class Timings {
   readonly #unhandled = new Map<string, number>();
   readonly #byName = new Map<unknown, Durations>([["", this.other]]);
   readonly #send: (frame: Buffer) => void;
+  readonly #blocked = (blockedTime ??= new BlockedTime());
   #onceNames = 0;
-  #reportedBlockedMs = blockedMs;
+  #reportedBlockedMs = this.#blocked.ms;
 
   constructor(send: (frame: Buffer) => void) {
     this.#send = send;
-    probe ??= startProbe();
     send(frames.timings({}));
     this.stop = watchExceptions((it) => send(frames.timings({ exception: { ...it, event: nameOf(it.event) } })));
   }
@@ -93,8 +80,8 @@ export class Timings {
   /** Sends what has been measured since the last report, if anything. */
   report(): void {
     const handlers = [...this.#byName].map(([name, times]) => [String(name), times.take()]).filter(([, it]) => it);
-    const blocked = Math.min(blockedMs - this.#reportedBlockedMs, 2 ** 31);
-    this.#reportedBlockedMs = blockedMs;
+    const blocked = Math.min(this.#blocked.ms - this.#reportedBlockedMs, 2 ** 31);
+    this.#reportedBlockedMs = this.#blocked.ms;
     if (handlers.length > 0 || blocked > 0) this.#send(frames.timings({ handlers, blocked_ms: blocked }));
     if (this.#unhandled.size > 0) this.#send(frames.timings({ unhandled: [...this.#unhandled] }));
     this.#unhandled.clear();

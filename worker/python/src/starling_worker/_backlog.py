@@ -19,6 +19,9 @@ _ABSENT_TICKS = 120
 # For how much longer the rooms of the dropped operations are recorded for it: 5 min.
 _RECORD_TICKS = 1200
 _MAX_NOTICE_BYTES = 4 << 20
+# Each confirmation wakes a node and the worker. It is due once a second, or at each tick above a share of the limit.
+_CONFIRM_TICKS = 4
+_CONFIRM_SHARE = 1 / 64
 
 
 class Mark(NamedTuple):
@@ -57,6 +60,11 @@ class Backlog:
     def is_intact(self) -> bool:
         """Whether any node can still receive every operation."""
         return any(each.confirmed.last >= self._dropped.visible for each in self._awaited())
+
+    @property
+    def is_confirmation_due(self) -> bool:
+        """Whether the nodes should confirm their operations at this tick."""
+        return self._ticks % _CONFIRM_TICKS == 0 or self._size > _CONFIRM_SHARE * self._max_bytes
 
     def keep(self, position: int, frame: bytes, *, shared: bool, visible: bool) -> None:
         """Operations before the first link concern no client."""

@@ -141,8 +141,9 @@ class Links:
             if link.silent:
                 self._abandon(link, reached)
         self._backlog.tick()
-        for link in [link for link in self._confirmable if self._backlog.lacks_any(link.reached)]:
-            self._confirm(link)
+        if self._backlog.is_confirmation_due:
+            for link in [link for link in self._confirmable if self._backlog.lacks_any(link.reached)]:
+                self._confirm(link)
         was_intact, self._was_intact = self._was_intact, self._backlog.is_intact
         if was_intact and not self._was_intact:
             self._give_up()
