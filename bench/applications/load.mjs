@@ -15,10 +15,9 @@ import { TARGET } from "./deployment.mjs";
 /** The exit codes of runs that have a report: passed, invalid and failed. */
 const REPORTED = [0, 98, 99];
 const P99_MS = 100;
-/** A staircase goes on until this p99, so that it outlasts a full garbage collection in all instances at once. */
-const OVERLOAD_MS = 1000;
-/** The factor between the users of two stairs. */
-const STAIR = 1.12;
+/** The users rise by `factor` until the p99 is `overloadMs`, which must outlast a full garbage collection in all instances. */
+const FINE = { factor: 1.12, duration: "3s", overloadMs: 1000 };
+const COARSE = { factor: 1.5, duration: "2s", overloadMs: 500 };
 /** Every journey has whole groups with a multiple of this. */
 const GROUPS = 10;
 /** nginx needs two descriptors for each user, and many machines allow a process 20,000. */
@@ -69,13 +68,13 @@ function limitOf(steps, p99Ms) {
 }
 
 /**
- * The servers' CPU milliseconds for each message of these users, in all and by role. A warm-up comes first.
+ * The servers' CPU milliseconds for each message of these users, in all and by role. Their sign-ins are left out.
  * @param {Deployment} deployment @param {Application} application @param {number} users
  */
 export async function cost(deployment, application, users) {
-  const plan = `0..${inGroups(users)}@1s, hold 5s, hold 5s`;
-  const { steps: [warmUp, step], timeline } = await run(deployment, [journeyOf(application), "--plan", plan]);
-  assert.deepEqual([...Object.keys(warmUp.connect_failures), ...failures(step)], []);
+  const plan = `0..${inGroups(users)}@1s, hold 2s, hold 6s`;
+  const { steps: [signIns, step], timeline } = await run(deployment, [journeyOf(application), "--plan", plan]);
+  assert.deepEqual([...Object.keys(signIns.connect_failures), ...failures(step)], []);
   const total = (1000 * step.server.cpu_seconds) / step.sent;
   const [start, end] = step.span_s;
   const seconds = timeline.seconds.filter(({ at_s }) => at_s > start + 1 && at_s <= end);
@@ -86,16 +85,28 @@ export async function cost(deployment, application, users) {
 }
 
 /**
- * Adds users in stairs, from `first`, until the servers are overloaded. If no stair passes, it starts lower.
- * @param {Deployment} deployment @param {Application} application @param {number} first @param {number} [most]
- * @returns {Promise<ReturnType<typeof limitOf>>}
+ * Adds users in stairs, from `first`, until the servers are overloaded.
+ * @param {Deployment} deployment @param {Application} application @param {number} first @param {number} most
+ * @param {{factor: number, duration: string, overloadMs: number}} staircase
  */
-export async function capacity(deployment, application, first, most = USERS_MAX) {
+async function climb(deployment, application, first, most, { factor, duration, overloadMs }) {
   const stairs = [inGroups(Math.min(first, most))];
-  while (stairs.at(-1) * STAIR <= most) stairs.push(inGroups(stairs.at(-1) * STAIR));
-  const words = ["--members", stairs.join(), "--duration", "3s", "--expect", `deliver.p99<${OVERLOAD_MS}ms`];
-  const limit = limitOf((await run(deployment, [journeyOf(application), ...words])).steps, P99_MS);
-  return limit.held > 0 || stairs[0] === GROUPS ? limit : capacity(deployment, application, first / STAIR ** 3, most);
+  while (stairs.at(-1) * factor <= most) stairs.push(inGroups(stairs.at(-1) * factor));
+  const words = ["--members", stairs.join(), "--duration", duration, "--expect", `deliver.p99<${overloadMs}ms`];
+  return limitOf((await run(deployment, [journeyOf(application), ...words])).steps, P99_MS);
+}
+
+/**
+ * The most users within the p99. Coarse stairs from `users` warm the servers up, and find the start of the fine ones.
+ * @param {Deployment} deployment @param {Application} application @param {number} users @param {number} [most]
+ */
+export async function capacity(deployment, application, users, most = USERS_MAX) {
+  const factor = COARSE.factor ** (application.writesToAll ? 0.5 : 1);
+  const rough = await climb(deployment, application, users, most, { ...COARSE, factor });
+  for (let first = rough.held || users; ; first /= FINE.factor ** 3) {
+    const limit = await climb(deployment, application, first, most, FINE);
+    if (limit.held > 0 || first <= GROUPS) return limit;
+  }
 }
 
 /**

@@ -1,6 +1,6 @@
 // One measurement of `cargo xtask bench` under `starling start`, printed as JSON. docs/benchmarks.md defines the results.
 //
-//   taskset -c 1 node main.mjs baseline|APPLICATION stock|start|mesh USERS [--smoke] [--cost-only]
+//   taskset -c 1 node main.mjs baseline|APPLICATION stock|start|mesh USERS [--smoke]
 //
 // It needs root for its test machines, and the variables STARLING_BIN, LOADTEST_BIN and WORKER_PYTHON.
 
@@ -11,11 +11,8 @@ import { APPLICATIONS } from "./catalog.mjs";
 import { Deployment } from "./deployment.mjs";
 import { baseline, capacity, cost } from "./load.mjs";
 
-/** The stairs start with the users that would take this share of the core. */
-const FIRST_STAIR_CORES = 0.9;
-
 await isolate();
-const options = { smoke: { type: "boolean" }, "cost-only": { type: "boolean" } };
+const options = { smoke: { type: "boolean" } };
 const { values: flags, positionals: [name, kind, size] } = parseArgs({ options, allowPositionals: true });
 const [deployment, users] = [new Deployment(kind), Number(size)];
 
@@ -27,10 +24,9 @@ async function measureBaseline() {
 async function measureApplication() {
   const application = APPLICATIONS[name] ?? assert.fail(`the applications are ${Object.keys(APPLICATIONS).join(", ")}`);
   await deployment.startService(application);
-  const used = await cost(deployment, application, users);
-  if (flags["cost-only"]) return used;
-  const first = users * (FIRST_STAIR_CORES / used.cores) ** (application.writesToAll ? 0.5 : 1);
-  return { ...used, ...(await capacity(deployment, application, first, flags.smoke ? users : undefined)) };
+  const limit = await capacity(deployment, application, users, flags.smoke ? users : undefined);
+  // The stairs are the warm-up. In its first few thousand messages, Node.js mostly runs unoptimized code and its compiler.
+  return { ...limit, ...(await cost(deployment, application, users)) };
 }
 
 try {
