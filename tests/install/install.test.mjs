@@ -1,4 +1,4 @@
-// Installs the packages in empty folders with npm, pnpm and pip, and deploys a chat with each.
+// Installs the packages in empty folders with npm, pnpm and pip, and deploys an unedited chat under `start` with each.
 //
 // `cargo xtask dist` runs it on a release, and `cargo xtask test` on the development build. It needs `PACKAGES`, and a
 // Python with pip in `WORKER_PYTHON`.
@@ -37,7 +37,7 @@ function documented(tool) {
 
 /** @param {number} version */
 const pythonChat = (version) => `
-import socketio, starling_worker
+import socketio
 sio = socketio.AsyncServer(async_mode="asgi")
 @sio.event
 async def connect(sid, environ):
@@ -45,9 +45,7 @@ async def connect(sid, environ):
 @sio.event
 async def say(sid, text):
     await sio.emit("said", text)
-async def start():
-    await starling_worker.use_starling(sio)
-app = socketio.ASGIApp(sio, on_startup=start, static_files={"/": "page.txt"})`;
+app = socketio.ASGIApp(sio, static_files={"/": "page.txt"})`;
 
 /**
  * @param {import("node:test").TestContext} t
@@ -61,6 +59,7 @@ async function emptyProject(t) {
 
 /**
  * Starts a chat, deploys an edit with each command, and checks its page and a client at each version.
+ * `reload` fails if the chat has stayed a stock server.
  * @param {Project} project
  * @param {string[]} starling The words that start `starling`.
  * @param {string[]} application
@@ -131,12 +130,25 @@ test("npm", async (t) => {
     assert.match(project.output, /killing the application/);
   });
 
+  await t.test("the application receives the signals that start passes on", async () => {
+    const signals = ["SIGHUP", "SIGUSR1", "SIGUSR2"];
+    const handlers = signals.map((signal) => `process.on("${signal}", () => console.log("handled ${signal}"));`);
+    project.write("server.js", chat(0, project.port, handlers.join("\n")));
+    await project.serve([LAUNCHER], NODE_CHAT);
+    for (const signal of signals) {
+      project.child.kill(signal);
+      await project.until(() => project.output.includes(`handled ${signal}`));
+    }
+    project.child.kill("SIGTERM");
+    assert.deepEqual(await ended(), [0, null], project.output);
+  });
+
   await t.test("the command ends as the server does, and a killed command leaves no process", async () => {
     assert.equal((await project.run([LAUNCHER, "--no-such-flag"])).code, 2);
     project.write("server.js", chat(0, project.port));
     const endings = { SIGTERM: [0, null], SIGHUP: [0, null], SIGUSR2: [null, "SIGUSR2"], SIGKILL: [null, "SIGKILL"] };
     for (const [signal, status] of Object.entries(endings)) {
-      await project.serve([LAUNCHER], NODE_CHAT);
+      await project.serve([LAUNCHER], NODE_CHAT, ["run", "--port", project.port]);
       project.child.kill(signal);
       assert.deepEqual(await ended(), status, project.output);
     }
@@ -148,6 +160,7 @@ test("npm", async (t) => {
     await other.check("ln", "-s", inPackage("node_modules/express"), inPackage("node_modules/socket.io"), "node_modules");
     other.write("server.js", chat(0, other.port));
     await other.serve([join(project.folder, LAUNCHER)], NODE_CHAT);
+    assert.doesNotMatch(other.output, /stock server/);
   });
 
   await t.test("without a server, the command states what to do", async () => {
@@ -185,7 +198,7 @@ test("pip", async (t) => {
     await project.check(...pip, "--constraint", inPackage("../python/requirements-dev.txt"), "python-socketio", "uvicorn");
     const inVenv = `pip() { "$WORKER_PYTHON" -m pip --python venv/bin/python "$@" --no-compile --disable-pip-version-check; }`;
     await project.check("sh", "-ec", `${inVenv}\n${documented("pip")}`);
-    await deploy(project, ["venv/bin/starling"], ["venv/bin/python", "-B", "-m", "uvicorn", "app:app"]);
+    await deploy(project, ["venv/bin/starling"], ["venv/bin/python", "-B", "-m", "uvicorn", "app:app", "--port", project.port]);
   });
 
   await t.test("Linux gets loadtest", ONLY_LINUX, () => project.check("venv/bin/loadtest", "--version"));

@@ -56,12 +56,13 @@ export class Project extends Application {
   }
 
   /**
-   * Starts `starling run` in its own process group, as a shell does, and waits until the application serves.
+   * Starts Starling in its own process group, as a shell does, and waits until the application serves.
    * @param {string[]} starling The words that start `starling`.
    * @param {string[]} application
+   * @param {string[]} command Starling's command and its flags.
    */
-  async serve([program, ...words], application) {
-    const all = [...words, "run", "--port", this.port, "--", ...application];
+  async serve([program, ...words], application, command = ["start"]) {
+    const all = [...words, ...command, "--", ...application];
     this.output = "";
     this.child = spawn(program, all, { cwd: this.folder, env, detached: true });
     for (const stream of [this.child.stdout, this.child.stderr]) stream.on("data", (line) => (this.output += line));

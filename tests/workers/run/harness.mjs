@@ -96,7 +96,7 @@ export class Application {
   /** Waits until this many processes have begun to serve since the start. */
   serving(count = 1) {
     return this.until(() => {
-      if (this.child.exitCode !== null) throw new Error(`starling run has ended:\n${this.output}`);
+      if (this.child.exitCode !== null) throw new Error(`starling has ended:\n${this.output}`);
       return this.output.split("the application serves").length > count;
     });
   }
