@@ -1,5 +1,5 @@
 // `cargo xtask trial storm`: restarts an application whose middleware looks each user up in a simulated database, on a
-// stock server and under `starling start`. It prints the refused users, and the time until all others are back.
+// stock server and under `starling start`. It prints the refused users, and when the first and the last one are back.
 // It fails if a user is refused although `workers.connect_rate` fits the database.
 
 import { parseArgs } from "node:util";
@@ -27,7 +27,10 @@ const SERVERS = {
   [`\`start\`, \`connect_rate = ${rate}\``]: { words: ["start"], variables: { STARLING_WORKERS__CONNECT_RATE: rate } },
 };
 
-/** @param {string} middleware @param {{ words: string[] }} server @returns {Promise<{ refused: number, seconds: number }>} */
+/**
+ * @param {string} middleware @param {{ words: string[] }} server
+ * @returns {Promise<{ refused: number, first: number, last: number }>} the times are in seconds
+ */
 async function restart(middleware, server) {
   const code = `let freeAt = 0;
     if (fs.existsSync("restarted")) {
@@ -40,8 +43,8 @@ async function restart(middleware, server) {
     const clients = await crowd(app, users, STOCK_DELAYS);
     app.write("restarted", "");
     const start = performance.now();
-    let lastReturn = start;
-    for (const client of clients) client.on("connect", () => (lastReturn = performance.now()));
+    const returns = [];
+    for (const client of clients) client.on("connect", () => returns.push((performance.now() - start) / 1000));
     if (server.words.length > 0) {
       await app.deploy("restart");
     } else {
@@ -50,21 +53,25 @@ async function restart(middleware, server) {
       await serve(app, code, server);
     }
     await app.until(() => clients.every(({ seen, active }) => seen.hello.length > 1 || !active));
-    return { refused: clients.filter(({ active }) => !active).length, seconds: (lastReturn - start) / 1000 };
+    return { refused: clients.filter(({ active }) => !active).length, first: returns[0], last: returns.at(-1) };
   } finally {
     await app.kill();
   }
 }
 
 console.log(`${users} users, a start of ${startMs} ms, one figure for each round\n`);
-console.log("| Database | Server | Refused | Seconds until the others are back |\n|---|---|---|---|");
+console.log("| Database | Server | Refused | First is back (s) | Last is back (s) |\n|---|---|---|---|---|");
 let hasFailed = false;
 for (const [database, middleware] of Object.entries(DATABASES)) {
-  for (const [name, server] of Object.entries(SERVERS)) {
-    const results = [];
-    while (results.length < rounds) results.push(await restart(middleware, server));
-    const [refused, seconds] = [results.map((it) => it.refused), results.map((it) => it.seconds.toFixed(1))];
-    console.log(`| ${database} | ${name} | ${refused.join(", ")} | ${seconds.join(", ")} |`);
+  const rows = Object.entries(SERVERS).map(([name, server]) => ({ name, server, results: [] }));
+  // The refusals depend on tenths of a second of the outage, so the servers alternate while the machine's speed drifts.
+  for (let round = 0; round < rounds; round++) {
+    for (const { server, results } of rows) results.push(await restart(middleware, server));
+  }
+  for (const { name, server, results } of rows) {
+    const refused = results.map((it) => it.refused);
+    const [first, last] = ["first", "last"].map((key) => results.map((it) => it[key].toFixed(1)).join(", "));
+    console.log(`| ${database} | ${name} | ${refused.join(", ")} | ${first} | ${last} |`);
     hasFailed ||= "variables" in server && refused.some((count) => count > 0);
   }
 }

@@ -44,6 +44,24 @@ describe("returning clients", { concurrency: 2 }, () => {
     assert.ok(Math.max(...times) - Math.min(...times) > 1000, `${times}`);
   });
 
+  const ENDINGS = { crash: (_, pid) => process.kill(pid, "SIGKILL"), restart: (app) => app.deploy("restart") };
+  for (const [name, end] of Object.entries(ENDINGS)) {
+    test(`in a ${name}, no client stays connected to the process that has ended`, async (t) => {
+      const app = await Application.create(t);
+      // One shard closes all connections before it reads from any again.
+      await serve(app, "", { variables: { STARLING_SERVER__SHARDS: 1 } });
+      const clients = await crowd(app, 600, { reconnection: false });
+      await app.until(() => clients[0].seen.hello.length === 1);
+      const firstClosed = Promise.any(clients.map((client) => new Promise((done) => client.on("disconnect", done))));
+      const ended = end(app, clients[0].seen.hello[0]);
+      await firstClosed;
+      for (const client of clients.filter((_, n) => n % 30 === 0)) client.emit("late");
+      await app.until(() => clients.every(({ connected }) => !connected));
+      assert.equal(await metric(app, 'worker_dropped_total{reason="packet"}'), 0);
+      await ended;
+    });
+  }
+
   test("after a restart, they wait briefly for the second process", async (t) => {
     const app = await Application.create(t);
     const lag = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300 * process.env.NODE_APP_INSTANCE);";

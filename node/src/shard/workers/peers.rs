@@ -34,7 +34,7 @@ pub(super) struct Unlinked {
     pub(super) link: Arc<Link>,
     /// Its worker has no newer link.
     pub(super) was_last: bool,
-    /// When its last connection must have been moved or closed.
+    /// When its last connection must have been moved or closed, if the node paces that.
     pub(super) close_by: Instant,
 }
 
