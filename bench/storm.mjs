@@ -41,6 +41,7 @@ async function restart(middleware, server) {
   try {
     await serve(app, code, server);
     const clients = await crowd(app, users, STOCK_DELAYS);
+    await app.until(() => clients.every(({ seen }) => seen.hello.length === 1));
     app.write("restarted", "");
     const start = performance.now();
     const returns = [];
