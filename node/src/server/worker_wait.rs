@@ -66,7 +66,7 @@ pub(super) async fn until_offered<T>(
 ) -> Result<T, WaitError> {
     let (node, arrival) = (shard.context(), clock::now());
     let (workers, pacing) = (&node.workers, node.workers.pacing());
-    let waiting = Waiting::begin(&node.metrics.worker_handshakes_waiting);
+    let mut waiting = Waiting::begin(&node.metrics.worker_handshakes_waiting);
     let is_in_crowd = waiting.ahead >= EARLY_BURST;
     let until = match (node.reloads.is_restarting(), is_in_crowd) {
         (true, false) => *deadline,
@@ -80,11 +80,13 @@ pub(super) async fn until_offered<T>(
         }
         let turn = take_turn(node, arrival, &waiting).await?;
         let now = clock::now();
-        let (is_retry, is_early) = (retries.next() <= now, pacing.allows_early(now));
+        let (is_retry, has_allowance) = (retries.next() <= now, pacing.allows_early(now));
+        // The retries of a crowd load the application as on a stock server, and early handshakes would add to that.
+        let is_early = !waiting.has_met_crowd() && has_allowance;
         let is_last = until <= now && (is_retry || !is_in_crowd);
         if is_last || (!awaits_processes(node, now) && (turn.is_some() || is_retry || is_early)) {
             // The handshakes at a starting worker all continue together, so it gets only a few.
-            let is_overdue = is_early && (until..*deadline).contains(&now);
+            let is_overdue = has_allowance && (until..*deadline).contains(&now);
             if let Some(offered) = offer(is_overdue) {
                 if is_overdue || (is_early && !is_retry) {
                     pacing.note_early(now);
@@ -139,11 +141,19 @@ struct Waiting<'a> {
     count: &'a Gauge,
     /// How many were waiting when it arrived.
     ahead: u64,
+    /// The highest count that it has found.
+    peak: u64,
 }
 
 impl Waiting<'_> {
     fn begin(count: &Gauge) -> Waiting<'_> {
-        Waiting { count, ahead: count.inc().unsigned_abs() }
+        Waiting { count, ahead: count.inc().unsigned_abs(), peak: 0 }
+    }
+
+    /// Stays true while the crowd shrinks, so that its last handshakes do not enter together.
+    fn has_met_crowd(&mut self) -> bool {
+        self.peak = self.peak.max(self.count.get().unsigned_abs());
+        self.peak > EARLY_BURST
     }
 
     fn is_excess(&self) -> bool {

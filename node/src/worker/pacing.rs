@@ -17,7 +17,7 @@ use crate::runtime::{
     rate::{Bucket, Rate},
 };
 
-/// So many held handshakes go to a new worker at once, so that a restart with few users is instant.
+/// If no more handshakes than this are held, they go to a new worker at once, so a restart with few users is instant.
 pub(crate) const EARLY_BURST: u64 = 20;
 const EARLY_PER_SECOND: u64 = 4;
 /// The JavaScript client's mean delay after its first failed attempt, and its `reconnectionDelayMax`.

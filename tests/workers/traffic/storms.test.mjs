@@ -44,6 +44,22 @@ describe("returning clients", { concurrency: 2 }, () => {
     assert.ok(Math.max(...times) - Math.min(...times) > 1000, `${times}`);
   });
 
+  test("no handshake of a crowd enters before a stock client's first retry", async (t) => {
+    const app = await Application.create(t);
+    await serve(app, `log(process.pid); ${HOLD}${STAMP}`);
+    await app.until(() => app.log.length === 1);
+    app.write("hold", "yes");
+    process.kill(Number(app.log[0]), "SIGKILL");
+    await app.until(() => app.log.length === 2);
+    const start = Date.now();
+    const clients = Array.from({ length: 25 }, () => app.client({ transports: ["websocket"] }));
+    await app.until(async () => (await metric(app, "worker_handshakes_waiting")) === clients.length);
+    app.write("hold", "");
+    await app.until(() => clients.every(({ seen }) => seen.said.length === 1));
+    const first = Math.min(...clients.map(({ seen }) => seen.said[0])) - start;
+    assert.ok(first >= 1000, `the first entered after ${first} ms`);
+  });
+
   const ENDINGS = { crash: (_, pid) => process.kill(pid, "SIGKILL"), restart: (app) => app.deploy("restart") };
   for (const [name, end] of Object.entries(ENDINGS)) {
     test(`in a ${name}, no client stays connected to the process that has ended`, async (t) => {
