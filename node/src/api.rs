@@ -41,7 +41,7 @@ pub(crate) mod trace;
 pub(crate) mod usage;
 mod users;
 mod worker_port;
-pub(crate) mod workers;
+mod workers;
 pub(crate) mod zones;
 
 #[cfg(test)]
@@ -59,6 +59,7 @@ use axum::routing::{MethodFilter, get, on, post};
 use tokio::sync::Semaphore;
 
 use crate::{
+    links::directory::KnownPeers,
     metrics::{Format, Metrics},
     shard::handler::Node,
     state::{distance, peers::Census},
@@ -149,7 +150,7 @@ fn api() -> Router<Shared> {
         };
         router = router.route(call.path, on(method, answer));
     }
-    let peers = workers::directory::KnownPeers::default();
+    let peers = KnownPeers::default();
     let emit = move |Extract(state): Extract<Shared>, request| workers::emitters::emit(state, bodies, peers, request);
     router.route(workers::emitters::PATH, post(emit))
 }

@@ -54,6 +54,7 @@ use crate::{
         admin_ui,
         backend::{Webhooks, backup_node, socket_backup},
     },
+    links,
     runtime::{self, clock, echo::Echo, time::next_tick},
     server::tls,
     shard::{
@@ -139,9 +140,9 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
     saved_journal::load(&context, &previous);
-    let vetting = api::workers::vetting::Vetting(&context);
+    let vetting = links::vetting::Vetting(&context);
     anti_entropy::load(&context, &vetting);
-    let presence_use = api::workers::presence_use::PresenceUse(&context);
+    let presence_use = links::presence_use::PresenceUse(&context);
     anti_entropy::load(&context, &presence_use);
     let configuration = ConfigReloader::new(&context, services.api_keys.clone(), set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
@@ -163,13 +164,13 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = key::retired::keep(&context) => Ok(()),
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
-        () = api::workers::readiness::watch(&context) => Ok(()),
-        () = api::workers::machines::watch(&context) => Ok(()),
-        () = api::workers::reach::watch(&context) => Ok(()),
-        () = api::workers::absence::watch(&context) => Ok(()),
+        () = links::readiness::watch(&context) => Ok(()),
+        () = links::machines::watch(&context) => Ok(()),
+        () = links::reach::watch(&context) => Ok(()),
+        () = links::absence::watch(&context) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &presence_use) => Ok(()),
-        () = api::workers::emitters::hub::run(&context) => Ok(()),
+        () = links::emitters::hub::run(&context) => Ok(()),
         () = api::usage::watch(&context) => Ok(()),
         () = audit::run(&context) => Ok(()),
         () = journals::expire(&context) => Ok(()),
@@ -311,7 +312,7 @@ async fn stop(
     last_statuses::send(context).await;
     let (stop_began, started) = (Instant::now(), application.stop().await);
     drain::finish_pages(context, stop_began).await;
-    tokio::join!(context.workers.close(), api::workers::emitters::flush(context));
+    tokio::join!(context.workers.close(), links::emitters::flush(context));
     end.shards.cancel();
     let saved = join_shards(shards);
     end.bridge.cancel();

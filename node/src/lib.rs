@@ -23,6 +23,7 @@
 //! | `state` | State that all threads share: settings, connection limits, shutdown |
 //! | `shard` | One thread's connections, rooms and fan-out, and the [`handler`] API |
 //! | `server` | The client port: HTTP, WebSocket, TLS, forwarding to other nodes |
+//! | `links` | The links of workers, over TCP, TLS or the mesh, and the feeds of emitters |
 //! | [`api`] | The admin port |
 //! | `cluster` | Status and operations that span nodes |
 //! | `room_api` | The built-in `room:*` events |
@@ -56,6 +57,7 @@ mod cluster;
 mod extensions;
 mod files;
 mod formats;
+mod links;
 mod logging;
 mod net;
 mod platform;

@@ -1,7 +1,7 @@
 //! The worker protocol, and the state that all threads share about a linked worker.
 //!
 //! A worker is an application process that owns client connections; `docs/reference/worker-protocol.md` specifies its
-//! link to a node. `api::workers` reads and writes the link, and `shard::workers` applies its commands.
+//! link to a node. `links` reads and writes the link, and `shard::workers` applies its commands.
 //!
 //! | Module | Job |
 //! |---|---|

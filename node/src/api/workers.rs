@@ -1,48 +1,6 @@
 //! `GET /api/workers/link`, by which a worker links to this node, and `GET /api/workers`, which lists the workers.
-//!
-//! | Module | Job |
-//! |---|---|
-//! | `socket` | The connection, with or without TLS |
-//! | `session` | One link from `HELLO` to its end |
-//! | `transport` | Reads and writes a link's frames, on the thread of a shard |
-//! | `dispatch` | Handles each command, or routes it to the shards |
-//! | `batches` | Collects the commands for each shard that they concern |
-//! | `unapplied` | The batches that a shard has not applied yet, and their rooms |
-//! | `budget` | Bounds what a link has in progress |
-//! | `journaling` | Numbers a link's commands, and writes them to the journal |
-//! | `edits`, `queries` | Run the requests that concern no single shard |
-//! | `presence_use` | Remembers that the application handles `online` and `offline` |
-//! | `vetting` | Decides which workers serve clients |
-//! | `readiness` | Keeps clients away from a node that some workers have not reached |
-//! | `reach` | Reports the instances that some workers cannot reach |
-//! | `machines` | Ends the links of workers whose machine is gone |
-//! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
-//! | `directory` | The admin addresses and the workers of all nodes |
-//! | `emitters` | `POST /api/workers/emit`, for processes without clients |
-//! | `exporting` | Passes a link's commands to the Redis bridge |
 
-pub(crate) mod absence;
-mod batches;
-mod budget;
-pub(crate) mod directory;
-mod dispatch;
-mod edits;
-pub(crate) mod emitters;
-mod exporting;
-mod faults;
-mod journaling;
-pub(crate) mod machines;
-pub(crate) mod presence_use;
-mod queries;
-pub(crate) mod reach;
-pub(crate) mod readiness;
-mod session;
-#[cfg(test)]
-pub(crate) mod simulated;
-mod socket;
-mod transport;
-mod unapplied;
-pub(crate) mod vetting;
+pub(super) mod emitters;
 
 use axum::{
     extract::{Request, State as Extract},
@@ -51,17 +9,19 @@ use axum::{
 use http::{StatusCode, header};
 use serde_json::{Value, json};
 
-use self::{
-    directory::{Port, WorkersReport},
-    socket::LinkSocket,
-};
 use super::{
     Shared,
     access::{Caller, CallerRole},
     operations::Nothing,
     refusal::ApiError,
+    worker_port,
 };
 use crate::{
+    links::{
+        directory::{self, Port, WorkersReport},
+        session,
+        socket::LinkSocket,
+    },
     logging::log_limit::warn_limited,
     metrics::ApiResult,
     policy::refusal::{Code, Refused},
@@ -88,7 +48,7 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
         return refusal.into_response();
     }
     state.metrics.api_requests.of(ApiResult::Answered).inc();
-    let port = Port::for_caller(&state.node, &request);
+    let port = port_for_caller(&state, &request);
     let (node, upgrade) = (state.node.clone(), hyper::upgrade::on(&mut request));
     state.node.context().workers.spawn(async move {
         // An error means that the worker disconnected before the response.
@@ -99,6 +59,11 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
     let identity = [("starling-node", state.node.context().node.0), ("starling-revision", REVISION)];
     (StatusCode::SWITCHING_PROTOCOLS, identity, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, PROTOCOL)])
         .into_response()
+}
+
+/// The port of the other nodes that accepts the caller's key.
+fn port_for_caller(state: &Shared, request: &Request) -> Port {
+    if worker_port::has_key(&state.node, request) { Port::Worker } else { Port::Admin }
 }
 
 fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {

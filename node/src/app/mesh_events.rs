@@ -24,14 +24,11 @@ use mesh::{
 use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
-    api::{
-        trace, usage,
-        workers::{directory, machines, presence_use::PresenceUse, readiness::baseline, vetting::Vetting},
-        zones,
-    },
+    api::{trace, usage, zones},
     auth::Revoked,
     cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
+    links::{directory, machines, presence_use::PresenceUse, readiness::baseline, vetting::Vetting},
     metrics,
     runtime::{clock, mailbox},
     shard::{

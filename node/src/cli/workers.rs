@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::admin_client::{self, AdminArgs};
 use crate::{
-    api::workers::directory::{NodeWorkers, WorkersReport},
+    links::directory::{NodeWorkers, WorkersReport},
     state::application::sharing::{AdapterUse, SharingReport},
 };
 

@@ -5,7 +5,7 @@ use super::{File, Finding, imports};
 const ROOT: &str = "node/src/";
 
 /// The layers, lowest first. `node/src/lib.rs` describes them.
-const LAYERS: [&str; 21] = [
+const LAYERS: [&str; 22] = [
     "platform",
     "metrics",
     "runtime",
@@ -21,6 +21,7 @@ const LAYERS: [&str; 21] = [
     "state",
     "shard",
     "server",
+    "links",
     "api",
     "cluster",
     "room_api",

@@ -1,28 +1,4 @@
 //! `POST /api/workers/emit`, by which a process without clients broadcasts through one node.
-//!
-//! The node acts as a worker on behalf of its emitters: it numbers their operations in its *feed*, and sends that to all
-//! nodes, which apply it like a worker's link. Order, history rooms, resume and recovery therefore work as for workers,
-//! and a recovery token grows with the number of nodes instead of the number of emitters.
-//!
-//! | Module | Job |
-//! |---|---|
-//! | `hub` | Numbers and routes the batches |
-//! | `recent` | Recognizes a batch that an emitter sends again |
-//! | `wire` | The requests between nodes |
-//! | `outbox` | Queues batches for one other node, and waits for its confirmations |
-//! | `lag` | Decides whether emitters wait for that node |
-//! | `stream` | Sends an outbox's bytes in chunks |
-//! | `feed` | Applies one feed on this node |
-//! | `storing` | Submits a feed's messages to their history rooms |
-
-mod feed;
-pub(crate) mod hub;
-mod lag;
-mod outbox;
-mod recent;
-mod storing;
-mod stream;
-mod wire;
 
 use std::time::Duration;
 
@@ -35,22 +11,23 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::{sync::oneshot, time::timeout};
 
-use super::directory::{self, KnownPeers};
 use crate::{
     api::{Shared, body::BodyReader, refusal::ApiError},
+    links::{
+        directory::{self, KnownPeers},
+        emitters,
+    },
     logging::log_limit::warn_limited,
     metrics::ApiResult,
     policy::refusal::{Code, Refused},
-    state::NodeState,
     worker::{
         command::Command,
-        emitted::{self, BatchId, Input, Place, Submission},
+        emitted::{self, BatchId, Input, Submission},
     },
 };
 
 pub(in crate::api) const PATH: &str = "/api/workers/emit";
 const TIMEOUT: Duration = Duration::from_secs(30);
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 struct Parameters {
@@ -90,7 +67,7 @@ async fn accept(
     let context = state.node.context();
     let Parameters { emitter, batch, retry } = serde_urlencoded::from_str(request.uri().query().unwrap_or_default())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let port = directory::Port::for_caller(&state.node, &request);
+    let port = super::port_for_caller(state, &request);
     let (frames, _permit) = bodies.read(request.into_body(), state.node.max_payload()).await?;
     let operations = emitted::operations(&frames).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let is_for_workers = operations.iter().any(|(command, _)| matches!(command, Command::Relay { .. }));
@@ -98,7 +75,7 @@ async fn accept(
         return Err(Refused::new(Code::Overloaded, why).into());
     }
     let id = BatchId { emitter, number: batch };
-    let place = if retry { wire::find(context, id, usize::MAX).await } else { None };
+    let place = if retry { emitters::find(context, id).await } else { None };
     let (done, outcome) = oneshot::channel();
     context.workers.emitted().send(Input::Emitter(Submission { id, place, frames, operations, done }));
     let problems =
@@ -110,24 +87,6 @@ async fn accept(
         nodes = Some(peers.addresses(context, port).await);
     }
     Ok(Receipt { problems, nodes })
-}
-
-/// Takes the feeds' positions from the other nodes. A session that began here without them would, on another node,
-/// recover events from before its start.
-pub(super) async fn learn_positions(node: &NodeState) {
-    let heads = wire::query::<Vec<Place>>(node, wire::Request::Heads).await.concat();
-    if !heads.is_empty() {
-        let (done, applied) = oneshot::channel();
-        node.workers.emitted().send(Input::Heads(heads, done));
-        let _ = applied.await;
-    }
-}
-
-/// Waits briefly until the lagging nodes have the batches of this node, which is shutting down.
-pub(crate) async fn flush(node: &NodeState) {
-    let (done, flushed) = oneshot::channel();
-    node.workers.emitted().send(Input::Flush(done));
-    let _ = timeout(FLUSH_TIMEOUT, flushed).await;
 }
 
 /// The OpenAPI operation. `refusal` is the schema of an error.

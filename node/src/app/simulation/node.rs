@@ -24,9 +24,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::plan::Features;
 use crate::{
-    api::workers::{absence, emitters::hub, readiness, simulated},
     app::{handover, mesh_events::Peers, shard_thread, start},
     config::{NodeConfig, Sources},
+    links::{absence, emitters::hub, readiness, simulated},
     runtime::{
         clock, mailbox,
         time::{sleep, timeout},

@@ -1,8 +1,8 @@
 //! Checks what a process does with the application's adapter, and reports how its rooms are shared.
 
 use crate::{
-    api::workers::directory,
     config::{AdapterMode, NodeConfig},
+    links::directory,
     state::{NodeState, application::sharing::AdapterUse},
 };
 

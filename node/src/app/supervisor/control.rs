@@ -50,7 +50,7 @@ use super::{
     stock,
 };
 use crate::{
-    api::workers::vetting::Vetting, logging::log_limit::warn_limited, net::dual_stack::Binding, runtime::clock,
+    links::vetting::Vetting, logging::log_limit::warn_limited, net::dual_stack::Binding, runtime::clock,
     shard::context::Context, state::application::sharing::AdapterUse,
 };
 

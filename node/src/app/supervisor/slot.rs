@@ -16,7 +16,7 @@ use super::{
     vitals::{State, Troubles, Vitals},
     workers::POLL_INTERVAL,
 };
-use crate::{api::workers::vetting::Vetting, runtime::time::next_tick};
+use crate::{links::vetting::Vetting, runtime::time::next_tick};
 
 /// A process that does not serve is examined this often. A reason is reported when it has been found twice in a row.
 const SLOW_START: Duration = Duration::from_secs(5);

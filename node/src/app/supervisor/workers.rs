@@ -13,7 +13,7 @@ use tokio::{
 
 use super::members::{Drain, Member, Members};
 use crate::{
-    api::workers::vetting::Vetting,
+    links::vetting::Vetting,
     shard::context::Context,
     worker::{batch::WorkerMessage, link::Link},
 };

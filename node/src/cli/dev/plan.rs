@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::{cli::DevArgs, config::Url, files::git_ignore};
 
 /// At the default level, the nodes' logs would push the addresses off the screen. A worker that links is still shown.
-const QUIET_LOG: (&str, &str) = ("STARLING_LOG__FILTER", "warn,starling::api::workers::session=info");
+const QUIET_LOG: (&str, &str) = ("STARLING_LOG__FILTER", "warn,starling::links::session=info");
 /// The variables of worker mode that the user may set otherwise. A breakpoint in a handler must not end a link.
 const WORKER_DEFAULTS: [(&str, &str); 2] =
     [("STARLING_WORKERS__HISTORY", "chat:*"), ("STARLING_WORKERS__TIMEOUT", "1h")];

@@ -6,7 +6,7 @@
 type Moves = &'static [(&'static str, &'static str)];
 
 /// The moves from each release to the next, oldest first. Paths start below the crate.
-const MOVES: [Moves; 2] = [
+const MOVES: [Moves; 3] = [
     &[
         ("admin_ui", "extensions::admin_ui"),
         ("auth", "state::auth"),
@@ -44,6 +44,7 @@ const MOVES: [Moves; 2] = [
         ("state::auth", "auth"),
         ("util::file_watch", "files::file_watch"),
     ],
+    &[("api::workers", "links")],
 ];
 
 /// Adds to a filter the current paths of the modules that its directives name by an old path.

@@ -37,7 +37,7 @@ use crate::{
 const CLUSTER_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Serves a link until it ends.
-pub(super) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }: LinkSocket, port: Port) {
+pub(crate) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }: LinkSocket, port: Port) {
     let (context, mut transport) = (node.context(), Transport::new(stream, &rest));
     let Some(hello) = context.workers.closing().run_until_cancelled(transport.read_hello(context)).await else {
         return;

@@ -16,11 +16,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    api::worker_port,
     config::AdapterMode,
     metrics::WorkerMove,
     runtime::clock,
-    shard::handler::Node,
     state::{NodeState, application::sharing::SharingReport},
     worker::link::Link,
 };
@@ -213,21 +211,14 @@ pub(crate) async fn report(node: &NodeState) -> WorkersReport {
 
 /// The port at which a worker or an emitter reaches a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Port {
+pub(crate) enum Port {
     Admin,
     Worker,
 }
 
-impl Port {
-    /// The port of the other nodes that accepts the caller's key.
-    pub(super) fn for_caller(node: &Node, request: &axum::extract::Request) -> Port {
-        if worker_port::has_key(node, request) { Port::Worker } else { Port::Admin }
-    }
-}
-
 /// One entry of `CLUSTER.nodes`.
 #[derive(Serialize)]
-pub(super) struct Address {
+pub(crate) struct Address {
     node: u16,
     name: String,
     admin: SocketAddr,
@@ -255,7 +246,7 @@ impl Address {
 pub(crate) struct KnownPeers(Arc<Mutex<BTreeMap<Peer, NodeWorkers>>>);
 
 impl KnownPeers {
-    pub(super) async fn addresses(&self, node: &NodeState, port: Port) -> Vec<Address> {
+    pub(crate) async fn addresses(&self, node: &NodeState, port: Port) -> Vec<Address> {
         let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut peers = peers(node);
         known().retain(|peer, _| peers.contains(peer));

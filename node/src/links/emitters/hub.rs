@@ -28,8 +28,8 @@ use super::{
     wire::{self, ChunkReply, Header, Request, WINDOW_MAX},
 };
 use crate::{
-    api::workers::directory::{self, Peer},
     formats::maps::HashMap,
+    links::directory::{self, Peer},
     logging::log_limit::warn_limited,
     runtime::{
         clock, random,

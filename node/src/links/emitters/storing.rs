@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    api::workers::dispatch::Dispatcher,
+    links::dispatch::Dispatcher,
     shard::context::Context,
     worker::{
         command::{Broadcast, Command, Publish},

@@ -49,7 +49,7 @@ impl Stream for TlsStream<TcpStream> {
 }
 
 /// The parts of an upgraded connection.
-pub(super) struct LinkSocket {
+pub(crate) struct LinkSocket {
     pub(super) stream: Box<dyn Stream>,
     /// The bytes that were read beyond the upgrade request.
     pub(super) rest: Bytes,
@@ -59,7 +59,7 @@ pub(super) struct LinkSocket {
 
 impl LinkSocket {
     /// Takes the connection from the HTTP server. `None` if it has already ended.
-    pub(super) fn take(upgraded: Upgraded) -> Option<LinkSocket> {
+    pub(crate) fn take(upgraded: Upgraded) -> Option<LinkSocket> {
         let (mut stream, rest): (Box<dyn Stream>, Bytes) = match upgraded.downcast::<TokioIo<TcpStream>>() {
             Ok(plain) => (Box::new(plain.io.into_inner()), plain.read_buf),
             Err(upgraded) => {

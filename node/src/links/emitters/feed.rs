@@ -19,7 +19,7 @@ use super::{
     wire::Header,
 };
 use crate::{
-    api::workers::{absence, dispatch::Dispatcher},
+    links::{absence, dispatch::Dispatcher},
     metrics::WorkerLinkEnd,
     runtime::{
         clock,

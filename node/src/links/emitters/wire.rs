@@ -11,7 +11,7 @@ use mesh::wire::request;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    api::workers::directory,
+    links::directory,
     state::NodeState,
     worker::emitted::{BatchId, KIND, Place},
 };

@@ -72,7 +72,7 @@ impl Unapplied {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::workers::budget::Budget;
+    use crate::links::budget::Budget;
 
     #[tokio::test]
     async fn a_room_keeps_its_shards_until_every_flush_up_to_its_last_has_been_applied() {

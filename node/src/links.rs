@@ -1,0 +1,45 @@
+//! The links between workers and this node, and the feeds of emitters.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `socket` | The connection, with or without TLS |
+//! | `session` | One link from `HELLO` to its end |
+//! | `transport` | Reads and writes a link's frames, on the thread of a shard |
+//! | `dispatch` | Handles each command, or routes it to the shards |
+//! | `batches` | Collects the commands for each shard that they concern |
+//! | `unapplied` | The batches that a shard has not applied yet, and their rooms |
+//! | `budget` | Bounds what a link has in progress |
+//! | `journaling` | Numbers a link's commands, and writes them to the journal |
+//! | `edits`, `queries` | Run the requests that concern no single shard |
+//! | `presence_use` | Remembers that the application handles `online` and `offline` |
+//! | `vetting` | Decides which workers serve clients |
+//! | `readiness` | Keeps clients away from a node that some workers have not reached |
+//! | `reach` | Reports the instances that some workers cannot reach |
+//! | `machines` | Ends the links of workers whose machine is gone |
+//! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
+//! | `directory` | The admin addresses and the workers of all nodes |
+//! | `emitters` | The broadcasts of processes without clients |
+//! | `exporting` | Passes a link's commands to the Redis bridge |
+
+pub(crate) mod absence;
+mod batches;
+mod budget;
+pub(crate) mod directory;
+mod dispatch;
+mod edits;
+pub(crate) mod emitters;
+mod exporting;
+mod faults;
+mod journaling;
+pub(crate) mod machines;
+pub(crate) mod presence_use;
+mod queries;
+pub(crate) mod reach;
+pub(crate) mod readiness;
+pub(crate) mod session;
+#[cfg(test)]
+pub(crate) mod simulated;
+pub(crate) mod socket;
+mod transport;
+mod unapplied;
+pub(crate) mod vetting;
