@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { waitFor } from "../k8s/report.mjs";
+import { waitFor } from "../support/report.mjs";
 import { HOST, Machine, setRecords } from "../support/machines.mjs";
 import { saved } from "../support/scratch.mjs";
 import { pause } from "../support/wait.mjs";

@@ -5,7 +5,7 @@
 import { mkdirSync, rmSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
-import { check, failedChecks, seconds } from "../k8s/report.mjs";
+import { check, failedChecks, seconds } from "../support/report.mjs";
 import { Users } from "../k8s/users.mjs";
 import { installed } from "../support/installed.mjs";
 import { isolate } from "../support/machines.mjs";

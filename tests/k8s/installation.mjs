@@ -9,7 +9,7 @@ import { execute } from "./cluster.mjs";
 import { Chart, Overlay } from "./manifests.mjs";
 import { Pods } from "./pods.mjs";
 import { openPorts, sample } from "./ports.mjs";
-import { check, checkNone, seconds, TIMEOUT_MS, waitFor } from "./report.mjs";
+import { check, checkNone, seconds, TIMEOUT_MS, waitFor } from "../support/report.mjs";
 
 /** @typedef {import("./manifests.mjs").Variant} Variant */
 

@@ -5,7 +5,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:https";
 import { execute } from "./cluster.mjs";
 import { sample } from "./ports.mjs";
-import { waitFor } from "./report.mjs";
+import { waitFor } from "../support/report.mjs";
 
 /** @typedef {import("./pods.mjs").Pod} Pod */
 

@@ -5,7 +5,7 @@
 import { mkdirSync, rmSync } from "node:fs";
 import { Cluster } from "./cluster.mjs";
 import { Installation } from "./installation.mjs";
-import { check, failedChecks, seconds } from "./report.mjs";
+import { check, failedChecks, seconds } from "../support/report.mjs";
 import * as faults from "./trials/faults.mjs";
 import * as images from "./trials/images.mjs";
 import * as scaling from "./trials/scaling.mjs";

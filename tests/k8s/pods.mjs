@@ -3,7 +3,7 @@
 import { closeSync, openSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { check, waitFor } from "./report.mjs";
+import { check, waitFor } from "../support/report.mjs";
 
 const REWATCH_MS = 500;
 

@@ -8,7 +8,7 @@ import { shown } from "../support/page.mjs";
 import { Installation, liveNodes } from "./installation.mjs";
 import { CHART, Chart, image, newKey, writeFromGuide } from "./manifests.mjs";
 import { Pods } from "./pods.mjs";
-import { TIMEOUT_MS, waitFor } from "./report.mjs";
+import { TIMEOUT_MS, waitFor } from "../support/report.mjs";
 
 /**
  * @typedef {object} Release

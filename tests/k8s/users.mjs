@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { Client } from "../chaos/workers/client.mjs";
 import { now } from "../chaos/workers/clock.mjs";
-import { check, seconds, sum, waitFor } from "./report.mjs";
+import { check, seconds, sum, waitFor } from "../support/report.mjs";
 
 /** @typedef {{ at: number, ms: number, version?: string, failure?: string }} Page */
 

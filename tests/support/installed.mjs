@@ -12,17 +12,22 @@ const PACKAGES = {
   "python/sitecustomize.py": "python/sitecustomize.py",
 };
 
-/** Installs into a new folder, and returns the path of the program. */
-export function installed() {
+const TREE = fileURLToPath(new URL("../..", import.meta.url));
+
+/**
+ * Installs into a new folder, and returns the path of the program.
+ * @param {{ program?: string, tree?: string }} [build] another binary, or the worker packages of another checkout
+ */
+export function installed({ program = starling(), tree = TREE } = {}) {
   const prefix = freshFolder();
   const place = (path) => {
     mkdirSync(dirname(join(prefix, path)), { recursive: true });
     return join(prefix, path);
   };
   for (const [path, source] of Object.entries(PACKAGES)) {
-    symlinkSync(fileURLToPath(new URL(`../../worker/${source}`, import.meta.url)), place(`lib/starling/${path}`));
+    symlinkSync(join(tree, "worker", source), place(`lib/starling/${path}`));
   }
-  const program = place("bin/starling");
-  copyFileSync(starling(), program);
-  return program;
+  const copy = place("bin/starling");
+  copyFileSync(program, copy);
+  return copy;
 }

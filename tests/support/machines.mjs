@@ -124,7 +124,7 @@ function startDnsServer(file) {
 }
 
 /** A process on a machine. */
-class Program {
+export class Program {
   /** Both of its output streams so far. */
   output = "";
   stdout = "";
@@ -179,6 +179,13 @@ export class Machine {
     await configure(["touch", `${NAMESPACES}/${id}.uts`]);
     await configure(["unshare", `--uts=${NAMESPACES}/${id}.uts`, "hostname", machine.name]);
     await ip([`address add ${machine.address}/16 dev eth0`, ...bringUp("eth0")], machine.#enter);
+    return machine;
+  }
+
+  /** The network of the test's own process. It can start programs, but cannot have a fault. @param {string} [address] */
+  static host(address = HOST) {
+    const machine = new Machine("hub", "host", address);
+    machine.#enter = [];
     return machine;
   }
 
@@ -264,9 +271,17 @@ export class Machine {
     };
   }
 
-  /** Suspends or continues all its processes. @param {"STOP" | "CONT"} signal */
-  signal(signal) {
-    return configure(["sh", "-c", `ip netns pids ${this.#id} | xargs -r kill -${signal}`]);
+  /** Suspends, continues or kills all its processes. @param {"STOP" | "CONT" | "KILL"} signal */
+  async signal(signal) {
+    if (this.#removed) return;
+    const { stdout } = await promisify(execFile)("ip", ["netns", "pids", this.#id]);
+    for (const pid of stdout.match(/\d+/g) ?? []) {
+      try {
+        process.kill(Number(pid), `SIG${signal}`);
+      } catch (error) {
+        if (error.code !== "ESRCH") throw error;
+      }
+    }
   }
 
   /** Disconnects the machine and then kills its processes, like a power failure. Its address becomes silent. */

@@ -1,6 +1,6 @@
 // What happens to one machine. Each function returns when the machine is back, or has been replaced.
 
-import { check, seconds } from "../../k8s/report.mjs";
+import { check, seconds } from "../../support/report.mjs";
 import { pause } from "../../support/wait.mjs";
 
 /**

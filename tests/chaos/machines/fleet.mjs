@@ -4,7 +4,7 @@ import { createHmac, randomBytes } from "node:crypto";
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { waitFor } from "../../k8s/report.mjs";
+import { waitFor } from "../../support/report.mjs";
 import { Machine, setRecords } from "../../support/machines.mjs";
 import { saved } from "../../support/scratch.mjs";
 

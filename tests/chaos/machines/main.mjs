@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { check, failedChecks, seconds } from "../../k8s/report.mjs";
+import { check, failedChecks, seconds } from "../../support/report.mjs";
 import { installed } from "../../support/installed.mjs";
 import { isolate, Machine } from "../../support/machines.mjs";
 import { pause } from "../../support/wait.mjs";

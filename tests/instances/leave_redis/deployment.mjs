@@ -3,7 +3,7 @@
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { waitFor } from "../../k8s/report.mjs";
+import { waitFor } from "../../support/report.mjs";
 import { Machine, setRecords } from "../../support/machines.mjs";
 import { saved } from "../../support/scratch.mjs";
 

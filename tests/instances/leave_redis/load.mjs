@@ -6,7 +6,7 @@
 
 import { createInterface } from "node:readline";
 import { io } from "socket.io-client";
-import { waitFor } from "../../k8s/report.mjs";
+import { waitFor } from "../../support/report.mjs";
 import { pause } from "../../support/wait.mjs";
 
 /**

@@ -9,7 +9,7 @@ import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
-import { check, failedChecks, waitFor } from "../../k8s/report.mjs";
+import { check, failedChecks, waitFor } from "../../support/report.mjs";
 import { installed } from "../../support/installed.mjs";
 import { isolate } from "../../support/machines.mjs";
 import { newSecret } from "../platform.mjs";

@@ -6,7 +6,7 @@ import { pause } from "../../support/wait.mjs";
 import { liveNodes } from "../installation.mjs";
 import { exhaustMemory, partitioned, processOf, withDnsCache } from "../machine.mjs";
 import { REDIS_PORT } from "../manifests.mjs";
-import { check, checkNone, sum, waitFor } from "../report.mjs";
+import { check, checkNone, sum, waitFor } from "../../support/report.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../installation.mjs").Installation} Installation */

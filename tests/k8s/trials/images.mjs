@@ -1,6 +1,6 @@
 // Trials with an application's unedited image, in the chart's StatefulSet and in a Deployment of its own.
 
-import { check, seconds, waitFor } from "../report.mjs";
+import { check, seconds, waitFor } from "../../support/report.mjs";
 import { checkVersions, withUsers } from "./workers.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */

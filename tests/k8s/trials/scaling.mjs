@@ -2,7 +2,7 @@
 
 import { withMetricsApi } from "../machine.mjs";
 import { DRAIN_WINDOW_S } from "../manifests.mjs";
-import { check, sum, waitFor } from "../report.mjs";
+import { check, sum, waitFor } from "../../support/report.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../installation.mjs").Installation} Installation */

@@ -9,7 +9,7 @@ import { connect } from "node:tls";
 import { io } from "socket.io-client";
 import { pause } from "../../support/wait.mjs";
 import { newKey } from "../manifests.mjs";
-import { check, checkNone, waitFor } from "../report.mjs";
+import { check, checkNone, waitFor } from "../../support/report.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../installation.mjs").Installation} Installation */

@@ -3,7 +3,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { processOf } from "../machine.mjs";
 import { Chart } from "../manifests.mjs";
-import { check, checkNone, seconds, waitFor } from "../report.mjs";
+import { check, checkNone, seconds, waitFor } from "../../support/report.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../installation.mjs").Installation} Installation */

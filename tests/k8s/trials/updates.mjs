@@ -1,6 +1,6 @@
 // Trials that replace the image of all pods.
 
-import { check } from "../report.mjs";
+import { check } from "../../support/report.mjs";
 import { checkReconnectRate } from "./scaling.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */

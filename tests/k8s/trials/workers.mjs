@@ -1,6 +1,6 @@
 // Trials with an application behind the nodes. Each changes the manifests' values and applies them, as the guide does.
 
-import { check, seconds, TIMEOUT_MS, waitFor } from "../report.mjs";
+import { check, seconds, TIMEOUT_MS, waitFor } from "../../support/report.mjs";
 import { Users } from "../users.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */

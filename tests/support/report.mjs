@@ -1,8 +1,8 @@
 // Prints and counts checks, and waits for conditions.
 
-import { pause } from "../support/wait.mjs";
+import { pause } from "./wait.mjs";
 
-/** How long Kubernetes and the nodes may take to reach any desired state. */
+/** How long a platform and the nodes may take to reach any desired state. */
 export const TIMEOUT_MS = 180_000;
 const POLL_MS = 200;
 
