@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 /// The commit of the latest release.
-pub(crate) const LATEST: &str = "2c923f3";
+pub(crate) const LATEST: &str = "ec53480";
 
 /// Whether the Git history has this commit. A shallow clone or an unpacked archive lacks it.
 pub(crate) fn is_in_history(commit: &str) -> bool {
