@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { matches } from "../../../worker/js/dist/adapter/rooms.js";
 import { Relay } from "../../../worker/js/dist/link/relay.js";
+import { Routes } from "../../../worker/js/dist/link/routes.js";
 import { Log, parseToken } from "../../../worker/js/dist/upgrade/log.js";
 import { differences } from "../../../worker/js/dist/settings.js";
 import { frames } from "../../../worker/js/dist/wire/outbound.js";
@@ -93,13 +94,13 @@ test("each option that differs from the node's is named", () => {
 
 test("the relay delivers each message once, also if a later one was the first to arrive", () => {
   const got = [];
-  const relay = new Relay("own", {}, (_sender, packet) => got.push(...argumentsOf(packet)));
+  const relay = new Relay((_sender, packet) => got.push(...argumentsOf(packet)));
   for (const serial of [3, 5, 1, 2, 2, 3, 4, 5]) relay.receive("peer", withId(encodeValue(serial), serial));
   assert.deepEqual(got, [3, 1, 2, 4, 5]);
 });
 
 test("the relay replies to a worker that no node has listed yet", () => {
   const sent = [];
-  new Relay("own", { sendToAll: (frame) => sent.push(frame) }).reply("peer", encodeValue(1));
+  new Routes("own", { sendToAll: (frame) => sent.push(frame) }).reply("peer", encodeValue(1));
   assert.deepEqual(sent, [frames.relay("peer", encodeValue(1))]);
 });

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+import pytest
 import socketio
 from starling_worker._application import Application
 from starling_worker._errors import StarlingError
@@ -108,3 +109,16 @@ def test_start_waits_until_the_node_assigns_clients():
     worker.receive(link, frame(13, u32(sync.u32()), document({})))
     worker.new_links()
     assert worker.started.done() and not worker.serving.done()
+
+
+@pytest.mark.parametrize(("nodes", "ms"), [(1, 0), (2, 1), (4, 3), (23, 20)])
+def test_a_broadcast_without_known_members_waits_1_ms_for_each_other_node(nodes, ms):
+    links = Links(OPTIONS)
+    for node in range(nodes):
+        link = links.add(Address("127.0.0.1", node + 1))
+        list(link.receive(UPGRADED))
+        link.node = node
+        link.interest.update([], [])
+        link.take_output()
+    links.broadcast(Target("/", ["job"]), Packet('2["result"]'))
+    assert {(link.urgent, link.hold) for link in links} == {(ms == 0, ms / 1000)}

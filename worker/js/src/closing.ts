@@ -102,7 +102,7 @@ export class Closer {
   /** Notifies the nodes synchronously that the process exits on purpose. */
   leave(): void {
     this.#stop(0);
-    for (const link of this.#parts.cluster.links) link.end();
+    this.#parts.cluster.endLinks();
   }
 
   /** Keeps a node from assigning clients on a link that was opened while the worker closes. */

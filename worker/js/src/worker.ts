@@ -317,6 +317,7 @@ export class Worker implements Starling {
         for (const peer of added) this.#recovery?.backfill(peer);
         this.adapters.workersChanged(added);
       },
+      leaving: () => this.#peers.leave(),
       closed: (link) => {
         this.#broadcaster.linksChanged();
         this.#engine.removeAll(link, "transport close");

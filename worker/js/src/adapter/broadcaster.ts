@@ -5,10 +5,12 @@
 // backlog keeps their markers.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
+import { PATIENCE_TICKS } from "../link/absences.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, nextRequest } from "../link/link.js";
+import { TICK_MS, tickCount } from "../link/ticks.js";
 import type { Codec } from "../parser.js";
-import { clearTimeout, setTimeout } from "../timers.js";
+import { clearTimeout, performance, setTimeout } from "../timers.js";
 import {
   frames,
   LOCAL,
@@ -20,6 +22,7 @@ import {
   VOLATILE,
 } from "../wire/outbound.js";
 import type { Packet } from "../wire/packet.js";
+import { Omissions, PATIENCE_MS } from "./omissions.js";
 import { matches } from "./rooms.js";
 
 export interface AckListener {
@@ -38,6 +41,7 @@ export class Broadcaster {
   readonly #cluster: Cluster;
   readonly #codec: Codec;
   readonly #report: Report;
+  readonly #omissions: Omissions;
   #number = 0;
   #wasUnlinked = false;
   #submitter: Link | undefined;
@@ -51,6 +55,7 @@ export class Broadcaster {
     this.#codec = codec;
     this.#cluster = cluster;
     this.#report = report;
+    this.#omissions = new Omissions(cluster, report);
   }
 
   /** The number of the last message for a history room. */
@@ -76,7 +81,7 @@ export class Broadcaster {
     }
   }
 
-  /** The acks of this worker's clients on a node that is silent or gone time out. Other workers' there are left out. */
+  /** If a node is gone or stays silent, the acks of this worker's clients there time out, and others are left out. */
   broadcastWithAck(target: Target, flags: number, packet: Packet, timeout: number, listener: AckListener): void {
     this.checkLinked();
     const links = this.#cluster.links;
@@ -97,7 +102,14 @@ export class Broadcaster {
       link.forget(request);
       count(link, listener.recipientsAt(link));
     };
-    const cancels = links.map((link) => link.whenSilent(() => giveUp(link)));
+    let isComplete = true;
+    const omit = (link: Link) => {
+      if (!uncounted.has(link)) return;
+      giveUp(link);
+      if (isComplete) this.#omissions.note("a broadcast with acks", `the clients of ${link.name}`);
+      isComplete = false;
+    };
+    const cancels = links.map((link) => whenOverdue(link, timeout, () => omit(link)));
     const finish = () => {
       clearTimeout(timer);
       for (const cancel of cancels) cancel();
@@ -232,6 +244,20 @@ interface Receipt {
   after: number;
   upTo: number;
   failure?: StarlingError;
+}
+
+/** Calls `listener` once if a query can wait no longer for a silent node. Returns the function that cancels that. */
+function whenOverdue(link: Link, timeout: number, listener: () => void): () => void {
+  // At the end of the timeout, the timer of socket.io would come first and fail the call.
+  const latest = timeout < PATIENCE_MS ? Infinity : performance.now() + timeout - TICK_MS;
+  const check = () => {
+    const left = Math.min((link.lastSign + PATIENCE_TICKS - tickCount()) * TICK_MS, latest - performance.now());
+    if (left <= 0) return listener();
+    const timer = setTimeout(() => (cancel = link.whenSilent(check)), left).unref();
+    cancel = () => clearTimeout(timer);
+  };
+  let cancel = link.whenSilent(check);
+  return () => cancel();
 }
 
 function randomOf<T>(items: T[]): T | undefined {

@@ -5,13 +5,17 @@
 // until it has read them from every link.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
+import { PATIENCE_TICKS } from "../link/absences.js";
 import type { Cluster } from "../link/cluster.js";
 import { rethrow } from "../link/link.js";
 import { Relay } from "../link/relay.js";
+import { Routes } from "../link/routes.js";
+import { onTick } from "../link/ticks.js";
 import { clearTimeout, setTimeout } from "../timers.js";
 import { frames, milliseconds } from "../wire/outbound.js";
 import { argumentsOf, encodeValue, type Packet } from "../wire/packet.js";
 import { Reader } from "../wire/reader.js";
+import { Omissions, PATIENCE_MS } from "./omissions.js";
 
 /** `results` is empty if the worker has nothing to contribute, as for a namespace that it never created. */
 export type Respond = (results: unknown[]) => void;
@@ -24,8 +28,16 @@ interface Message {
   error?: string;
 }
 
+interface Outcome {
+  results: unknown[];
+  error?: StarlingError;
+}
+
 interface Pending {
   waiting: Set<string>;
+  awaitsAbsent: boolean;
+  /** The absent workers that are no longer waited for. */
+  omitted: string[];
   results: unknown[];
   finish(error?: string): void;
 }
@@ -37,6 +49,12 @@ export class Peers {
   readonly #handlers = new Map<string, { handler: Handler; ordered: boolean }>();
   readonly #pending = new Map<number, Pending>();
   readonly #relay: Relay;
+  readonly #routes: Routes;
+  readonly #omissions: Omissions;
+  /** The absent peers, each with the number of ticks since its last sign of life. */
+  #absent = new Map<string, number>();
+  /** Present while any peer is absent. */
+  #stopTicks: (() => void) | undefined;
   #lastRequest = 0;
   #needsBarrier = false;
   #outbox = Promise.resolve();
@@ -44,21 +62,24 @@ export class Peers {
 
   constructor(id: string, cluster: Cluster, report: Report) {
     this.ownId = id;
-    this.#relay = new Relay(id, cluster, (sender, packet) => this.#handle(sender, packet));
+    this.#relay = new Relay((sender, packet) => this.#handle(sender, packet));
     this.#cluster = cluster;
     this.#report = report;
+    this.#routes = new Routes(id, cluster);
+    this.#omissions = new Omissions(cluster, report);
+    this.onImmediate("leaving", (worker: string) => cluster.absences.departed(worker));
   }
 
   get count(): number {
-    return this.#relay.peers.length;
+    return this.#routes.peers.length;
   }
 
   get ids(): string[] {
-    return this.#relay.peers;
+    return this.#routes.peers;
   }
 
   has(worker: string): boolean {
-    return this.#relay.peers.includes(worker);
+    return this.#routes.peers.includes(worker);
   }
 
   /** Handles the messages of `send` and `request`. */
@@ -77,26 +98,23 @@ export class Peers {
   }
 
   send(type: string, body: unknown): void {
-    if (this.count > 0) this.#enqueue(this.#relay.peers, encodeValue({ type, body }));
+    const receivers = this.#receivers();
+    if (receivers.length > 0) this.#enqueue(receivers, encodeValue({ type, body }));
   }
 
-  /** Collects the results of all peers. A peer that leaves, or that only silent nodes reach, is not waited for. */
-  request(type: string, body: unknown, timeout: number): Promise<{ results: unknown[]; error?: StarlingError }> {
-    const request = ++this.#lastRequest;
-    if (this.count > 0) this.#enqueue(this.#relay.peers, encodeValue({ type, body, request }));
-    const waiting = new Set(this.#relay.peers.filter((worker) => this.#relay.reaches(worker)));
-    if (waiting.size === 0) return Promise.resolve({ results: [] });
-    return new Promise((resolve) => {
-      const results: unknown[] = [];
-      const finish = (error?: string) => {
-        clearTimeout(timer);
-        this.#pending.delete(request);
-        resolve(error ? { results, error: new StarlingError("request_failed", error) } : { results });
-      };
-      const late = () => finish(`timeout reached: no response to ${type} from worker ${[...waiting].join(", ")}`);
-      const timer = setTimeout(late, milliseconds(timeout));
-      this.#pending.set(request, { waiting, results, finish });
-    });
+  /** Collects the results of all peers. One that leaves is not waited for, and an absent one only for a while. */
+  request(type: string, body: unknown, timeout: number): Promise<Outcome> {
+    return this.#request({ type, body }, timeout, true);
+  }
+
+  /** As `request`, but does not wait for absent peers. */
+  requestReached(type: string, body: unknown, timeout: number): Promise<Outcome> {
+    return this.#request({ type, body }, timeout, false);
+  }
+
+  /** Keeps the peers from waiting for this worker once its links have ended. */
+  leave(): void {
+    this.flood("leaving", this.ownId);
   }
 
   /** Sends through every node, so the message survives the loss of one. Receivers must ignore duplicates. */
@@ -105,7 +123,7 @@ export class Peers {
   }
 
   sendTo(worker: string, type: string, body: unknown): void {
-    this.#relay.send(worker, encodeValue({ type, body }));
+    this.#routes.send(worker, encodeValue({ type, body }));
   }
 
   /** Resolves when the messages of earlier calls are on their links. */
@@ -115,17 +133,65 @@ export class Peers {
 
   /** Updates the routes, and returns the peers that are new. */
   refresh(): string[] {
-    const before = this.#relay.peers;
-    this.#relay.refresh();
-    for (const pending of this.#pending.values()) {
-      for (const worker of pending.waiting) if (!this.#relay.reaches(worker)) collect(pending, worker, []);
-    }
-    return this.#relay.peers.filter((worker) => !before.includes(worker));
+    const before = this.#routes.peers;
+    this.#findAbsent();
+    this.#routes.refresh(this.#absent);
+    this.#relay.retain(this.ids);
+    for (const pending of this.#pending.values()) this.#release(pending);
+    return this.#routes.peers.filter((worker) => !before.includes(worker));
   }
 
   receive(sender: string, bytes: Buffer): void {
     const packet = this.#decode(sender, () => new Reader(bytes).packet());
     if (packet) this.#relay.receive(sender, packet);
+  }
+
+  #receivers(): string[] {
+    return [...new Set([...this.ids, ...this.#absent.keys()])];
+  }
+
+  #request(message: Message, timeout: number, awaitsAbsent: boolean): Promise<Outcome> {
+    const [request, receivers] = [++this.#lastRequest, this.#receivers()];
+    if (receivers.length === 0) return Promise.resolve({ results: [] });
+    this.#enqueue(receivers, encodeValue({ ...message, request }));
+    return new Promise((resolve) => {
+      const finish = (error?: string) => {
+        const { results, omitted } = pending;
+        clearTimeout(timer);
+        this.#pending.delete(request);
+        resolve(error ? { results, error: new StarlingError("request_failed", error) } : { results });
+        if (!error && omitted.length > 0) this.#omissions.note(message.type, `worker ${omitted.join(", ")}`);
+      };
+      const timer = setTimeout(() => {
+        if (timeout >= PATIENCE_MS) this.#release(pending, 0);
+        const late = [...pending.waiting].join(", ");
+        if (late) finish(`timeout reached: no response to ${message.type} from worker ${late}`);
+      }, milliseconds(timeout));
+      const pending: Pending = { waiting: new Set(receivers), awaitsAbsent, omitted: [], results: [], finish };
+      this.#pending.set(request, pending);
+      this.#release(pending);
+    });
+  }
+
+  /** Stops waiting for the peers that are gone, and for those that have been absent for `patience` ticks. */
+  #release(pending: Pending, patience = PATIENCE_TICKS): void {
+    for (const worker of pending.waiting) {
+      const age = pending.awaitsAbsent ? this.#absent.get(worker) : undefined;
+      if (age === undefined ? this.#routes.reaches(worker) : age < patience) continue;
+      if (age !== undefined) pending.omitted.push(worker);
+      collect(pending, worker, []);
+    }
+  }
+
+  #findAbsent(): void {
+    this.#absent = this.#cluster.absences.workers;
+    this.#absent.delete(this.ownId);
+    if (this.#absent.size > 0) {
+      this.#stopTicks ??= onTick(() => this.refresh());
+    } else {
+      this.#stopTicks?.();
+      this.#stopTicks = undefined;
+    }
   }
 
   #handle(sender: string, packet: Packet): void {
@@ -163,9 +229,9 @@ export class Peers {
     if (request === undefined) return undefined;
     return (body) => {
       try {
-        this.#relay.reply(worker, encodeValue({ type: "response", request, body }));
+        this.#routes.reply(worker, encodeValue({ type: "response", request, body }));
       } catch (error) {
-        this.#relay.reply(worker, encodeValue({ type: "response", request, error: messageOf(error) }));
+        this.#routes.reply(worker, encodeValue({ type: "response", request, error: messageOf(error) }));
       }
     };
   }
@@ -176,8 +242,8 @@ export class Peers {
     const relay = async () => {
       await barrier;
       for (const worker of workers) {
-        if (barrier) this.#relay.send(worker, encodeValue({ type: "barrier" }));
-        this.#relay.send(worker, message);
+        if (barrier) this.#routes.send(worker, encodeValue({ type: "barrier" }));
+        this.#routes.send(worker, message);
       }
     };
     this.#outbox = this.#outbox.then(relay).catch(rethrow);

@@ -19,12 +19,14 @@ import type {
   StatusFrame,
 } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
+import { Absences } from "./absences.js";
 import { everyAddress, originOf, originOfUrl, type Seeds } from "./address.js";
 import { Backlog } from "./backlog.js";
 import { dial } from "./dial.js";
 import { Gate } from "./gate.js";
 import { bucketOf } from "./interest.js";
 import { Link, nextRequest } from "./link.js";
+import { holdMs } from "./output.js";
 import { Positions } from "./positions.js";
 import { onTick, TICK_MS } from "./ticks.js";
 import { tlsFor } from "./tls.js";
@@ -58,6 +60,8 @@ export interface ClusterHandler {
   connectionFrame(link: Link, frame: ConnectionFrame): boolean;
   relayed(sender: string, bytes: Buffer): void;
   workersChanged(): void;
+  /** All links are about to end in order. */
+  leaving(): void;
   closed(link: Link): void;
 }
 
@@ -79,6 +83,7 @@ interface View {
 
 export class Cluster {
   readonly positions = new Positions();
+  readonly absences = new Absences();
   readonly backlog: Backlog;
   readonly #gate = new Gate();
   readonly #stopTicks = onTick(() => this.#tick());
@@ -149,6 +154,11 @@ export class Cluster {
     return new Set(this.preferred.flatMap((link) => this.#views.get(link)!.workers));
   }
 
+  /** The wait of a frame that is not urgent. */
+  get holdMs(): number {
+    return holdMs(this.#views.size);
+  }
+
   get isLinked(): boolean {
     return this.#views.size > 0 && !this.#ended;
   }
@@ -171,16 +181,16 @@ export class Cluster {
 
   /** With `rooms`, a node that has no members in them gets the frame a little later. */
   sendToAll(frame: Buffer, volatile = false, rooms: readonly string[] = []): void {
-    const buckets = rooms.map(bucketOf);
-    for (const link of this.#views.keys()) link.send(frame, volatile, !link.interest.mayHave(buckets));
+    const [buckets, ms] = [rooms.map(bucketOf), this.holdMs];
+    for (const link of this.#views.keys()) link.send(frame, volatile, link.interest.mayHave(buckets) ? 0 : ms);
   }
 
   /** As `sendToAll`, for an operation that a client must not miss. */
   sendNumbered(frame: Buffer, rooms: readonly string[] = []): void {
     const numbered = frames.at(this.positions.nextShared(), frame);
     this.backlog.keep(numbered);
-    const buckets = rooms.map(bucketOf);
-    for (const link of this.#views.keys()) link.sendNumbered(numbered, !link.interest.mayHave(buckets));
+    const [buckets, ms] = [rooms.map(bucketOf), this.holdMs];
+    for (const link of this.#views.keys()) link.sendNumbered(numbered, link.interest.mayHave(buckets) ? 0 : ms);
   }
 
   /** Sends an EMIT to its socket's node, and returns its position. */
@@ -233,11 +243,17 @@ export class Cluster {
   }
 
   /** Ends all links after the frames that were sent. */
+  endLinks(): void {
+    this.#handler.leaving();
+    for (const link of this.links) link.end();
+  }
+
+  /** Resolves when all links have ended, and opens no more. */
   async close(): Promise<void> {
     this.stopDialling();
     this.#ended = true;
     if (this.#views.size === 0) return;
-    for (const link of this.links) link.end();
+    this.endLinks();
     await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
   }
 
@@ -411,6 +427,7 @@ export class Cluster {
       for (const { node } of view.members) this.backlog.listed(node);
       view.workers = frame.body.workers;
       view.revised = frame.body.revised ?? [];
+      this.absences.listed(view.node, link, view.workers, frame.body.own ?? []);
       link.draining = frame.body.draining ?? false;
       this.#guarded ||= frame.body.guarded ?? false;
       this.#lastWorkers = [...this.workers];
@@ -425,6 +442,7 @@ export class Cluster {
   readonly #closed = (link: Link, reason: StarlingError): void => {
     const { node, members, settle } = this.#views.get(link)!;
     this.#views.delete(link);
+    this.absences.unlinked(node, link, link.mayBeRunning);
     this.positions.lost(node, this.links);
     if (node !== undefined) {
       this.backlog.unlinked(node);

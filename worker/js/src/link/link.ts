@@ -1,29 +1,27 @@
 // One link to one node: batching, flow control, heartbeats and requests.
 //
 // Invariants: frames are sent and handled in order; the frames of one pass of the event loop leave in one write unless
-// they are many or change rooms; `closed` is called once, after the last frame was handled, and never from within
-// `send`.
+// they are many, change rooms or the pass is long; `closed` is called once, after the last frame was handled, and never
+// from within `send`.
 //
 // A turn is one callback of the event loop, with its ticks and microtasks. It handles the frames of one connection
 // only, as a stock server's read does, so an `async` handler that waits for no I/O finishes before another client's.
 
 import type { Socket } from "node:net";
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { clearImmediate, setImmediate, setTimeout, soon } from "../timers.js";
+import { clearImmediate, setImmediate, soon } from "../timers.js";
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames, POSITION_BYTES } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
 import type { Gate } from "./gate.js";
 import { Interest } from "./interest.js";
-import { onTick, TICK_MS } from "./ticks.js";
+import { Output } from "./output.js";
+import { onTick, TICK_MS, tickCount } from "./ticks.js";
 import { Timings } from "./timings.js";
 
 /** The credit that a node gets for client packets, in bytes. */
 export const WINDOW = 1024 * 1024;
-const BATCH_BYTES = 256 * 1024;
 const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
-/** The longest wait of a frame that probably has no recipient on its node. Each write wakes the node. */
-const LAZY_MS = 20;
 const PING_TICKS = 8;
 const TIMINGS_TICKS = 4;
 /** A node that has been silent for this long is avoided. With revision 1 it pings only every 2 s. */
@@ -65,7 +63,7 @@ export class Link {
 
   static #flushAll(this: void): void {
     for (const link of Link.#open) {
-      link.#flush();
+      link.#output.flush();
       if (link.#socket.writableLength === 0) continue;
       console.error(`StarlingWarning: events for ${link.name} may be lost: await starling.close() before the exit`);
     }
@@ -81,6 +79,7 @@ export class Link {
   sendEmit: ((frame: Buffer) => void) | undefined;
   readonly interest = new Interest();
   readonly #socket: Socket;
+  readonly #output: Output;
   readonly #handler: LinkHandler;
   readonly #bufferMax: number;
   readonly #report: Report;
@@ -89,15 +88,13 @@ export class Link {
   readonly #onSilent = new Set<() => void>();
   readonly #stopTicks = onTick(() => this.#tick());
   #timings: Timings | undefined;
-  #batch: Buffer[] = [];
-  #batchBytes = 0;
   #earlyWrites = 0;
-  #lazyTimer: NodeJS.Timeout | undefined;
   #turn = 0;
   /** The connection whose frames have been handled in this turn. */
   #turnConn: number | undefined;
   #welcomed = false;
   #wasEnded = false;
+  #wasDismissed = false;
   #lastTurn: NodeJS.Immediate | undefined;
   /** The frames that were read, of which the first `#handled` are done. */
   readonly #inbox: NodeFrame[] = [];
@@ -106,7 +103,7 @@ export class Link {
   #changes = 0;
   #ticks = 0;
   #responsive = true;
-  #silentTicks = 0;
+  #lastSign = tickCount();
   #dropped = 0;
   #failure: StarlingError | undefined;
   #state: "open" | "ended" | "closed" = "open";
@@ -114,13 +111,14 @@ export class Link {
   constructor(socket: Socket, name: string, handler: LinkHandler, bufferMax: number, report: Report) {
     this.name = name;
     this.#socket = socket;
+    this.#output = new Output(socket);
     this.#handler = handler;
     this.#bufferMax = bufferMax;
     this.#report = report;
     handler.gate.add(this);
     if (Link.#open.add(this).size === 1) process.on("exit", Link.#flushAll);
     socket.on("data", (chunk: Buffer) => {
-      this.#silentTicks = 0;
+      this.#lastSign = tickCount();
       this.#setResponsive(true);
       this.#read(chunk);
     });
@@ -171,6 +169,16 @@ export class Link {
     return this.#responsive;
   }
 
+  /** The tick of the node's last sign of life. */
+  get lastSign(): number {
+    return this.#lastSign;
+  }
+
+  /** After the end of the link, whether the node may still have its clients. */
+  get mayBeRunning(): boolean {
+    return !this.#wasEnded && (this.#wasDismissed || !this.#responsive);
+  }
+
   /** Whether this worker has ended the link in order, so that the node and its clients are still there. */
   get wasEnded(): boolean {
     return this.#wasEnded;
@@ -184,8 +192,8 @@ export class Link {
   }
 
   /** Sends a result of `frames.at`, which all links can share. A node with revision 1 gets it without the position. */
-  sendNumbered(numbered: Buffer, lazy = false): void {
-    this.send(this.revised ? numbered : numbered.subarray(POSITION_BYTES), false, lazy);
+  sendNumbered(numbered: Buffer, holdMs = 0): void {
+    this.send(this.revised ? numbered : numbered.subarray(POSITION_BYTES), false, holdMs);
   }
 
   keepProcessAlive(isOn: boolean): void {
@@ -206,10 +214,10 @@ export class Link {
     this.send(frame);
   }
 
-  /** A `lazy` frame waits a little for others to share its write. */
-  send(frame: Buffer, volatile = false, lazy = false): void {
+  /** The frame waits up to `holdMs` for others to share its write. */
+  send(frame: Buffer, volatile = false, holdMs = 0): void {
     if (!this.#socket.writable) return;
-    const buffered = this.#batchBytes + this.#socket.writableLength;
+    const buffered = this.#output.bytes;
     if (volatile && buffered > Math.min(this.#bufferMax / 4, VOLATILE_BYTES_MAX)) {
       this.#dropped++;
     } else if (buffered > this.#bufferMax) {
@@ -217,12 +225,11 @@ export class Link {
         "overflow",
         `the node reads too slowly: more than ${this.#bufferMax} bytes (maxBufferSize) are waiting`,
       );
+    } else if (holdMs > 0) {
+      this.#output.hold(frame, holdMs);
     } else {
-      this.#batch.push(frame);
-      this.#batchBytes += frame.length;
-      if (this.#batchBytes >= BATCH_BYTES) this.#flush();
-      else if (!lazy) this.#schedule();
-      else if (this.#batch.length === 1) (this.#lazyTimer ??= setTimeout(() => this.#flush(), LAZY_MS)).refresh();
+      this.#output.push(frame);
+      this.#schedule();
     }
   }
 
@@ -269,7 +276,7 @@ export class Link {
 
   /** Writes the frames now, before the application can notify another process. */
   writeEarly(): void {
-    if (this.#earlyWrites++ < EARLY_WRITES_MAX) this.#flush();
+    if (this.#earlyWrites++ < EARLY_WRITES_MAX) this.#output.flush();
   }
 
   /** Goes on with the frames that the gate has held. */
@@ -287,7 +294,7 @@ export class Link {
   /** Ends the link after the frames that were sent. */
   end(): void {
     this.#wasEnded = true;
-    this.#flush();
+    this.#output.flush();
     this.#socket.end();
     this.whenSilent(() => this.#socket.destroy());
   }
@@ -309,6 +316,7 @@ export class Link {
 
   readonly #nextTurn = (): void => {
     this.#endTurn();
+    Output.continuePass();
     this.#receive();
   };
 
@@ -321,7 +329,7 @@ export class Link {
     this.#lastTurn = undefined;
     this.#earlyWrites = 0;
     this.#endTurn();
-    this.#flush();
+    this.#output.endPass();
     const waiting = this.#inbox.length - this.#handled;
     if (waiting > 0 && this.#handler.gate.holds(this, this.#inbox[this.#handled]!)) {
       // The reply that opens the gate must be read, so the inbox may never become empty.
@@ -329,7 +337,7 @@ export class Link {
       if (this.#handled > waiting) this.#handled -= this.#inbox.splice(0, this.#handled).length;
     } else if (waiting > 0) {
       // The node cannot be judged silent while this worker does not read.
-      this.#silentTicks = 0;
+      this.#lastSign = tickCount();
       this.#socket.pause();
       this.#schedule(Math.min(waiting, TURNS_MAX));
     } else if (this.#state === "ended") {
@@ -339,15 +347,8 @@ export class Link {
     }
   };
 
-  #flush(): void {
-    const batch = this.#batch;
-    if (batch.length === 0) return;
-    if (this.#socket.writable) this.#socket.write(batch.length === 1 ? batch[0]! : Buffer.concat(batch));
-    this.#batch = [];
-    this.#batchBytes = 0;
-  }
-
   #read(chunk: Buffer): void {
+    Output.beginPass();
     const wasEmpty = this.#inbox.length === 0;
     let [turns, conn] = [0, this.#turnConn];
     this.#splitter.push(chunk);
@@ -390,6 +391,7 @@ export class Link {
 
   #handle(frame: NodeFrame): boolean {
     this.#welcomed ||= frame.kind === "welcome";
+    this.#wasDismissed ||= frame.kind === "error";
     try {
       if ("request" in frame) this.#requests.get(frame.request)?.(frame);
       else if (frame.kind === "error") this.fail(this.#welcomed ? "link_lost" : "link_refused", frame.message);
@@ -402,10 +404,11 @@ export class Link {
   }
 
   #tick(): void {
-    if (++this.#silentTicks > SILENT_TICKS_MAX) {
+    const silentTicks = tickCount() - this.#lastSign;
+    if (silentTicks > SILENT_TICKS_MAX) {
       return this.fail("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * TICK_MS} ms`);
     }
-    if (this.#silentTicks >= SUSPECT_TICKS[this.revised ? "revised" : "unrevised"]) this.#setResponsive(false);
+    if (silentTicks >= SUSPECT_TICKS[this.revised ? "revised" : "unrevised"]) this.#setResponsive(false);
     if (++this.#ticks % TIMINGS_TICKS === 0) this.#timings?.report();
     if (this.#ticks % PING_TICKS !== 0) return;
     this.send(frames.ping());

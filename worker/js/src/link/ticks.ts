@@ -6,6 +6,12 @@ export const TICK_MS = 250;
 
 const listeners = new Set<() => void>();
 let timer: NodeJS.Timeout | undefined;
+let count = 0;
+
+/** The number of ticks so far. This clock stands still while the event loop is blocked. */
+export function tickCount(): number {
+  return count;
+}
 
 /** Calls `listener` at every tick, without keeping the process alive. Returns the function that ends this. */
 export function onTick(listener: () => void): () => void {
@@ -20,6 +26,7 @@ export function onTick(listener: () => void): () => void {
 }
 
 function tick(): void {
+  count++;
   for (const listener of listeners) {
     try {
       listener();

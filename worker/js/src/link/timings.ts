@@ -58,6 +58,7 @@ export class Timings {
   readonly #send: (frame: Buffer) => void;
   readonly #blocked = (blockedTime ??= new BlockedTime());
   #onceNames = 0;
+  #incompleteQueries = 0;
   #reportedBlockedMs = this.#blocked.ms;
 
   constructor(send: (frame: Buffer) => void) {
@@ -70,6 +71,10 @@ export class Timings {
     let name = nameOf(event);
     if (this.#unhandled.size >= UNHANDLED_NAMES_MAX && !this.#unhandled.has(name)) name = "";
     this.#unhandled.set(name, (this.#unhandled.get(name) ?? 0) + 1);
+  }
+
+  noteIncompleteQuery(): void {
+    this.#incompleteQueries++;
   }
 
   /** Returns where a listener's runs are recorded. A new name is sent at once, to precede its first event. */
@@ -85,6 +90,8 @@ export class Timings {
     if (handlers.length > 0 || blocked > 0) this.#send(frames.timings({ handlers, blocked_ms: blocked }));
     if (this.#unhandled.size > 0) this.#send(frames.timings({ unhandled: [...this.#unhandled] }));
     this.#unhandled.clear();
+    if (this.#incompleteQueries > 0) this.#send(frames.timings({ incomplete_queries: this.#incompleteQueries }));
+    this.#incompleteQueries = 0;
   }
 
   #add(event: unknown, isOnce: boolean): Durations {

@@ -79,7 +79,7 @@ export class Reports {
     status.serial = ++this.#serial;
     this.#pending.add(status);
     const frame = frames.report(session, status.serial, false);
-    for (const link of this.#links) link.send(frame, false, lazy && link !== status.backup);
+    for (const link of this.#links) link.send(frame, false, lazy && link !== status.backup ? this.#cluster.holdMs : 0);
   }
 
   /** A session that is not parked has moved to another worker. */

@@ -201,7 +201,7 @@ export class LegacyRecovery {
     this.#nextFlush ??= this.#lastFlush.then(() => {
       this.#nextFlush = undefined;
       this.#peers.requireBarrier();
-      return Promise.all([this.#cluster.sync(), this.#peers.request("flush", undefined, FLUSH_TIMEOUT_MS)]);
+      return Promise.all([this.#cluster.sync(), this.#peers.requestReached("flush", undefined, FLUSH_TIMEOUT_MS)]);
     });
     return (this.#lastFlush = this.#nextFlush);
   }

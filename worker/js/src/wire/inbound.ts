@@ -30,6 +30,19 @@ export interface Member {
   worker_port?: string;
 }
 
+/** The cluster as one node knows it. */
+export interface Listing {
+  nodes: Member[];
+  /** The workers that are linked to the node. */
+  workers: string[];
+  /** Those of `workers` that have revision 2 of the protocol. */
+  revised?: string[];
+  /** Those of `workers` that the node supervises. */
+  own?: string[];
+  guarded?: boolean;
+  draining?: boolean;
+}
+
 export interface Handshake {
   method: string;
   url: string;
@@ -143,10 +156,7 @@ export type NodeFrame =
   | KeyFrame
   | StatusFrame
   | { kind: "welcome"; body: { node: Member["node"]; name: string; settings: NodeSettings } }
-  | {
-      kind: "cluster";
-      body: { nodes: Member[]; workers: string[]; revised?: string[]; guarded?: boolean; draining?: boolean };
-    }
+  | { kind: "cluster"; body: Listing }
   | { kind: "relayed"; sender: string; bytes: Buffer }
   | { kind: "interest"; added: number[]; removed: number[] }
   | { kind: "connection_error"; error: ConnectionError }

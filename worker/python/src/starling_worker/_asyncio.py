@@ -12,7 +12,7 @@ from ._dispatch import Job
 from ._errors import StarlingError
 from ._history import History, Joined, parse_history, query
 from ._identity import parse_identity
-from ._link import LAZY_SECONDS, Link
+from ._link import Link
 from ._loop import on_loop, spawn, wait_for
 from ._presence import (
     Count,
@@ -244,7 +244,7 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
             while await wake.wait():
                 wake.clear()
                 if not link.urgent:
-                    timer = loop.call_later(LAZY_SECONDS, wake.set)
+                    timer = loop.call_later(link.hold, wake.set)
                     await wake.wait()
                     timer.cancel()
                     wake.clear()

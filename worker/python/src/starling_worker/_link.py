@@ -19,16 +19,24 @@ _AVOID_TICKS_OF_REVISION_1 = 12
 
 _WINDOW = 4 << 20
 
-# The longest wait of a frame that probably has no recipient on its node. Each write wakes the node.
-LAZY_SECONDS = 0.02
-_LAZY_BYTES = 256 << 10
+_HOLD_SECONDS_PER_NODE = 0.001
+_MAX_HOLD_SECONDS = 0.02
+_MAX_HELD_BYTES = 256 << 10
+
+
+def hold_seconds(nodes: int) -> float:
+    """The wait of a frame that probably has no recipient on its node.
+
+    Each write wakes a node, but a socket that joins or leaves the room meanwhile gets an older event or misses one.
+    """
+    return min((nodes - 1) * _HOLD_SECONDS_PER_NODE, _MAX_HOLD_SECONDS)
 
 
 class Link:
     """Frames can be sent from the start: they are buffered until the upgrade is complete.
 
     The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
-    After `on_output` it writes at once if the output is `urgent`, and otherwise after `LAZY_SECONDS` or the next call.
+    After `on_output` it writes at once if the output is `urgent`, and otherwise after `hold` seconds or the next call.
     `on_upgrade` receives the number of a node of revision 2, and can raise an error to end the link before `HELLO`.
     `backlog_for` then returns the `backlog` of `HELLO` for that node, and the frames that are resent.
     """
@@ -47,6 +55,7 @@ class Link:
         self.interest = Interest()
         self.takes_timings = False
         self.urgent = True
+        self.hold = 0.0
         self.changes = 0
         self.failure: StarlingError | None = None
         self.on_output: Callable[[], object] = lambda: None
@@ -98,13 +107,13 @@ class Link:
         self.changes += 1
         self.send(frame)
 
-    def send_revised(self, frame: bytes, lazy: bool = False) -> None:
+    def send_revised(self, frame: bytes, hold: float = 0) -> None:
         """Sends a frame of revision 2, unless the node has revision 1."""
         if self.revision != 1:
-            self.send(frame, lazy)
+            self.send(frame, hold)
 
-    def send(self, frame: bytes, lazy: bool = False) -> None:
-        """A `lazy` frame waits a little for others to share its write."""
+    def send(self, frame: bytes, hold: float = 0) -> None:
+        """The frame waits up to `hold` seconds for others to share its write."""
         if self.failure:
             return
         if len(self._output) > self._limit:
@@ -114,7 +123,7 @@ class Link:
         self._output += frame
         if self.urgent:
             return
-        self.urgent = not lazy or len(self._output) >= _LAZY_BYTES
+        self.hold, self.urgent = hold, not hold or len(self._output) >= _MAX_HELD_BYTES
         if self.urgent or was_empty:
             self.on_output()
 

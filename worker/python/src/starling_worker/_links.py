@@ -21,7 +21,7 @@ from ._errors import StarlingError
 from ._history import unsupported
 from ._incoming import Reply
 from ._interest import bucket_of
-from ._link import Link
+from ._link import Link, hold_seconds
 from ._machine import BOOT_ID
 from ._options import Address, Options
 from ._receipts import issue_receipt
@@ -197,9 +197,9 @@ class Links:
         """Sends a frame to every node. A node without members in any of `rooms` gets it a little later."""
         position, buckets = self._next_position(frame), [bucket_of(room) for room in rooms]
         for link in self._links:
-            lazy = not link.interest.may_have(buckets)
-            link.send_revised(position, lazy)
-            link.send(frame, lazy)
+            hold = 0 if link.interest.may_have(buckets) else hold_seconds(len(self._links))
+            link.send_revised(position, hold)
+            link.send(frame, hold)
 
     def send_change(self, frame: bytes) -> None:
         """Sends a bulk operation, which a later query must see."""

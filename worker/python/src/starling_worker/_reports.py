@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from . import _outgoing
 from ._connection import Recoverable, Socket
-from ._link import Link
+from ._link import Link, hold_seconds
 from ._links import Links
 
 # A session is reported at this tick after its last change.
@@ -108,7 +108,7 @@ class Reports:
         status.serial, status.is_reported = self._serial, False
         frame = status.frame(quiet=False, state=state)
         for link in self._links:
-            link.send(frame, lazy and link is not status.backup)
+            link.send(frame, hold_seconds(len(self._links)) if lazy and link is not status.backup else 0)
 
     def _report(self, status: _Status, backup: Link) -> None:
         if backup is not status.backup:

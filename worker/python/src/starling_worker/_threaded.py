@@ -17,7 +17,7 @@ from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._http import gunicorn
 from ._identity import parse_identity
-from ._link import LAZY_SECONDS, TICK_SECONDS, Link
+from ._link import TICK_SECONDS, Link
 from ._presence import (
     Count,
     Presence,
@@ -292,7 +292,7 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
             while wake.wait() and not ended.is_set():
                 wake.clear()
                 if not link.urgent:
-                    wake.wait(LAZY_SECONDS)
+                    wake.wait(link.hold)
                 with worker.lock:
                     wake.clear()
                     output = link.take_output()

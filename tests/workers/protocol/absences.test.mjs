@@ -1,0 +1,84 @@
+// Queries while a machine is paused, on a virtual clock.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { advance, settle } from "./clock.mjs";
+import { fetchAcks, fetchIds, KIND, mockCluster, w, watch } from "./mock_cluster.mjs";
+
+/** The last of three machines has been paused for 3 s, so the other nodes have ended the links of its worker. */
+async function paused(t) {
+  const cluster = await mockCluster(t, 3);
+  const [home, near, far] = cluster.nodes;
+  for (const node of cluster.nodes) node.list([...node.workers, "peer9"]);
+  await settle();
+  far.pause();
+  const early = fetchIds(cluster.io);
+  await advance(3000);
+  for (const node of [home, near]) node.drop("peer2");
+  await settle();
+  return { ...cluster, home, near, far, early };
+}
+
+test("queries include a machine that returns within 5 s", async (t) => {
+  const { io, far, early, warnings } = await paused(t);
+  const [sockets, replies, acks] = [fetchIds(io), watch(io.serverSideEmitWithAck("call")), fetchAcks(io)];
+  await advance(1700);
+  far.resume();
+  await settle();
+  const all = { value: ["peer1", "peer2", "peer9"] };
+  assert.deepEqual([early, sockets, replies.value.length, acks], [all, all, 3, { value: [0, 1, 2] }]);
+  assert.doesNotMatch(warnings.join(), /omits/);
+});
+
+test("after 5 s they resolve without it, and are counted and reported", async (t) => {
+  const { io, home, early, warnings } = await paused(t);
+  const [sockets, acks] = [fetchIds(io), fetchAcks(io)];
+  await advance(2000);
+  const late = fetchIds(io);
+  await settle();
+  const others = { value: ["peer1", "peer9"] };
+  assert.deepEqual([early, sockets, late, acks], [others, others, others, { value: [0, 1] }]);
+  assert.deepEqual(warnings.filter((message) => message.includes("omits")).sort(), [
+    "the result of a broadcast with acks omits the clients of node2, after 5000 ms without a sign of life",
+    "the result of fetchSockets omits worker peer2, after 5000 ms without a sign of life",
+  ]);
+  await advance(1000);
+  assert.equal(home.received(KIND.timings).reduce((sum, fields) => sum + (fields.json().incomplete_queries ?? 0), 0), 4);
+});
+
+test("a query with a shorter timeout fails", async (t) => {
+  const sockets = fetchIds((await paused(t)).io.timeout(500));
+  await advance(500);
+  assert.deepEqual(sockets, { error: "timeout reached: no response to fetchSockets from worker peer2" });
+});
+
+test("workers that have died or left are not waited for, although a silent node lists them", async (t) => {
+  const { io, home, near } = await paused(t);
+  home.relay("peer9", { type: "leaving", body: "peer9" });
+  for (const node of [home, near]) node.list([]);
+  await settle();
+  const sockets = fetchIds(io.timeout(500));
+  await advance(500);
+  assert.match(sockets.error, /from worker peer2$/);
+});
+
+test("a worker that closes notifies the others", async (t) => {
+  const { starling, nodes } = await mockCluster(t, 2);
+  for (const closing = watch(starling.close()); closing.isPending;) await advance(250);
+  const fields = nodes[1].received(KIND.relay).at(-1);
+  assert.equal(fields.str(), "");
+  assert.match(fields.str(), new RegExp(`"leaving".*"${starling.id}"`));
+});
+
+test("a killed machine is not waited for, but one whose node has dismissed this worker is", async (t) => {
+  const { io, nodes } = await mockCluster(t, 3);
+  nodes[0].list([]);
+  nodes[1].drop("peer2");
+  nodes[1].send(w.begin(18).str("the worker was silent"));
+  nodes[1].stop();
+  nodes[2].stop();
+  await settle();
+  const sockets = fetchIds(io.timeout(500));
+  await advance(500);
+  assert.match(sockets.error, /from worker peer1$/);
+});

@@ -1,0 +1,147 @@
+// A real worker on the virtual clock, linked to mock nodes. Node N above 0 supervises the mock worker `peerN`.
+
+import { createServer } from "node:http";
+import { Server } from "socket.io";
+import { argumentsOf, encodeValue } from "../../../worker/js/dist/wire/packet.js";
+import { Reader, Splitter } from "../../../worker/js/dist/wire/reader.js";
+import { Writer } from "../../../worker/js/dist/wire/writer.js";
+import { listen } from "../../support/ports.mjs";
+import { advance, every, settle } from "./clock.mjs";
+
+const { useStarling } = await import("../../../worker/js/dist/index.js");
+
+export const KIND = { hello: 65, broadcast: 73, broadcastAck: 74, publish: 78, relay: 81, sync: 82, ping: 86, timings: 107 };
+const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, history: ["chat"], timings: true };
+export const w = new Writer();
+
+export class MockNode {
+  settings = SETTINGS;
+  /** The worker's current link, with `write` and `destroy`. */
+  link;
+  workers;
+  #frames = [];
+  /** The frames that wait while the node is paused. */
+  #unread;
+  #server = createServer().on("upgrade", (_request, socket) => this.upgrade(socket));
+
+  constructor(number, nodes) {
+    Object.assign(this, { number, nodes });
+  }
+
+  async start() {
+    this.url = await listen(this.#server);
+    this.workers = this.nodes.slice(1).map(({ number }) => `peer${number}`);
+  }
+
+  stop() {
+    this.#server.close();
+    this.link?.destroy();
+  }
+
+  upgrade(socket) {
+    const headers = `Connection: Upgrade\r\nUpgrade: starling-worker/1\r\nStarling-Node: ${this.number}\r\nStarling-Revision: 5`;
+    const splitter = new Splitter();
+    socket.write(`HTTP/1.1 101 Switching Protocols\r\n${headers}\r\n\r\n`);
+    socket.on("error", () => {}).on("end", () => socket.end());
+    socket.on("data", (chunk) => this.read(socket, chunk, splitter));
+  }
+
+  read(link, bytes, splitter = new Splitter()) {
+    splitter.push(bytes);
+    for (let reader; (reader = splitter.next());) {
+      const body = Buffer.from(Array.from({ length: reader.remaining }, () => reader.u8()));
+      if (this.#unread) this.#unread.push([link, body]);
+      else this.handle(link, body);
+    }
+  }
+
+  handle(link, body) {
+    const [kind, fields] = [body[0], new Reader(body, 1)];
+    this.#frames.push(body);
+    if (kind === KIND.hello) {
+      this.link = link;
+      this.send(w.begin(1).json({ node: this.number, name: `node${this.number}`, settings: this.settings }));
+      this.send(w.begin(32).u32(0).u32(0));
+      this.list(this.workers);
+    } else if (kind === KIND.sync) {
+      this.send(w.begin(13).u32(fields.u32()).json({}));
+    } else if (kind === KIND.broadcastAck) {
+      const request = fields.u32();
+      this.send(w.begin(13).u32(request).json({ count: 1 }));
+      this.send(w.begin(14).u32(request).packet({ text: `31[${this.number}]`, attachments: [] }));
+    } else if (kind === KIND.relay) {
+      const [peer, [{ request }]] = [fields.str(), argumentsOf(new Reader(fields.bytes()).packet())];
+      const isRunning = this.workers.includes(peer) && !this.nodes[peer.slice(4)]?.isPaused;
+      if (request && isRunning) this.relay(peer, { type: "response", request, body: [{ id: peer, rooms: [] }] });
+    }
+  }
+
+  /** The fields of each frame of a kind that the node has handled. */
+  received(kind) {
+    return this.#frames.filter((body) => body[0] === kind).map((body) => new Reader(body, 1));
+  }
+
+  send(writer) {
+    if (!this.isPaused) this.link?.write(writer.finish());
+  }
+
+  relay(sender, message) {
+    this.send(w.begin(12).str(sender).nestedPacket(encodeValue(message)));
+  }
+
+  list(workers) {
+    const nodes = this.nodes.map(({ number, url }) => ({ node: number, name: `node${number}`, admin: new URL(url).host }));
+    const own = workers.filter((worker) => worker === `peer${this.number}`);
+    this.workers = workers;
+    this.send(w.begin(2).json({ nodes, workers, revised: workers, own }));
+  }
+
+  drop(worker) {
+    this.list(this.workers.filter((other) => other !== worker));
+  }
+
+  get isPaused() {
+    return this.#unread !== undefined;
+  }
+
+  /** Pauses the node and its worker. */
+  pause() {
+    this.send(w.begin(17));
+    this.#unread = [];
+  }
+
+  resume() {
+    const unread = this.#unread;
+    this.#unread = undefined;
+    this.send(w.begin(17));
+    for (const [link, body] of unread) this.handle(link, body);
+  }
+}
+
+export async function mockCluster(t, size, create = (number, nodes) => new MockNode(number, nodes)) {
+  const [nodes, io, warnings] = [[], new Server(), []];
+  io.on("connection", () => {});
+  while (nodes.length < size) nodes.push(create(nodes.length, nodes));
+  for (const node of nodes) await node.start();
+  const stopPings = every(250, () => nodes.forEach((node) => node.send(w.begin(17))));
+  const starling = await useStarling(io, { url: nodes[0].url, onWarning: ({ message }) => warnings.push(message) });
+  t.after(async () => {
+    stopPings();
+    for (const node of nodes) node.stop();
+    for (const closing = watch(starling.close({ window: 0 })); closing.isPending;) await advance(250);
+  });
+  await settle();
+  warnings.length = 0;
+  return { io, starling, nodes, warnings };
+}
+
+/** The state of a promise, as `{ isPending }`, `{ value }` or `{ error }`. */
+export function watch(promise) {
+  const state = { isPending: true };
+  const end = (outcome) => delete Object.assign(state, outcome).isPending;
+  promise.then((value) => end({ value }), (error) => end({ error: error.message }));
+  return state;
+}
+
+export const fetchIds = (target) => watch(target.fetchSockets().then((all) => all.map(({ id }) => id).sort()));
+export const fetchAcks = (io, ms = 60_000) => watch(io.timeout(ms).emitWithAck("question").then((all) => all.sort()));

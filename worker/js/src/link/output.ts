@@ -1,0 +1,95 @@
+// Collects the frames for one socket, so that they share a write.
+//
+// Invariant: frames are written in order. In a long pass of the event loop they are written between its callbacks, so
+// that a finished reply does not wait for the handlers of other clients.
+
+import type { Writable } from "node:stream";
+import { clearTimeout, performance, setTimeout, soon } from "../timers.js";
+
+const BATCH_BYTES = 256 * 1024;
+/** The time between the writes of a long pass. */
+const PASS_MS = 1;
+const HOLD_MS = { perNode: 1, max: 20 };
+
+/**
+ * The wait of a frame that probably has no recipient on its node. Each write wakes a node, but a socket that joins or
+ * leaves the room during the wait gets an older event or misses one.
+ */
+export function holdMs(nodes: number): number {
+  return Math.min((nodes - 1) * HOLD_MS.perNode, HOLD_MS.max);
+}
+
+export class Output {
+  static readonly #waiting = new Set<Output>();
+  /** The start of the current pass, or its last write. */
+  static #since: number | undefined;
+  static #isCheckQueued = false;
+
+  /** Does nothing if the pass has begun already. */
+  static beginPass(): void {
+    Output.#since ??= performance.now();
+  }
+
+  /** Writes the frames that are due on all sockets, if the pass has lasted long enough. */
+  static continuePass(this: void): void {
+    Output.#isCheckQueued = false;
+    const now = performance.now();
+    if (now - (Output.#since ??= now) < PASS_MS || Output.#waiting.size === 0) return;
+    for (const output of Output.#waiting) if (output.#dueAt <= now) output.flush();
+    Output.#since = performance.now();
+  }
+
+  readonly #socket: Writable;
+  #batch: Buffer[] = [];
+  #batchBytes = 0;
+  #dueAt = Infinity;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(socket: Writable) {
+    this.#socket = socket;
+  }
+
+  /** The bytes that the kernel has not taken yet. */
+  get bytes(): number {
+    return this.#batchBytes + this.#socket.writableLength;
+  }
+
+  /** Adds a frame for this pass, at whose end the caller must call `endPass`. */
+  push(frame: Buffer): void {
+    this.#dueAt = 0;
+    this.#add(frame);
+    if (Output.#isCheckQueued) return;
+    Output.#isCheckQueued = true;
+    soon(Output.continuePass);
+  }
+
+  /** Adds a frame that may wait for `ms`. */
+  hold(frame: Buffer, ms: number): void {
+    if (this.#batch.length === 0) {
+      this.#dueAt = performance.now() + ms;
+      this.#timer = setTimeout(() => this.flush(), ms);
+    }
+    this.#add(frame);
+  }
+
+  endPass(): void {
+    Output.#since = undefined;
+    this.flush();
+  }
+
+  flush(): void {
+    if (!Output.#waiting.delete(this)) return;
+    const batch = this.#batch;
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    this.#batch = [];
+    this.#batchBytes = 0;
+    if (this.#socket.writable) this.#socket.write(batch.length === 1 ? batch[0]! : Buffer.concat(batch));
+  }
+
+  #add(frame: Buffer): void {
+    if (this.#batch.push(frame) === 1) Output.#waiting.add(this);
+    this.#batchBytes += frame.length;
+    if (this.#batchBytes >= BATCH_BYTES) this.flush();
+  }
+}
