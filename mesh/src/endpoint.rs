@@ -1,13 +1,10 @@
 //! The UDP socket and the QUIC endpoint on it.
 //!
-//! Flow control windows are small because they bound memory per peer: a peer can pin at most the connection window. The
-//! socket buffer sizes are requested from the kernel, and the granted sizes are recorded.
+//! The socket buffer sizes are requested from the kernel, and the granted sizes are recorded.
 //!
 //! No kind of traffic starves. Datagrams (gossip) are sent before stream data. Streams are sent by `priority`, and
 //! streams of equal priority take turns packet by packet (`send_fairness`; without it, a stream keeps sending until it
-//! is empty, even if one of higher priority waits). The four lanes can fill [`LANE_WINDOWS`]: at the receiver when no
-//! lane is ready, and at the sender when the path is slow. [`CONNECTION_WINDOW`] and [`SEND_WINDOW`] are both larger,
-//! so a request always has room.
+//! is empty, even if one of higher priority waits).
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -19,32 +16,19 @@ use quinn::{
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::{
-    BindError, ClusterKeys, Config, LANES, NodeId, Timings, congestion,
+    BindError, ClusterKeys, Config, NodeId, Timings, congestion,
     inline::InlineRuntime,
-    pipe,
     reception::Reception,
     stream_limit,
     tls::{self, Crypto, Trust},
     udp,
+    windows::{CONNECTION_WINDOW, SEND_WINDOW, STREAM_WINDOW},
 };
 
 /// The requested size of the socket's send buffer and of its receive buffer.
 const SOCKET_BUFFER: usize = 8 << 20;
 /// The smallest buffer size to request from a kernel that refuses larger ones.
 const SOCKET_BUFFER_MIN: usize = 64 << 10;
-/// The receive window of one stream, which is also the flow control credit of a lane.
-const STREAM_WINDOW: u32 = 512 << 10;
-/// The bytes that all lanes together may have in flight.
-const LANE_WINDOWS: u32 = STREAM_WINDOW * LANES as u32;
-/// The most bytes that pipes (application byte streams) can have in flight. It is added to the connection and send
-/// windows, so that pipes never reduce the lanes' share.
-#[expect(clippy::cast_possible_truncation, reason = "a few megabytes")]
-const PIPE_WINDOWS: u32 = pipe::WORST as u32;
-/// The receive window of a connection. The lanes can fill only half of the part that is not reserved for pipes.
-const CONNECTION_WINDOW: u32 = (4 << 20) + PIPE_WINDOWS;
-/// The unacknowledged bytes buffered for one peer. The lanes can fill only two thirds of the part that is not reserved
-/// for pipes.
-const SEND_WINDOW: u64 = (3 << 20) + PIPE_WINDOWS as u64;
 /// The unidirectional streams that a peer may have open: control, lanes and gossip.
 const STREAMS: u32 = 16;
 /// The bytes of gossip packets waiting to be read; beyond this the oldest are dropped.
@@ -55,11 +39,6 @@ const DATAGRAM_BUFFER: usize = 64 << 10;
 const UNACKED_PACKETS: u32 = 3;
 /// The number of pending handshakes above which clients must validate their address.
 pub(crate) const HALF_OPEN: usize = 100;
-
-const _: () = assert!(
-    CONNECTION_WINDOW >= 2 * LANE_WINDOWS + PIPE_WINDOWS
-        && SEND_WINDOW >= LANE_WINDOWS as u64 + PIPE_WINDOWS as u64 + (1 << 20)
-);
 
 /// The QUIC endpoint and the cluster keys that it accepts.
 pub(crate) struct Transport {

@@ -11,7 +11,7 @@ use std::{future::Future, sync::Arc};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::{NodeId, Pipe, View};
+use crate::{NodeId, Pipe, Stream, View};
 
 /// An event that the mesh delivers to its [`Handler`].
 #[derive(Debug)]
@@ -70,6 +70,10 @@ pub enum Event {
 pub trait Handler: Send + Sync + 'static {
     /// Handles one event. It must not block.
     fn handle(&self, event: Event);
+
+    /// Takes a stream that a peer has opened with [`crate::Mesh::open_stream`]. It must not block. By default it drops
+    /// the stream, which refuses it.
+    fn stream(&self, _from: NodeId, _head: Bytes, _stream: Stream) {}
 
     /// Follows each batch of events, so that the handler can wake its threads once per batch. It must not block.
     fn flush(&self) {}

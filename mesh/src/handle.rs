@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, Receiver, RequestError, RotateError, SeedStatus,
-    SendError, View, inline,
+    SendError, Stream, View, inline,
     input::Input,
     lane::Lane,
     link::Link,
@@ -199,6 +199,26 @@ impl Mesh {
             let link = link.ok_or(PipeError::NoLink)?;
             pipe::open(&link.connection, &link.pipes, counters, purpose, head).await
         }
+    }
+
+    /// Opens a stream to a node, whose handler receives `head`. The peer must send first, and must support streams:
+    /// a node of 0.5.0 or earlier counts the attempt as a malformed request.
+    pub fn open_stream(
+        &self,
+        to: NodeId,
+        head: Bytes,
+    ) -> impl Future<Output = Result<Stream, PipeError>> + Send + use<> {
+        let link = self.shared.links.load().get(&to).cloned();
+        async move {
+            let link = link.ok_or(PipeError::NoLink)?;
+            link.streams.open(&link.connection, &head).await
+        }
+    }
+
+    /// The UDP datagrams received from a node since its link came up; `None` without a link. While the node runs and is
+    /// reachable, the count rises at least every [`crate::Timings::keep_alive`].
+    pub fn received_packets(&self, from: NodeId) -> Option<u64> {
+        self.shared.links.load().get(&from).map(|link| link.connection.stats().udp_rx.datagrams)
     }
 
     /// The latest view of the cluster.

@@ -280,7 +280,8 @@ pub(crate) async fn read<F: Future<Output = ()>>(
                 | Kind::PushPull
                 | Kind::Pipe
                 | Kind::Piece
-                | Kind::PipeAck => return Err(FrameError::Malformed("lane").into()),
+                | Kind::PipeAck
+                | Kind::Stream => return Err(FrameError::Malformed("lane").into()),
             }
         }
         skipped(decoder.take_skipped());

@@ -48,10 +48,12 @@ mod rng;
 mod seeds;
 mod shared;
 mod stats;
+mod stream;
 mod stream_limit;
 mod tls;
 mod udp;
 mod view;
+mod windows;
 
 pub use config::{Config, Timings};
 pub use driver::{Driver, bind, bind_in_zone};
@@ -67,6 +69,7 @@ pub use request::{MAX_ANSWER, MAX_REQUEST};
 pub use ring::Table;
 pub use seeds::SeedStatus;
 pub use stats::Stats;
+pub use stream::Stream;
 pub use view::{Member, MemberState, View};
 
 /// The number of slots in a cluster. A slot is the unit of ownership. The number never changes and is checked in every

@@ -25,6 +25,7 @@ use crate::{
     pipe::Pipes,
     priority,
     request::{PendingRequest, ReplyReceiver, RequestQueue},
+    stream::Streams,
     wire::{
         control::MAX_HELLO,
         header::{Kind, frame},
@@ -45,6 +46,7 @@ pub(crate) struct Link {
     lanes: [Lane; LANES as usize],
     requests: RequestQueue,
     pub(crate) pipes: Pipes,
+    pub(crate) streams: Streams,
     ended: CancellationToken,
     up: AtomicBool,
     /// Read-locked during a delivery, which may run on any thread, so that `end` can wait for it.
@@ -67,6 +69,7 @@ impl Link {
             lanes: Default::default(),
             requests,
             pipes: Pipes::default(),
+            streams: Streams::default(),
             ended: CancellationToken::new(),
             up: AtomicBool::new(true),
             delivering: RwLock::default(),

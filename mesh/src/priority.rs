@@ -8,5 +8,5 @@ pub(crate) const REQUEST: i32 = 5;
 pub(crate) const LANE: i32 = 0;
 /// Pipes. Clients wait for their data, but room frames go first.
 pub(crate) const PIPE: i32 = -5;
-/// Larger requests and replies, which use the bandwidth that the lanes leave.
+/// Larger requests and replies, and streams, which use the bandwidth that the lanes leave.
 pub(crate) const BULK: i32 = -10;

@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use quinn::Connection;
 
-use crate::pipe::PIPES;
+use crate::{pipe::PIPES, windows::STREAMS};
 
 /// The limit of a new link.
 pub(crate) const INITIAL: u32 = 256;
-/// Leaves streams for requests while all pipes are open.
+/// Leaves streams for requests while all pipes and [`crate::Stream`]s are open.
 #[expect(clippy::cast_possible_truncation, reason = "a few thousand")]
-const MAX: u32 = PIPES as u32 + 16;
+const MAX: u32 = (PIPES + STREAMS) as u32 + 16;
 
 /// The limit of one link.
 #[derive(Debug)]

@@ -2,7 +2,10 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `socket` | The connection, with or without TLS |
+//! | `socket` | The connection of a link, and its TCP forms with or without TLS |
+//! | `quic` | The connection of a carried link |
+//! | `carrier` | Carries the links of this node's own workers to the other nodes |
+//! | `liveness` | Pings a worker, and records its silence |
 //! | `session` | One link from `HELLO` to its end |
 //! | `transport` | Reads and writes a link's frames, on the thread of a shard |
 //! | `dispatch` | Handles each command, or routes it to the shards |
@@ -24,6 +27,7 @@
 pub(crate) mod absence;
 mod batches;
 mod budget;
+mod carrier;
 pub(crate) mod directory;
 mod dispatch;
 mod edits;
@@ -31,9 +35,11 @@ pub(crate) mod emitters;
 mod exporting;
 mod faults;
 mod journaling;
+mod liveness;
 pub(crate) mod machines;
 pub(crate) mod presence_use;
 mod queries;
+mod quic;
 pub(crate) mod reach;
 pub(crate) mod readiness;
 pub(crate) mod session;

@@ -39,7 +39,7 @@ pub use label::{
     Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
     RecoveryResult, RejectReason, ReloadResult, Replay, Sent, SlotRole, Source, StatusResult, TokenResult, Transport,
     UpgradeResult, UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd,
-    WorkerMove, WorkerWait,
+    WorkerMove, WorkerTransport, WorkerWait,
 };
 
 pub(crate) use histogram::Durations;
@@ -199,6 +199,9 @@ metrics! {
     webhook_events: By<WebhookResult, Counter> = "Webhook events, by result";
     webhook_waiting_bytes: Gauge = "Bytes of webhook events that await delivery";
     workers: Gauge = "Workers linked to this node";
+    worker_links: By<WorkerTransport, Gauge> = "Workers linked to this node, by how their links travel";
+    worker_carried_links_broken: Counter = "Links of this node's own workers over QUIC that broke, stalled or overflowed";
+    worker_carried_volatile_dropped: Counter = "Volatile events of this node's own workers that were dropped for a slow node";
     worker_links_ended: By<WorkerLinkEnd, Counter> = "Worker links that ended, by reason";
     worker_handshakes: By<WorkerHandshake, Counter> = "Client handshakes in worker mode, by result";
     worker_bytes: By<Direction, Counter> = "Bytes received from and sent to workers";

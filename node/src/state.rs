@@ -4,7 +4,7 @@
 //! - Admission of clients: `admission` and `ip_limits` (connection limits), `http_connections` (shedding).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling run`: `application`.
-//! - Other nodes: `view`, `peers`, `absences`, `distance`, `old_peers`.
+//! - Other nodes: `view`, `peers`, `absences`, `exits`, `distance`, `old_peers`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
@@ -15,6 +15,7 @@ pub(crate) mod application;
 pub(crate) mod client_limits;
 pub(crate) mod distance;
 pub(crate) mod epoch_marks;
+pub(crate) mod exits;
 pub(crate) mod forwarding;
 pub(crate) mod health;
 pub(crate) mod http_connections;
@@ -39,6 +40,7 @@ pub(crate) mod view;
 
 #[cfg(not(test))]
 pub(crate) use mesh::Mesh;
+pub(crate) use mesh::Stream as MeshStream;
 pub(crate) use node::NodeState;
 #[cfg(not(test))]
 pub(crate) use persistence::Store;

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `command`, `decode` | The frames that a worker sends, and their decoder |
 //! | `event` | Encodes the frames that a node sends |
+//! | `envelope` | The frames of carried links |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
 //! | `link` | One link's credit, load and lifetime |
 //! | `choice` | The worker for a new connection |
@@ -41,6 +42,7 @@ pub(crate) mod command;
 pub(crate) mod continuity;
 pub(crate) mod decode;
 pub(crate) mod emitted;
+pub(crate) mod envelope;
 pub(crate) mod event;
 pub(crate) mod exception;
 pub(crate) mod external;
@@ -70,7 +72,7 @@ pub(crate) mod user;
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
 /// The newest revision of the protocol. A link uses the frames that both of its ends know.
-pub(crate) const REVISION: u16 = 5;
+pub(crate) const REVISION: u16 = 6;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.
 pub(crate) const PUBLISH_ID_PREFIX: char = '\u{1}';
@@ -135,6 +137,10 @@ pub(crate) enum ProtocolError {
     Hello,
     #[error("HELLO must be followed by as many notices as it states")]
     Notices,
+    #[error("an envelope must contain whole frames")]
+    PartialFrame,
+    #[error("an envelope needs a link whose WELCOME has settings.carries")]
+    NoCarrier,
     #[error("{0}")]
     Refused(String),
     #[error("a batch must consist of at most 4,096 whole frames of the kinds BROADCAST, BULK_* and RELAY")]

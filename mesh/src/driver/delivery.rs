@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
     task::TaskTracker,
 };
 
-use crate::{Event, Handler, inline::InlineTask};
+use crate::{Event, Handler, NodeId, Stream, inline::InlineTask};
 
 /// The handler, shared by the driver and its tasks.
 pub(super) struct Delivery<H> {
@@ -24,6 +25,10 @@ impl<H: Handler> Delivery<H> {
     pub(super) fn handle(&self, event: Event) {
         self.handler.handle(event);
         self.delivered.notify_one();
+    }
+
+    pub(super) fn stream(&self, from: NodeId, head: Bytes, stream: Stream) {
+        self.handler.stream(from, head, stream);
     }
 
     pub(super) fn ready(&self, lane: u8) -> impl Future<Output = ()> + Send {

@@ -13,7 +13,7 @@ use tokio_util::task::TaskTracker;
 
 use super::context::Context;
 use crate::{
-    Event, Handler, LANES, RefusalReason, Responder,
+    Event, Handler, LANES, MAX_HEAD, RefusalReason, Responder,
     handshake::{Authenticated, Control, Direction},
     inline::InlineTask,
     input::Input,
@@ -159,6 +159,13 @@ async fn serve_request<H: Handler>(
                     context.handler.handle(Event::Pipe { from: link.peer.node, head, pipe: Box::new(pipe) });
                 }
                 Some(_) => {}
+                None => context.shared.counters.refusals.count(RefusalReason::Question),
+            }
+            return;
+        }
+        Some((Kind::Stream, head)) if head.len() <= MAX_HEAD && decoder.is_empty() => {
+            match link.streams.accept(&link.connection, (send, recv)) {
+                Some(stream) => context.handler.stream(link.peer.node, head, stream),
                 None => context.shared.counters.refusals.count(RefusalReason::Question),
             }
             return;

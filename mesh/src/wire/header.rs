@@ -42,6 +42,8 @@ pub(crate) enum Kind {
     Piece = 0x0a,
     /// Acknowledges a number of consumed pipe bytes.
     PipeAck = 0x0b,
+    /// The first frame of a `Stream`: the application data that describes it. Unframed bytes follow.
+    Stream = 0x0c,
     /// One frame of the application.
     Application = 0x10,
     /// Part of a frame of the application that exceeds `MAX_FRAME`: `bytes that follow u32 | bytes`. Earlier versions
@@ -63,6 +65,7 @@ impl Kind {
             0x09 => Kind::Pipe,
             0x0a => Kind::Piece,
             0x0b => Kind::PipeAck,
+            0x0c => Kind::Stream,
             0x10 => Kind::Application,
             0x11 => Kind::Fragment,
             _ => return None,

@@ -12,5 +12,6 @@ mod flow;
 mod hostile;
 mod pipes;
 mod rotation;
+mod streams;
 mod three_nodes;
 mod throughput;

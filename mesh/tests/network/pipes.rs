@@ -11,17 +11,13 @@ use bytes::Bytes;
 use mesh::{MAX_HEAD, NodeId, Pipe, PipeError, PipeUse, RefusalReason};
 
 use crate::common::{
-    self, Node, eventually, key,
+    Node, block, eventually, key,
     raw_peer::{LANE, PIECE, PIPE, PIPE_ACK, RawPeer, frame, raw},
     two, wait,
 };
 
 /// The maximum unacknowledged bytes of one pipe.
 const WINDOW: usize = 32 << 10;
-
-fn block<T>(work: impl Future<Output = T>) -> T {
-    common::runtime().block_on(async { tokio::time::timeout(Duration::from_secs(20), work).await.unwrap() })
-}
 
 /// The next pipe that the node's handler got.
 fn accepted(node: &Node) -> (Bytes, Pipe) {

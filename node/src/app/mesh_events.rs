@@ -28,7 +28,7 @@ use crate::{
     auth::Revoked,
     cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
-    links::{directory, machines, presence_use::PresenceUse, readiness::baseline, vetting::Vetting},
+    links::{directory, machines, presence_use::PresenceUse, readiness::baseline, session, vetting::Vetting},
     metrics,
     runtime::{clock, mailbox},
     shard::{
@@ -289,6 +289,10 @@ impl Handler for Peers {
             Event::Request { from, body, responder } => self.request(from, &body, responder),
             Event::Pipe { from, head, pipe } => self.pipe(from, &head, pipe),
         }
+    }
+
+    fn stream(&self, from: mesh::NodeId, head: Bytes, stream: mesh::Stream) {
+        session::accept_carried(&self.context, from, head, stream);
     }
 
     fn flush(&self) {

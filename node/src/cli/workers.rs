@@ -61,6 +61,8 @@ struct Worker {
     state: String,
     /// The nodes that it is linked to.
     links: usize,
+    /// The names of those nodes by how the link travels: `local`, `quic` or `tcp`.
+    transports: BTreeMap<String, Vec<String>>,
     connections: usize,
     /// How long its event loop has been blocked, at the node that it has been linked to for longest.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -94,7 +96,7 @@ impl Summary {
             let is_stock = node.application.as_ref().is_some_and(|it| it.stock_because.is_some());
             instances.extend(node.application.map(|application| Instance { node: node.node.clone(), application }));
             if !is_stock && node.workers.iter().all(|link| link.state == "stopping") {
-                nodes_without_worker.push(node.node);
+                nodes_without_worker.push(node.node.clone());
             }
             for link in node.workers {
                 let worker = workers.entry(link.id.clone()).or_default();
@@ -103,6 +105,9 @@ impl Summary {
                 }
                 (worker.id, worker.name) = (link.id, link.name);
                 worker.links += 1;
+                if let Some(transport) = link.transport {
+                    worker.transports.entry(transport).or_default().push(node.node.clone());
+                }
                 worker.blocked_ms = worker.blocked_ms.max(link.blocked_ms);
                 worker.connections += link.connections;
                 if let Some(refused) = link.refusing {
@@ -137,13 +142,14 @@ impl Summary {
         if !self.workers.is_empty() {
             lines.push("WORKER    STATE     NODES  CONNECTIONS  BLOCKED  NAME".to_owned());
         }
-        for Worker { id, name, state, links, connections, blocked_ms, refusing } in &self.workers {
+        for Worker { id, name, state, links, connections, blocked_ms, refusing, .. } in &self.workers {
             let state = if refusing.is_some() { "refusing" } else { state };
             let nodes = format!("{links}/{}", self.nodes);
             let blocked = blocked_ms.map_or_else(|| "-".to_owned(), |ms| format!("{}.{}s", ms / 1_000, ms / 100 % 10));
             lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {blocked:>7}  {name}"));
         }
         lines.extend(self.instances.iter().map(Instance::line));
+        lines.extend(self.transport_lines());
         if self.held + self.moved > 0 {
             lines.push(format!("connections: {} held for a worker, {} moved between workers", self.held, self.moved));
         }
@@ -152,6 +158,17 @@ impl Summary {
                 .push(format!("no worker at {}: clients wait, then receive 503", self.nodes_without_worker.join(", ")));
         }
         lines
+    }
+
+    /// Counts the links between instances by how they travel. If they differ, it lists those over TCP.
+    fn transport_lines(&self) -> Vec<String> {
+        let supervised = || self.workers.iter().filter(|worker| worker.transports.contains_key("local"));
+        let over = |transport| supervised().filter_map(move |it| Some((&it.id, it.transports.get(transport)?)));
+        let [quic, tcp] = ["quic", "tcp"].map(|it| over(it).map(|(_, nodes)| nodes.len()).sum::<usize>());
+        let totals = (quic + tcp > 0).then(|| format!("links between instances: {quic} over QUIC, {tcp} over TCP"));
+        let exceptions =
+            over("tcp").filter(|_| quic > 0).map(|(id, nodes)| format!("  {id} uses TCP to {}", nodes.join(", ")));
+        totals.into_iter().chain(exceptions).collect()
     }
 }
 

@@ -328,6 +328,7 @@ keys! {
             instead of server.upstream.";
         workers.client_buffer: "The most output that may wait for a worker's client.";
         workers.connect_rate: "The most new clients that this node passes to the workers in a second. The others wait. 0 means no limit.";
+        workers.links: "How the processes of an instance reach the other nodes: quic or tcp. auto is quic under `starling start` without workers.route_by.";
     [[server.certificates in certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\
          All others get that of server.tls. Repeat the table for more.";
     [[admin.keys via KeyRow]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \

@@ -30,6 +30,8 @@ pub(crate) struct Workers {
     pub(crate) client_buffer: Size,
     /// The most new clients that this node passes to the workers in a second; 0 is no limit.
     pub(crate) connect_rate: usize,
+    /// How the processes of `starling start` reach the other nodes.
+    pub(crate) links: Links,
     /// The files of the `[[admin.keys]]` with the role `worker`, each with the number of its row.
     keys: Vec<(usize, PathBuf)>,
 }
@@ -47,6 +49,7 @@ impl Default for Workers {
             serve_http: false,
             client_buffer: Size(128 << 20),
             connect_rate: 0,
+            links: Links::Auto,
             keys: Vec::new(),
         }
     }
@@ -71,8 +74,33 @@ impl Workers {
             recovery_window: self.recovery_window,
             route_by: self.route_by.clone(),
             serve_http: self.serve_http,
+            links: self.links,
             ..found.clone()
         }
+    }
+}
+
+choice! {
+    /// `workers.links`
+    pub(crate) Links {
+        /// QUIC, unless `workers.route_by` is set. Links then carry clients, which a fallback to TCP would disconnect.
+        Auto = "auto",
+        /// The node carries the links over the mesh, and a process dials TCP only where that fails.
+        Quic = "quic",
+        /// Each process connects to every node.
+        Tcp = "tcp"
+    }
+}
+
+impl NodeConfig {
+    /// Whether the node carries the links of its own processes over QUIC, and accepts such links.
+    pub(crate) fn carries_links(&self) -> bool {
+        let is_chosen = match self.workers.links {
+            Links::Auto => self.keeps().visitors && self.workers.route_by.is_none(),
+            Links::Quic => true,
+            Links::Tcp => false,
+        };
+        is_chosen && self.workers.enabled
     }
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     config::AdapterMode,
-    metrics::WorkerMove,
+    metrics::{Label as _, WorkerMove},
     runtime::clock,
     state::{NodeState, application::sharing::SharingReport},
     worker::link::Link,
@@ -74,6 +74,9 @@ pub(crate) struct NodeWorkers {
     /// The address of its worker port, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) worker_port: Option<SocketAddr>,
+    /// Whether it carries its processes' links over QUIC, and accepts such links.
+    #[serde(default)]
+    pub(crate) carries: bool,
     /// Its workers, in the order in which they linked.
     pub(crate) workers: Vec<WorkerReport>,
     /// Connections that wait for a worker to resume them.
@@ -93,6 +96,13 @@ pub(crate) struct NodeWorkers {
     pub(crate) application: Option<SharingReport>,
 }
 
+impl NodeWorkers {
+    /// The TCP address for the callers of a port.
+    pub(super) fn address(&self, port: Port) -> SocketAddr {
+        self.worker_port.filter(|_| port == Port::Worker).unwrap_or(self.admin)
+    }
+}
+
 /// One worker's link to one node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct WorkerReport {
@@ -102,6 +112,9 @@ pub(crate) struct WorkerReport {
     pub(crate) name: String,
     /// `active`, `standby`, `stopping`, `job` if it gets no clients, or `slow` if it has missed its pings or has no credit.
     pub(crate) state: String,
+    /// `local` for a process of this instance, `quic` for a link that its own node carries, or `tcp`. Absent at an older node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) transport: Option<String>,
     /// Its client connections on this node.
     pub(crate) connections: usize,
     /// Bytes that wait to be sent to it.
@@ -130,6 +143,7 @@ impl WorkerReport {
             id: hello.id.clone(),
             name: hello.name.clone(),
             state: states.iter().find(|(applies, _)| *applies).map_or("active", |(_, state)| state).to_owned(),
+            transport: Some(hello.transport().as_str().to_owned()),
             connections: link.connections(),
             queued_bytes: link.queued_bytes(),
             blocked_ms: link.blocked_ms(),
@@ -140,7 +154,7 @@ impl WorkerReport {
 }
 
 /// This node's entry. `reachable` replaces the IP address of a wildcard listener.
-fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
+pub(super) fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
     let settings = node.settings();
     let entry = NodeWorkers {
         node: settings.config.cluster.node.clone(),
@@ -148,6 +162,7 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         admin: settings.config.server.admin_listen,
         url: settings.config.admin_url.as_ref().map(|url| url.uri().to_string()),
         worker_port: settings.config.worker_listen.filter(|_| settings.config.secret().is_some()),
+        carries: settings.config.carries_links(),
         workers: node.workers.links().iter().map(|link| WorkerReport::of(link, node)).collect(),
         held: node.metrics.worker_connections_held.get().unsigned_abs(),
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
@@ -183,14 +198,16 @@ pub(super) fn peers(node: &NodeState) -> Vec<Peer> {
     alive.map(|member| (member.node, member.generation, member.addr.ip())).collect()
 }
 
+/// Requests the entry of one peer.
+pub(super) async fn entry_of(node: &NodeState, peer: Peer, timeout: Duration) -> Option<NodeWorkers> {
+    let body =
+        node.mesh.as_ref()?.request(peer.0, Request::Facts { kind: KIND, said: &[] }.encode(), timeout).await.ok()?;
+    Some(with_address(serde_json::from_slice(&body).ok()?, Some(peer.2)))
+}
+
 /// Requests the entries of these peers, all at once.
 async fn request(node: &NodeState, peers: impl Iterator<Item = Peer>) -> Vec<(Peer, NodeWorkers)> {
-    let Some(mesh) = &node.mesh else { return Vec::new() };
-    let request_one = |peer: Peer| async move {
-        let body =
-            mesh.request(peer.0, Request::Facts { kind: KIND, said: &[] }.encode(), REQUEST_TIMEOUT).await.ok()?;
-        Some((peer, with_address(serde_json::from_slice(&body).ok()?, Some(peer.2))))
-    };
+    let request_one = |peer| async move { Some((peer, entry_of(node, peer, REQUEST_TIMEOUT).await?)) };
     join_all(peers.map(request_one)).await.into_iter().flatten().collect()
 }
 
@@ -210,7 +227,8 @@ pub(crate) async fn report(node: &NodeState) -> WorkersReport {
 }
 
 /// The port at which a worker or an emitter reaches a node.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Port {
     Admin,
     Worker,

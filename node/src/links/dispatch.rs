@@ -168,6 +168,8 @@ impl<'a> Dispatcher<'a> {
             }
             Command::Evicted { request } => link.confirm_eviction(request),
             Command::Hello(_) => return Err(ProtocolError::Hello),
+            Command::Envelope(_) => return Err(ProtocolError::NoCarrier),
+            Command::Stalled(is_stalled) => link.silence().set_stalled(is_stalled),
             Command::Ping | Command::Report { .. } => {}
             Command::Timings(timings) => faults::record(context, link, timings, batches),
             Command::Credit(bytes) => link.add_credit(bytes),

@@ -14,11 +14,15 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
+use mesh::NodeId;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::{
+    carrier::Carrier,
     directory::{Directory, Port},
+    quic,
     socket::LinkSocket,
     transport::{End, Transport},
     vetting::Vetting,
@@ -28,7 +32,7 @@ use crate::{
     metrics::{CauseClass, WorkerLinkEnd},
     runtime::{clock, time::next_tick},
     shard::{context::Context, handler::Node, trace::causes},
-    state::shutdown::Urgency,
+    state::{MeshStream, shutdown::Urgency},
     trace::{Kind, Note, Subject},
     worker::{batch::WorkerMessage, command::Hello, event::Event, link::Link},
 };
@@ -36,8 +40,21 @@ use crate::{
 /// How often the list of nodes is compared with the one that the worker has.
 const CLUSTER_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Serves a link that another node carries for one of its workers. It may be called on any thread.
+pub(crate) fn accept_carried(context: &Arc<Context>, carrier: NodeId, head: Bytes, stream: MeshStream) {
+    let (node, runtime) = (Node::new(context.clone()), context.threads.runtime(context.threads.admin()));
+    let _entered = runtime.enter();
+    context.workers.spawn(async move {
+        match quic::accept(node.context(), carrier, &head, stream).await {
+            Ok((socket, port)) => serve(node, socket, port).await,
+            // Running workers dial every node that starts or stops, and report those that they cannot reach.
+            Err(error) => tracing::debug!(%carrier, %error, "refused a carried link"),
+        }
+    });
+}
+
 /// Serves a link until it ends.
-pub(crate) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }: LinkSocket, port: Port) {
+pub(crate) async fn serve(node: Node, LinkSocket { stream, rest, local, remote, carrier }: LinkSocket, port: Port) {
     let (context, mut transport) = (node.context(), Transport::new(stream, &rest));
     let Some(hello) = context.workers.closing().run_until_cancelled(transport.read_hello(context)).await else {
         return;
@@ -46,8 +63,10 @@ pub(crate) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }
         Ok(hello) => hello,
         Err(end) => return close(context, Some(transport), end, remote).await,
     };
+    hello.carrier = carrier;
+    hello.is_own = context.application.worker_ids().contains(&hello.id);
     // The private ports of an instance are on loopback, whichever address its admin port has.
-    let is_private = context.settings().config.keeps().visitors && context.application.worker_ids().contains(&hello.id);
+    let is_private = context.settings().config.keeps().visitors && hello.is_own;
     let loopback = Ipv4Addr::LOCALHOST.into();
     hello.addresses = Some(if is_private { (loopback, loopback) } else { (remote.ip(), local.ip()) });
     tracing::info!(worker = hello.id, name = hello.name, %remote, standby = hello.standby, "worker linked");
@@ -59,6 +78,7 @@ pub(crate) async fn serve(node: Node, LinkSocket { stream, rest, local, remote }
         Ok(link) => link,
         Err(end) => return close(context, Some(transport), end, remote).await,
     };
+    transport.set_carrier(Carrier::of(&node, &link, port));
     let transport = run(&node, &link, transport, &runtime, Directory::new(local, port)).await;
     let (reason, message) = link.ended().await;
     remove(context, &link, reason);
@@ -70,7 +90,7 @@ fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Resul
     let (id, profile) = (hello.id.clone(), hello.profile.clone());
     let register = || {
         // Written directly, because other tasks can queue frames as soon as the link is registered.
-        transport.push(Event::Welcome(&welcome(context)));
+        transport.push(Event::Welcome(&welcome(context, &hello)));
         context.workers.continuity().link(&mut hello, context.workers.is_complete());
         begin_journal(context, &hello);
         let link = context.workers.insert(hello, context.settings().session.max_payload);
@@ -82,6 +102,7 @@ fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Resul
     context.send_to_shards(|| WorkerMessage::Linked(link.clone()));
     Vetting(context).review();
     context.metrics.workers.inc();
+    context.metrics.worker_links.of(link.hello().transport()).inc();
     note_change(context, &link, "has linked");
     Ok(link)
 }
@@ -124,6 +145,7 @@ fn remove(context: &Context, link: &Link, reason: WorkerLinkEnd) {
     context.send_to_shards(|| WorkerMessage::Unlinked(link.id()));
     Vetting(context).review();
     context.metrics.workers.dec();
+    context.metrics.worker_links.of(link.hello().transport()).dec();
     match causes::departure(context, link) {
         Some(cause) if cause.class() == CauseClass::Crash && link.duty().has_served() => {
             context.metrics.worker_crashes.inc();
@@ -167,7 +189,7 @@ fn begin_journal(context: &Context, hello: &Hello) {
     }
 }
 
-fn welcome(context: &Context) -> Value {
+fn welcome(context: &Context, hello: &Hello) -> Value {
     let settings = context.settings();
     let (socketio, origins) = (&settings.config.socketio, &settings.config.server.allowed_origins);
     let origins: Vec<&str> =
@@ -188,6 +210,7 @@ fn welcome(context: &Context) -> Value {
             "redis": context.outbound.is_some(),
             "timings": true,
             "reports": true,
+            "carries": context.carries_links_of(hello),
             "history": settings.config.workers.history,
         },
     })
@@ -216,6 +239,7 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
         let cluster = json!({
             "nodes": directory.nodes(),
             "workers": ids(|_| true),
+            "own": ids(|hello| hello.is_own),
             "revised": ids(Hello::is_revised),
             "guarded": context.workers.facts().is_guarded(),
             "draining": draining,

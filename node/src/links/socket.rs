@@ -1,10 +1,11 @@
-//! The connection of a link after its HTTP upgrade, with or without TLS.
+//! The connection of a link after its handshake.
 
 use std::{io, net::SocketAddr, os::fd::AsFd};
 
 use bytes::Bytes;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use mesh::NodeId;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -14,9 +15,12 @@ use tokio_rustls::server::TlsStream;
 
 use crate::net::dual_stack::canonical;
 
-/// A byte stream over TCP. It must be flushed, because TLS buffers its output.
+/// A byte stream. It must be flushed, because TLS buffers its output.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
-    fn tcp(&mut self) -> &mut TcpStream;
+    /// The socket beneath the stream, if it has one of its own.
+    fn tcp(&mut self) -> Option<&mut TcpStream> {
+        None
+    }
 
     /// A socket through which other threads can write to the stream.
     fn duplicate(&self) -> Option<std::net::TcpStream> {
@@ -25,7 +29,7 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
 
     /// Makes the stream's events wake the thread of another runtime.
     fn move_to(&mut self, runtime: &Handle) -> io::Result<()> {
-        let (_entered, tcp) = (runtime.enter(), self.tcp());
+        let (_entered, Some(tcp)) = (runtime.enter(), self.tcp()) else { return Ok(()) };
         // TLS cannot give up its socket, so a duplicate replaces it.
         *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
         Ok(())
@@ -33,8 +37,8 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
 }
 
 impl Stream for TcpStream {
-    fn tcp(&mut self) -> &mut TcpStream {
-        self
+    fn tcp(&mut self) -> Option<&mut TcpStream> {
+        Some(self)
     }
 
     fn duplicate(&self) -> Option<std::net::TcpStream> {
@@ -43,8 +47,8 @@ impl Stream for TcpStream {
 }
 
 impl Stream for TlsStream<TcpStream> {
-    fn tcp(&mut self) -> &mut TcpStream {
-        self.get_mut().0
+    fn tcp(&mut self) -> Option<&mut TcpStream> {
+        Some(self.get_mut().0)
     }
 }
 
@@ -55,6 +59,8 @@ pub(crate) struct LinkSocket {
     pub(super) rest: Bytes,
     pub(super) local: SocketAddr,
     pub(super) remote: SocketAddr,
+    /// The node that carries the link over QUIC.
+    pub(super) carrier: Option<NodeId>,
 }
 
 impl LinkSocket {
@@ -67,7 +73,7 @@ impl LinkSocket {
                 (Box::new(tls.io.into_inner()), tls.read_buf)
             }
         };
-        let (local, remote) = (stream.tcp().local_addr().ok()?, stream.tcp().peer_addr().ok()?);
-        Some(LinkSocket { stream, rest, local: canonical(local), remote: canonical(remote) })
+        let (local, remote) = (stream.tcp()?.local_addr().ok()?, stream.tcp()?.peer_addr().ok()?);
+        Some(LinkSocket { stream, rest, local: canonical(local), remote: canonical(remote), carrier: None })
     }
 }

@@ -13,13 +13,19 @@ use tokio::{
     task::yield_now,
 };
 
-use super::{dispatch::Dispatcher, edits, queries, socket::Stream};
+use super::{
+    carrier::Carrier,
+    dispatch::Dispatcher,
+    edits,
+    liveness::{self, PING_MISSED_AFTER, UNRESPONSIVE_AFTER, note_silence},
+    queries,
+    socket::Stream,
+};
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{Direction, Metrics, WorkerLinkEnd},
-    runtime::time::{next_tick, sleep, timeout},
+    runtime::time::{sleep, timeout},
     shard::context::Context,
-    trace::{Kind, Note},
     worker::{
         ProtocolError,
         command::Hello,
@@ -30,15 +36,6 @@ use crate::{
     },
 };
 
-const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// A worker with revision 2 avoids a node that has missed a few of these pings.
-const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
-/// The same for a worker that only broadcasts to this node. The number of such links grows with the cluster.
-const FOREIGN_PING_INTERVAL: Duration = Duration::from_millis(500);
-/// A worker sends `PING` every 2 s.
-const PING_MISSED_AFTER: Duration = Duration::from_secs(3);
-/// A worker that has been silent for this long gets new connections only if no other is responsive.
-const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
 /// How long a worker may be silent while an inspector is open.
 const BREAKPOINT_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// How long a link that has ended may take to send its last frames.
@@ -61,7 +58,7 @@ pub(super) struct Transport {
 impl Transport {
     /// `rest` has been read from the stream already.
     pub(super) fn new(stream: Box<dyn Stream>, rest: &[u8]) -> Transport {
-        Transport { stream, reader: Reader { buffer: rest.into() }, writer: Writer::default() }
+        Transport { stream, reader: Reader { buffer: rest.into(), carrier: None }, writer: Writer::default() }
     }
 
     pub(super) async fn read_hello(&mut self, context: &Context) -> Result<Hello, End> {
@@ -87,6 +84,10 @@ impl Transport {
         }
     }
 
+    pub(super) fn set_carrier(&mut self, carrier: Option<Carrier>) {
+        self.reader.carrier = carrier;
+    }
+
     /// Adds a frame before those that the link has queued.
     pub(super) fn push(&mut self, event: Event<'_>) {
         event.encode(&mut self.writer.buffer);
@@ -107,7 +108,7 @@ impl Transport {
         // In this set they are polled only when they are due, and not at every read.
         let others = FuturesUnordered::from_iter([
             link.ended().map(|(reason, message)| (reason, message.to_owned())).boxed(),
-            ping(link).boxed(),
+            liveness::watch(context, link).map(|never| match never {}).boxed(),
             write.boxed(),
             edits::run(context, link, edit_queue).boxed(),
             queries::run(context, link, query_queue).boxed(),
@@ -118,6 +119,7 @@ impl Transport {
             end = self.reader.run(context, link, &mut input, &mut dispatcher) => end,
         };
         link.end(reason, message);
+        self.reader.carrier = None;
         dispatcher.finish().await;
         link.set_socket(None);
         let mut last = Vec::new();
@@ -137,15 +139,6 @@ impl Transport {
     }
 }
 
-/// Sends `PING`. Never returns.
-async fn ping(link: &Link) -> End {
-    loop {
-        let revised = if link.only_broadcasts() { FOREIGN_PING_INTERVAL } else { QUICK_PING_INTERVAL };
-        next_tick(if link.hello().is_revised() { revised } else { PING_INTERVAL }).await;
-        link.send(Event::Ping);
-    }
-}
-
 fn broken(error: &io::Error) -> End {
     // TLS reports the end of a connection without its closing message as an error.
     let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
@@ -160,6 +153,7 @@ impl From<ProtocolError> for End {
 
 struct Reader {
     buffer: BytesMut,
+    carrier: Option<Carrier>,
 }
 
 impl Reader {
@@ -183,7 +177,11 @@ impl Reader {
                 since_yield = 0;
                 yield_now().await;
             }
-            match self.read(context, input, Some(link)).await {
+            let read = match link.hello().carrier {
+                Some(_) => self.read_carried(context, input, link).await,
+                None => self.read(context, input, Some(link)).await,
+            };
+            match read {
                 Ok(bytes) => since_yield += bytes,
                 Err(end) => return end,
             }
@@ -191,6 +189,14 @@ impl Reader {
     }
 
     async fn dispatch_buffered(&mut self, dispatcher: &mut Dispatcher<'_>) -> Result<(), ProtocolError> {
+        if let Some(carrier) = &mut self.carrier {
+            let mut commands = Vec::new();
+            let forwarded = carrier.forward(&mut self.buffer, &mut commands);
+            for (command, bytes) in commands {
+                dispatcher.dispatch(command, bytes).await?;
+            }
+            return forwarded;
+        }
         loop {
             let before = self.buffer.remaining();
             let Some(command) = decode(&mut self.buffer)? else { return Ok(()) };
@@ -206,12 +212,7 @@ impl Reader {
         link: Option<&Link>,
     ) -> Result<usize, End> {
         let set_silent = |silent| link.into_iter().for_each(|link| note_silence(context, link, silent));
-        if self.buffer.is_empty() && self.buffer.capacity() > 4 * READ_BYTES {
-            self.buffer = BytesMut::new();
-        }
-        if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
-            self.buffer.reserve(READ_BYTES);
-        }
+        self.make_room();
         let mut limit = context.settings().config.workers.timeout;
         let mut input = input.take(READ_BYTES as u64);
         let mut read = timeout(limit.min(PING_MISSED_AFTER), input.read_buf(&mut self.buffer)).await;
@@ -227,29 +228,49 @@ impl Reader {
             }
             read = timeout(limit.saturating_sub(UNRESPONSIVE_AFTER), input.read_buf(&mut self.buffer)).await;
         }
-        match read {
-            Ok(Ok(0)) => Err((WorkerLinkEnd::Closed, "the worker closed the link".to_owned())),
-            Ok(Ok(bytes)) => {
-                set_silent(false);
-                context.metrics.worker_bytes.of(Direction::In).inc_by(bytes as u64);
-                Ok(bytes)
-            }
-            Ok(Err(error)) => Err(broken(&error)),
-            Err(_) => Err((WorkerLinkEnd::Timeout, format!("the worker sent nothing for {limit:?} (workers.timeout)"))),
+        let late = |_| (WorkerLinkEnd::Timeout, format!("the worker sent nothing for {limit:?} (workers.timeout)"));
+        count_read(read.map_err(late)?, &context.metrics).inspect(|_| set_silent(false))
+    }
+
+    /// Reads more bytes without a timeout, because the carrier ends the links of a worker that stays silent.
+    async fn read_carried(
+        &mut self,
+        context: &Context,
+        input: &mut (impl AsyncRead + Unpin),
+        link: &Link,
+    ) -> Result<usize, End> {
+        if !link.silence().is_stalled() {
+            note_silence(context, link, false);
+        }
+        self.make_room();
+        link.silence().note_waiting();
+        let read = input.take(READ_BYTES as u64).read_buf(&mut self.buffer).await;
+        link.silence().note_read();
+        if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotConnected) {
+            return Err((WorkerLinkEnd::Timeout, "the mesh no longer reaches the worker's node".to_owned()));
+        }
+        count_read(read, &context.metrics)
+    }
+
+    fn make_room(&mut self) {
+        if self.buffer.is_empty() && self.buffer.capacity() > 4 * READ_BYTES {
+            self.buffer = BytesMut::new();
+        }
+        if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
+            self.buffer.reserve(READ_BYTES);
         }
     }
 }
 
-fn note_silence(context: &Context, link: &Link, silent: bool) {
-    if silent != link.is_silent() {
-        let what = if silent {
-            "has stopped replying: its event loop is blocked, or it is unreachable"
-        } else {
-            "replies again"
-        };
-        context.trace.add(Note::general(Kind::Stall, &format!("the worker {} {what}", link.hello().name)));
+fn count_read(read: io::Result<usize>, metrics: &Metrics) -> Result<usize, End> {
+    match read {
+        Ok(0) => Err((WorkerLinkEnd::Closed, "the worker closed the link".to_owned())),
+        Ok(bytes) => {
+            metrics.worker_bytes.of(Direction::In).inc_by(bytes as u64);
+            Ok(bytes)
+        }
+        Err(error) => Err(broken(&error)),
     }
-    link.silence().set_silent(silent);
 }
 
 #[derive(Default)]

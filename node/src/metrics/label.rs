@@ -48,7 +48,9 @@ mod workers;
 pub(crate) use causes::CauseClass;
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
 pub use upstream::UpstreamResult;
-pub use workers::{StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait};
+pub use workers::{
+    StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport, WorkerWait,
+};
 
 label! {
     /// Transport of a connection.

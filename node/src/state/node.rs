@@ -17,6 +17,7 @@ use super::{
     absences::Absences,
     admission::{AdmissionError, NewSession, Permits},
     application::Application,
+    exits::Exits,
     health::Health,
     old_peers::OldPeers,
     reloads::Reloads,
@@ -34,7 +35,7 @@ use crate::{
     metrics::{Label as _, Metrics, RejectReason},
     runtime::pressure::{Level, Pressure},
     trace::Trace,
-    worker::registry::Registry,
+    worker::{command::Hello, registry::Registry},
 };
 
 /// A node's identity, its settings, and the parts that do not depend on the shards.
@@ -60,6 +61,7 @@ pub(crate) struct NodeState {
     pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) mesh: Option<Mesh>,
     pub(crate) absences: Absences,
+    pub(crate) exits: Exits,
     pub(crate) old_peers: OldPeers,
     pub(crate) application: Application,
     pub(crate) workers: Registry,
@@ -73,6 +75,11 @@ pub(crate) struct NodeState {
 }
 
 impl NodeState {
+    /// Whether this node carries a worker's links to the other nodes.
+    pub(crate) fn carries_links_of(&self, worker: &Hello) -> bool {
+        worker.is_own && self.mesh.is_some() && self.settings().config.carries_links()
+    }
+
     /// The current settings. The returned value is a snapshot, so call this again to see a reload.
     pub(crate) fn settings(&self) -> Guard<Arc<Settings>> {
         self.live.load()

@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::{
     ConnId, VacateId,
+    envelope::Envelope,
     journal::{self, Park},
     losses::RoomRecord,
     packet::Packet,
@@ -19,6 +20,7 @@ use super::{
     timings::Timings,
     user::User,
 };
+use crate::metrics::WorkerTransport;
 
 /// One frame of a worker.
 #[derive(Debug)]
@@ -80,6 +82,9 @@ pub(crate) enum Command {
     Query(Query),
     Handled(Handled),
     Timings(Timings),
+    Envelope(Envelope),
+    /// From the carrier of a link: whether the worker misses its pings.
+    Stalled(bool),
 }
 
 impl Command {
@@ -172,6 +177,12 @@ pub(crate) struct Hello {
     /// The worker's address and this node's, as the link's connection shows them.
     #[serde(skip)]
     pub(crate) addresses: Option<(std::net::IpAddr, std::net::IpAddr)>,
+    /// The node that carries the link over QUIC.
+    #[serde(skip)]
+    pub(crate) carrier: Option<mesh::NodeId>,
+    /// Whether this node supervises the worker.
+    #[serde(skip)]
+    pub(crate) is_own: bool,
     /// The boot id of its kernel.
     pub(crate) machine: Option<String>,
     /// The initial credit in bytes.
@@ -256,6 +267,14 @@ impl Start {
 }
 
 impl Hello {
+    pub(crate) fn transport(&self) -> WorkerTransport {
+        match self.carrier {
+            Some(_) => WorkerTransport::Quic,
+            None if self.is_own => WorkerTransport::Local,
+            None => WorkerTransport::Tcp,
+        }
+    }
+
     /// Whether the worker knows the frames of revision 2.
     pub(crate) fn is_revised(&self) -> bool {
         self.revision >= 2

@@ -19,6 +19,7 @@ use super::{
         Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Handled, HandoverReply, Hello, Publish,
         Query, QueryKind, Target, Verdict,
     },
+    envelope::Envelope,
     fields::{FieldError, Fields},
     journal::Park,
     packet::{Kind, Packet},
@@ -54,18 +55,21 @@ struct Response {
     body: Option<String>,
 }
 
-/// Removes the first frame from `buffer` and decodes it. Returns `None` while the frame is incomplete.
-pub(crate) fn decode(buffer: &mut BytesMut) -> Result<Option<Command>, ProtocolError> {
-    let Some(length) = next_length(buffer) else { return Ok(None) };
+/// Removes the first frame from a contiguous `buffer`, and returns it with its length. `None` while it is incomplete.
+pub(crate) fn next_frame(buffer: &mut impl Buf) -> Result<Option<Bytes>, ProtocolError> {
+    let Some(length) = next_length(buffer.chunk()) else { return Ok(None) };
     if !(1..=FRAME_BYTES_MAX).contains(&length) {
         return Err(ProtocolError::Length(length));
     }
-    if buffer.len() < 4 + length {
-        return Ok(None);
-    }
-    buffer.advance(4);
-    let kind = buffer.get_u8();
-    let mut fields = Fields::new(buffer.split_to(length - 1).freeze());
+    Ok((buffer.remaining() >= 4 + length).then(|| buffer.copy_to_bytes(4 + length)))
+}
+
+/// Removes the first frame from `buffer` and decodes it. Returns `None` while the frame is incomplete.
+pub(crate) fn decode(buffer: &mut impl Buf) -> Result<Option<Command>, ProtocolError> {
+    let Some(mut frame) = next_frame(buffer)? else { return Ok(None) };
+    frame.advance(4);
+    let kind = frame.get_u8();
+    let mut fields = Fields::new(frame);
     let malformed = |error: FieldError| ProtocolError::Malformed { kind, problem: error.to_string() };
     let command = command(kind, &mut fields).map_err(malformed)?.ok_or(ProtocolError::UnknownKind(kind))?;
     fields.finish().map_err(malformed)?;
@@ -150,6 +154,8 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         107 => Command::Timings(fields.json()?),
         111 => Command::Profile(fields.json()?),
         113 => report(fields)?,
+        114..=117 => Command::Envelope(Envelope::decode(kind, fields)?),
+        118 => Command::Stalled(fields.u8()? == 1),
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
     }))

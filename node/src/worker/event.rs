@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use protocol::{engine::Message, socketio::Encoded};
 use serde_json::{Value, value::RawValue};
 
-use super::{ConnId, VacateId, route::RouteKey};
+use super::{ConnId, VacateId, envelope::EndCause, route::RouteKey};
 
 /// One frame of a node.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +45,12 @@ pub(crate) enum Event<'a> {
     Locate(VacateId, RouteKey),
     Verify { conn: ConnId, namespace: &'a str, socket: &'a str, packet: &'a Encoded },
     Status { event: u64, user: &'a str, online: bool },
+    Dialled { link: u32, revision: u16 },
+    FromOne { link: u32, frames: &'a [u8] },
+    Silence { link: u32, silent: bool },
+    Ended { link: u32, cause: EndCause, message: &'a str },
+    Dropped { link: u32, count: u32 },
+    Stalled(bool),
 }
 
 /// A socket that a worker is to resume or recover.
@@ -130,6 +136,12 @@ impl Event<'_> {
                 frame.kind(27).u64(conn.0).str(namespace).str(socket).packet(packet)
             }
             Event::Status { event, user, online } => frame.kind(28).u64(event).str(user).flag(online),
+            Event::Dialled { link, revision } => frame.kind(41).u32(link).u32(revision.into()),
+            Event::FromOne { link, frames } => frame.kind(42).u32(link).bytes(frames),
+            Event::Silence { link, silent } => frame.kind(43).u32(link).flag(silent),
+            Event::Ended { link, cause, message } => frame.kind(44).u32(link).kind(cause as u8).str(message),
+            Event::Dropped { link, count } => frame.kind(45).u32(link).u32(count),
+            Event::Stalled(is_stalled) => frame.kind(118).flag(is_stalled),
         };
         let length = out.len() - start - 4;
         out[start..start + 4].copy_from_slice(&narrow(length).to_be_bytes());

@@ -21,7 +21,8 @@ use std::{
 
 use bytes::Bytes;
 use mesh::{
-    ClusterKey, Config, Event, Handler, Mesh, NodeId, Pipe, RefusalReason, RequestError, Responder, RunError, bind,
+    ClusterKey, Config, Event, Handler, Mesh, NodeId, Pipe, RefusalReason, RequestError, Responder, RunError, Stream,
+    bind,
 };
 use proxy::Proxy;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +44,8 @@ pub(crate) struct Seen {
     pub(crate) kept: Vec<Responder>,
     /// Pipes that peers opened, with their heads.
     pub(crate) pipes: Vec<(Bytes, Pipe)>,
+    /// Streams that peers opened, with their heads.
+    pub(crate) streams: Vec<(Bytes, Stream)>,
 }
 
 /// A handler that records events. It replies to `echo…`, `large…` and `huge…` requests, retains `keep…` requests and
@@ -84,6 +87,10 @@ impl Handler for Recorder {
         }
     }
 
+    fn stream(&self, _: NodeId, head: Bytes, stream: Stream) {
+        self.seen.lock().unwrap().streams.push((head, stream));
+    }
+
     fn ready(&self, lane: u8) -> impl Future<Output = ()> + Send {
         let (held, frozen) = (self.held.clone(), self.frozen.clone());
         async move {
@@ -120,6 +127,11 @@ impl Drop for SetOnDrop<'_> {
 /// A single-threaded runtime with timers and sockets.
 pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+/// Runs a future on this thread, and fails if it hangs.
+pub(crate) fn block<T>(work: impl Future<Output = T>) -> T {
+    runtime().block_on(async { tokio::time::timeout(Duration::from_secs(20), work).await.unwrap() })
 }
 
 /// The key of the tests' clusters.

@@ -74,3 +74,13 @@ label! {
         Late = "late", "The handlers ended when no node waited for them any more.";
     }
 }
+
+label! {
+    /// How a worker's link reaches this node.
+    #[non_exhaustive]
+    WorkerTransport as "transport" {
+        Local = "local", "The worker is a process of this instance.";
+        Quic = "quic", "The worker's own node carries the link over the mesh.";
+        Tcp = "tcp", "The worker has connected to the worker port or the admin port.";
+    }
+}

@@ -7,6 +7,12 @@ pub(crate) struct Silence {
     missed_ping: AtomicBool,
     silent: AtomicBool,
     unconfirmed: AtomicU64,
+    /// The carrier of the link has reported that the worker misses its pings.
+    stalled: AtomicBool,
+    /// The reader of a carried link waits for bytes.
+    waiting: AtomicBool,
+    /// The reader of a carried link has read bytes since [`Silence::take_activity`].
+    has_read: AtomicBool,
 }
 
 impl Silence {
@@ -30,6 +36,28 @@ impl Silence {
 
     pub(super) fn is_silent(&self) -> bool {
         self.silent.load(Relaxed)
+    }
+
+    pub(crate) fn set_stalled(&self, stalled: bool) {
+        self.stalled.store(stalled, Relaxed);
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.stalled.load(Relaxed)
+    }
+
+    pub(crate) fn note_waiting(&self) {
+        self.waiting.store(true, Relaxed);
+    }
+
+    pub(crate) fn note_read(&self) {
+        self.waiting.store(false, Relaxed);
+        self.has_read.store(true, Relaxed);
+    }
+
+    /// Whether a carried link has brought bytes since the last call, or is not being read for backpressure.
+    pub(crate) fn take_activity(&self) -> bool {
+        self.has_read.swap(false, Relaxed) || !self.waiting.load(Relaxed)
     }
 
     /// The client packets that were queued after the worker last sent anything.

@@ -1,0 +1,189 @@
+//! Carries the links of one of this node's own workers to the other nodes, each as a QUIC stream. The worker writes a
+//! broadcast once, on its *home link*, and the carrier copies it.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `outbox` | The bytes that wait for one peer, and when they are due |
+//! | `outlet` | Writes an outbox to its stream |
+//! | `task` | One carried link from its dial to its end |
+//!
+//! Invariants:
+//! - Each peer receives the frames in the order of their envelopes.
+//! - Copying never waits for a peer. A peer that reads too slowly loses its own link, and the worker resends.
+//! - When the home link ends, the peers still receive what the worker has sent.
+
+mod outbox;
+mod outlet;
+mod task;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::{Bytes, BytesMut};
+use mesh::NodeId;
+use smallvec::SmallVec;
+
+use self::{outlet::Outlet, task::Task};
+use super::directory::Port;
+use crate::{
+    runtime::clock,
+    shard::handler::Node,
+    state::Mesh,
+    worker::{
+        ProtocolError,
+        command::Command,
+        decode::decode,
+        envelope::{EndCause, Envelope},
+        event::Event,
+        link::Link,
+        room_index::bucket,
+    },
+};
+
+/// The most links of one worker.
+const LINKS_MAX: usize = 1_024;
+/// Each write wakes a peer. Writes to a peer without known recipients are this far apart for each link of the worker.
+const HOLD_PER_LINK: Duration = Duration::from_micros(200);
+const HOLD_MAX: Duration = Duration::from_millis(20);
+/// Smaller runs of frames are copied, because a slice would keep the whole buffer of its read in memory.
+const COPY_BYTES_MAX: usize = 64 << 10;
+
+/// Commands for this node, each with the size of its frame.
+pub(super) type Commands = Vec<(Command, usize)>;
+
+/// The carried links of one worker.
+pub(super) struct Carrier {
+    node: Node,
+    mesh: Mesh,
+    home: Arc<Link>,
+    port: Port,
+    outlets: BTreeMap<u32, Arc<Outlet>>,
+    /// The newest frames for all links, which their outboxes will share.
+    shared: Vec<u8>,
+    /// Whether an outbox may have changed since the last flush.
+    has_news: bool,
+}
+
+impl Carrier {
+    /// `None` unless this node carries the links of that worker.
+    pub(super) fn of(node: &Node, home: &Arc<Link>, port: Port) -> Option<Carrier> {
+        let mesh = node.context().mesh.clone().filter(|_| node.context().carries_links_of(home.hello()))?;
+        let (node, home, outlets) = (node.clone(), home.clone(), BTreeMap::new());
+        Some(Carrier { node, mesh, home, port, outlets, shared: Vec::new(), has_news: false })
+    }
+
+    /// Takes the whole frames from `buffer`, passes on those for other nodes, and adds the rest to `own`.
+    ///
+    /// A broadcast is thus handed to QUIC before this node sends the acks that follow it.
+    pub(super) fn forward(&mut self, buffer: &mut BytesMut, own: &mut Commands) -> Result<(), ProtocolError> {
+        let result = self.sort(buffer, own);
+        if std::mem::take(&mut self.has_news) {
+            self.flush();
+        }
+        result
+    }
+
+    fn sort(&mut self, buffer: &mut BytesMut, own: &mut Commands) -> Result<(), ProtocolError> {
+        while let (before, Some(command)) = (buffer.len(), decode(buffer)?) {
+            if let Command::Envelope(envelope) = command {
+                self.has_news = true;
+                self.handle(envelope, own)?;
+            } else if matches!(command, Command::Ping) {
+                self.outlets.values().for_each(|outlet| outlet.note_worker_ping());
+            } else {
+                own.push((command, before - buffer.len()));
+            }
+        }
+        Ok(())
+    }
+
+    fn handle(&mut self, envelope: Envelope, own: &mut Commands) -> Result<(), ProtocolError> {
+        match envelope {
+            Envelope::Dial { link, node, buffer_max } => self.dial(link, node, buffer_max)?,
+            Envelope::ToOne { link, volatile, frames } => {
+                self.seal();
+                if let Some(outlet) = self.outlets.get(&link) {
+                    outlet.with_outbox(|outbox| outbox.push_own(detached(frames), volatile));
+                }
+            }
+            Envelope::ToAll { volatile, with_carrier, frames } => {
+                let mut rest = frames.clone();
+                while !rest.is_empty() {
+                    let (before, command) = (rest.len(), decode(&mut rest)?.ok_or(ProtocolError::PartialFrame)?);
+                    self.note_recipients(&command);
+                    own.extend(with_carrier.then(|| (command, before - rest.len())));
+                }
+                if volatile || frames.len() > COPY_BYTES_MAX {
+                    self.seal();
+                    self.share(&detached(frames), volatile);
+                } else {
+                    self.shared.extend_from_slice(&frames);
+                }
+            }
+            Envelope::HangUp { link, abort } => {
+                self.seal();
+                match self.outlets.get(&link) {
+                    Some(outlet) if abort => outlet.abort(),
+                    Some(outlet) => outlet.finish(),
+                    None => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn dial(&mut self, link: u32, peer: NodeId, buffer_max: usize) -> Result<(), ProtocolError> {
+        if self.outlets.contains_key(&link) {
+            return Err(ProtocolError::Refused(format!("the carried link {link} is open already")));
+        }
+        if self.outlets.len() >= LINKS_MAX {
+            let message = "the worker has too many carried links";
+            self.home.send(Event::Ended { link, cause: EndCause::Unreachable, message });
+            return Ok(());
+        }
+        let outlet = Arc::new(Outlet::new(buffer_max));
+        self.outlets.insert(link, outlet.clone());
+        let task = Task::new(self.node.clone(), self.home.clone(), link, peer, outlet);
+        self.node.context().workers.spawn(task.run(self.mesh.clone(), self.port));
+        Ok(())
+    }
+
+    /// Makes a command due at each peer that may have recipients. Only a plain broadcast to rooms can wait.
+    fn note_recipients(&self, command: &Command) {
+        if matches!(command, Command::Position(_)) {
+            return;
+        }
+        let rooms = if let Command::Broadcast(broadcast) = command { &broadcast.target.rooms[..] } else { &[] };
+        let buckets: SmallVec<[u32; 4]> = rooms.iter().map(|room| bucket(room)).collect();
+        self.outlets.values().for_each(|outlet| outlet.with_outbox(|outbox| outbox.note_rooms(&buckets)));
+    }
+
+    /// Moves the newest frames for all links into the outboxes.
+    fn seal(&mut self) {
+        if !self.shared.is_empty() {
+            self.share(&Bytes::copy_from_slice(&self.shared), false);
+            self.shared.clear();
+        }
+    }
+
+    fn share(&self, frames: &Bytes, volatile: bool) {
+        self.outlets.values().for_each(|outlet| outlet.with_outbox(|outbox| outbox.push(frames.clone(), volatile)));
+    }
+
+    fn flush(&mut self) {
+        self.seal();
+        self.outlets.retain(|_, outlet| !outlet.is_aborted());
+        let hold = HOLD_MAX.min(HOLD_PER_LINK * u32::try_from(self.outlets.len()).unwrap_or(u32::MAX));
+        let now = clock::now();
+        self.mesh.transmit(|_| self.outlets.values().for_each(|outlet| outlet.flush(hold, now)));
+    }
+}
+
+impl Drop for Carrier {
+    fn drop(&mut self) {
+        self.outlets.values().for_each(|outlet| outlet.finish());
+    }
+}
+
+fn detached(frames: Bytes) -> Bytes {
+    if frames.len() > COPY_BYTES_MAX { frames } else { Bytes::copy_from_slice(&frames) }
+}
