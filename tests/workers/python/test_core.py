@@ -7,6 +7,7 @@ import socketio
 from starling_worker._application import Application
 from starling_worker._errors import StarlingError
 from starling_worker._incoming import Reply
+from starling_worker._link import Link
 from starling_worker._links import Links
 from starling_worker._options import Address, Options
 from starling_worker._outgoing import read
@@ -34,7 +35,7 @@ def two_links():
     """Only the second link is ready."""
     links = Links(OPTIONS)
     links.set_history(["chat"])
-    first, second = links.add(Address("127.0.0.1", 1)), links.add(Address("127.0.0.1", 2))
+    first, second = (links.add(Link(Address("127.0.0.1", port), OPTIONS)) for port in (1, 2))
     for link in (first, second):
         list(link.receive(UPGRADED))
     second.node = 2
@@ -115,7 +116,7 @@ def test_start_waits_until_the_node_assigns_clients():
 def test_a_broadcast_without_known_members_waits_1_ms_for_each_other_node(nodes, ms):
     links = Links(OPTIONS)
     for node in range(nodes):
-        link = links.add(Address("127.0.0.1", node + 1))
+        link = links.add(Link(Address("127.0.0.1", node + 1), OPTIONS))
         list(link.receive(UPGRADED))
         link.node = node
         link.interest.update([], [])

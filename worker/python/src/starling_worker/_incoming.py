@@ -157,11 +157,36 @@ class Error(NamedTuple):
     message: str
 
 
+class Dialed(NamedTuple):
+    link: int
+    revision: int
+
+
+class FromOne(NamedTuple):
+    link: int
+    frames: bytes
+
+
+class Silence(NamedTuple):
+    link: int
+    silent: bool
+
+
+class Ended(NamedTuple):
+    link: int
+    cause: int
+    message: str
+
+
+# What the home node sends about a carried link.
+Envelope = Dialed | FromOne | Silence | Ended
 ConnectionFrame = (
     Open | Data | Restore | Verify | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected
 )
 KeyFrame = Claim | Vacate | Grant
-Frame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | KeyFrame | ConnectionFrame
+Frame = (
+    Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | Envelope | KeyFrame | ConnectionFrame
+)
 
 
 def _enter(fields: Reader, length: int) -> Data:
@@ -197,10 +222,14 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     28: lambda r, _: Status(r.u64(), r.text(), bool(r.u8())),
     31: lambda r, _: Cause(r.u64(), r.text()),
     32: lambda r, _: InterestChange(r.items(r.u32), r.items(r.u32)),
+    41: lambda r, _: Dialed(r.u32(), r.u32()),
+    42: lambda r, _: FromOne(r.u32(), r.blob()),
+    43: lambda r, _: Silence(r.u32(), bool(r.u8())),
+    44: lambda r, _: Ended(r.u32(), r.u8(), r.text()),
 }
 
-# RELAYED and ADMITTED serve features that python-socketio does not have. PING only keeps the link alive.
-_IGNORED = frozenset({12, 16, 17})
+# RELAYED, ADMITTED and DROPPED serve features that python-socketio does not have. PING only keeps the link alive.
+_IGNORED = frozenset({12, 16, 17, 45})
 
 
 def decode(body: bytes) -> Frame | None:

@@ -14,7 +14,7 @@ TICK_SECONDS = 0.25
 _PING_TICKS = 8
 _SILENCE_TICKS = 40
 # A node sends PING every 250 ms, or in revision 1 every 2 s.
-_AVOID_TICKS = 6
+AVOID_TICKS = 6
 _AVOID_TICKS_OF_REVISION_1 = 12
 
 _WINDOW = 4 << 20
@@ -33,7 +33,7 @@ def hold_seconds(nodes: int) -> float:
 
 
 class Link:
-    """Frames can be sent from the start: they are buffered until the upgrade is complete.
+    """Frames can be sent from the start: they are buffered until the upgrade is complete and the link has a `hello`.
 
     The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
     After `on_output` it writes at once if the output is `urgent`, and otherwise after `hold` seconds or the next call.
@@ -41,12 +41,13 @@ class Link:
     `backlog_for` then returns the `backlog` of `HELLO` for that node, and the frames that are resent.
     """
 
-    def __init__(self, address: Address, options: Options, hello: Json) -> None:
+    def __init__(self, address: Address, options: Options, hello: Json | None = None) -> None:
         self.address = address
         self.tls = _tls.context_at(address, options.tls)
         self.verify = partial(_tls.verify, address, options.key)
         self.server_name = _tls.server_name(address, options.seeds)
         self.node: object = None
+        self.accepted: _upgrade.Accepted | None = None
         self.reached: int | None = None
         self.revision: int | None = None
         self.resumes = False
@@ -66,13 +67,23 @@ class Link:
         self._resume = options.resume
         self._recover = options.recover
         self._limit = options.max_buffer
-        self._response: bytes | None = b""
+        self._response = b""
         self._splitter = Splitter()
-        self._hello = {**hello, "window": _WINDOW}
+        self._hello = hello
         self._output = bytearray()
         self._consumed = 0
         self._ticks = 0
         self._last_input = 0
+
+    @property
+    def home(self) -> "Link | None":
+        """The link inside which this one travels."""
+        return None
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the output can take a whole backlog."""
+        return len(self._output) <= self._limit // 8
 
     @property
     def ready(self) -> bool:
@@ -85,7 +96,7 @@ class Link:
     @property
     def silent(self) -> bool:
         """Whether requests must avoid the node. It still gets every broadcast, because it may only be paused."""
-        return self.quiet_ticks > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else _AVOID_TICKS)
+        return self.quiet_ticks > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else AVOID_TICKS)
 
     @property
     def reports_moves(self) -> bool:
@@ -101,6 +112,16 @@ class Link:
     def continues(self) -> bool:
         """Whether the node takes the operations of an earlier link."""
         return (self.revision or 1) >= 5
+
+    def greet(self, hello: Json) -> None:
+        """Sends `HELLO` now, or when the upgrade is complete."""
+        self._hello = hello
+        if self.accepted:
+            self._last_input = self._ticks
+            try:
+                self._begin(self.accepted, hello)
+            except StarlingError as error:
+                self.fail(error)
 
     def send_change(self, frame: bytes) -> None:
         """Sends a frame that changes the members of a room or their users. A later query waits until it has effect."""
@@ -129,21 +150,21 @@ class Link:
 
     def take_output(self) -> bytearray:
         """Removes and returns all frames that are ready to be written."""
-        if self._response is not None:
+        if self.revision is None:
             return bytearray()
         output, self._output, self.urgent = self._output, bytearray(), False
         return output
 
     def receive(self, data: bytes) -> Iterator[_incoming.Frame]:
         self._last_input = self._ticks
-        if self._response is not None:
+        if self.accepted is None:
             self._response += data
-            accepted = _upgrade.parse_response(self._response)
-            if accepted is None:
+            self.accepted = _upgrade.parse_response(self._response)
+            if self.accepted is None:
                 return
-            self._accept(accepted)
-            self._response, data = None, accepted.rest
-            self.on_output()
+            self._response, data = b"", self.accepted.rest
+            if self._hello is not None:
+                self._begin(self.accepted, self._hello)
         for body in self._splitter.feed(data):
             frame = _incoming.decode(body)
             if frame is not None:
@@ -175,18 +196,22 @@ class Link:
         if self.revision is None and (failure := _tls.explain(error)):
             self.fail(failure)
 
-    def _accept(self, accepted: _upgrade.Accepted) -> None:
+    def _begin(self, accepted: _upgrade.Accepted, hello: Json) -> None:
         if accepted.node is not None:
             self.on_upgrade(accepted.node)
         self.reached, self.revision, resent = accepted.node, accepted.revision, b""
         if self.reached is not None and self.backlog_for:
             backlog = self.backlog_for(self.reached)
             if self.continues:
-                self._hello["backlog"], resent = backlog
-        self._output[:0] = _outgoing.hello(self._hello) + resent
+                hello["backlog"], resent = backlog
         self.resumes = self._resume and self.revision > 1
         self.recovers = self._recover and self.revision > 1
+        self._send_first(_outgoing.hello({**hello, "window": _WINDOW}) + resent)
+
+    def _send_first(self, frames: bytes) -> None:
+        self._output[:0] = frames
         if self.revision == 1:
             bodies = Splitter().feed(bytes(self._output))
             known = (body for body in bodies if body[0] < _outgoing.FIRST_KIND_OF_REVISION_2)
             self._output = bytearray().join(map(blob, known))
+        self.on_output()

@@ -12,18 +12,19 @@ import secrets
 import string
 import time
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 
 from . import _outgoing
 from ._backlog import Backlog
 from ._errors import StarlingError
+from ._fanout import Fanout
 from ._history import unsupported
 from ._incoming import Reply
 from ._interest import bucket_of
 from ._link import Link, hold_seconds
 from ._machine import BOOT_ID
-from ._options import Address, Options
+from ._options import Options
 from ._receipts import issue_receipt
 from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
 from ._wire import Json, Packet, Target
@@ -45,6 +46,7 @@ class Links:
         self._options = options
         self.id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
         self._links: list[Link] = []
+        self._fanout = Fanout([])
         self._history: list[re.Pattern[str]] = []
         self._position = 0
         # The positions of the last frame for all nodes, and of the last such frame that a connected client could miss.
@@ -71,12 +73,13 @@ class Links:
 
     def add(
         self,
-        address: Address,
+        link: Link,
         peers: Iterable[str] = (),
         partial: bool = False,
         profile: Json | None = None,
         closing: bool = False,
     ) -> Link:
+        """Greets a new link, which gets every later operation."""
         if self._emitted > self._shared:
             # A node delivers a resent `EMIT` only if an operation for all nodes follows it. This one names no socket.
             self.send_park(_outgoing.park("/", "", 0, 0, 0, b""))
@@ -89,7 +92,7 @@ class Links:
             "interest": True,
             "seq": 0,
             "number": self._published,
-            "revision": 5,
+            "revision": 6,
             "resume": self._options.resume,
             "recover": self._options.recover,
             "recovery_ms": round(self._options.recovery_window * 1000) if self._options.recover else 0,
@@ -99,13 +102,16 @@ class Links:
             "partial": partial,
             "profile": profile,
         }
-        link, dialed = Link(address, self._options, hello), self._backlog.seal()
+        dialed = self._backlog.seal()
         link.backlog_for = lambda node: self._backlog.linked(node, dialed)
+        link.greet(hello)
         self._links.append(link)
+        self._fanout = Fanout(self._links)
         return link
 
     def remove(self, link: Link) -> None:
         self._links.remove(link)
+        self._fanout = Fanout(self._links)
         self._confirmable.discard(link)
         if link.reached is not None:
             self._backlog.unlinked(link.reached)
@@ -134,12 +140,11 @@ class Links:
             self._give_up()
 
     def tick(self) -> None:
-        for link in self._links:
+        for link in self._fanout.with_socket:
             link.tick()
-        reached = Until.FAILOVER if self.responsive() else Until.SILENCE
         for link in self._links:
             if link.silent:
-                self._abandon(link, reached)
+                self._abandon(link, Until.FAILOVER if self.responsive() else Until.SILENCE)
         self._backlog.tick()
         if self._backlog.is_confirmation_due:
             for link in [link for link in self._confirmable if self._backlog.lacks_any(link.reached)]:
@@ -193,10 +198,16 @@ class Links:
     def has_history(self, room: str) -> bool:
         return any(pattern.fullmatch(room) for pattern in self._history)
 
+    def share(self, frames: bytes, skipped: Link | None = None) -> Sequence[Link]:
+        """Sends one copy of whole frames for as many links as possible. The caller sends them on the returned ones."""
+        return self._fanout.share(frames, skipped)
+
     def send_all(self, frame: bytes, rooms: Iterable[str] = ()) -> None:
         """Sends a frame to every node. A node without members in any of `rooms` gets it a little later."""
-        position, buckets = self._next_position(frame), [bucket_of(room) for room in rooms]
-        for link in self._links:
+        position = self._next_position(frame)
+        links = self.share(position + frame)
+        buckets = [bucket_of(room) for room in rooms] if links else []
+        for link in links:
             hold = 0 if link.interest.may_have(buckets) else hold_seconds(len(self._links))
             link.send_revised(position, hold)
             link.send(frame, hold)
@@ -218,7 +229,7 @@ class Links:
         self._shared = self._position = self._position + 1
         self._backlog.keep(self._position, frame, shared=True, visible=False)
         numbered = _outgoing.position(self._position) + frame
-        for link in self._links:
+        for link in self.share(numbered):
             link.send_revised(numbered)
 
     def broadcast(self, to: Target, packet: Packet) -> None:
@@ -239,9 +250,12 @@ class Links:
 
         def on_reply(outcome: Reply | StarlingError) -> None:
             nonlocal candidates
-            if outcome.code != LINK_LOST if isinstance(outcome, StarlingError) else not outcome.result.get("count"):
+            if isinstance(outcome, StarlingError) and outcome.code == LINK_LOST:
+                # The next link resends the event, so that node's clients may still acknowledge it.
+                return
+            if isinstance(outcome, StarlingError) or not outcome.result.get("count"):
                 candidates -= 1
-            elif from_all and isinstance(outcome, Reply):
+            elif from_all:
                 self.requests.count_acks(request, outcome.result["count"])
             if from_all:
                 self.requests.count_acks(request, -_UNCOUNTED)
@@ -250,9 +264,10 @@ class Links:
 
         self.requests.expect_ack(request, on_ack, time.monotonic(), candidates * _UNCOUNTED if from_all else 1)
         for link in self._links:
-            if link.continues:
-                link.send(_outgoing.position(self._position))
-            self.requests.send(link, request, frame, on_reply, Until.LINK_END)
+            self.requests.expect(link, request, on_reply, Until.LINK_END)
+        numbered = _outgoing.position(self._position) + frame
+        for link in self.share(numbered):
+            link.send(numbered if link.continues else frame)
 
     def call_history(self, encode: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
         """Sends a request once this worker's earlier events are stored. `feature` names what needs revision 2."""
@@ -341,16 +356,20 @@ class Links:
         if self._unsubmitted and self.preferred():
             self._submit_waiting()
         position = self._next_position(marker)
-        for link in self._links:
-            link.send_revised(position)
+        if submitter := self._choose_submitter():
+            submitter.send_revised(position)
         self._published = number
         self._unconfirmed[number] = issue_receipt()
-        submitter = self._submit(number, to, _outgoing.SUBMIT, packet)
-        for link in self._links:
-            if link is not submitter:
-                link.send(marker)
+        self._submit(number, to, _outgoing.SUBMIT, packet)
+        for link in self.share(position + marker, submitter):
+            link.send_revised(position)
+            link.send(marker)
 
-    def _submit(self, number: int, to: Target, flags: int, packet: Packet) -> Link | None:
+    def _choose_submitter(self) -> Link | None:
+        self._submitter = self._submitter or self.preferred()
+        return self._submitter
+
+    def _submit(self, number: int, to: Target, flags: int, packet: Packet) -> None:
         def on_reply(outcome: Reply | StarlingError) -> None:
             if isinstance(outcome, StarlingError):
                 if outcome.code == LINK_LOST:
@@ -359,7 +378,7 @@ class Links:
                 log.warning("An event for room %r was not stored: %s", *to.rooms, outcome)
             self._settle(number, outcome.message if isinstance(outcome, StarlingError) else None)
 
-        link = self._submitter = self._submitter or self.preferred()
+        link = self._choose_submitter()
         if link is None and self._is_keeping():
             self._unsubmitted.append((number, to, packet))
         elif link is None:
@@ -370,4 +389,3 @@ class Links:
             self.requests.send(
                 link, request, _outgoing.publish(request, number, to, flags, packet), on_reply, Until.FAILOVER
             )
-        return link

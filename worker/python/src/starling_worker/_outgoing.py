@@ -26,6 +26,8 @@ OWN_SOCKETS = 2
 RECOVERABLE = 2
 SUBMIT = 4
 RESUBMIT = 8
+_WITH_HOME = 2
+_ABORT = 1
 _QUIET = 1
 _WITH_STATE = 2
 
@@ -40,6 +42,22 @@ FIRST_KIND_OF_REVISION_2 = 87
 
 def hello(details: Json) -> bytes:
     return frame(65, document(details))
+
+
+def dial(link: int, node: int, max_buffer: int) -> bytes:
+    return frame(114, u32(link), u32(node), u64(int(min(max_buffer, 1 << 53))))
+
+
+def to_one(link: int, frames: bytes) -> bytes:
+    return frame(115, u32(link), u8(0), u32(len(frames)), frames)
+
+
+def to_all(frames: bytes, with_home: bool) -> bytes:
+    return frame(116, u8(_WITH_HOME if with_home else 0), u32(len(frames)), frames)
+
+
+def hang_up(link: int) -> bytes:
+    return frame(117, u32(link), u8(_ABORT))
 
 
 def profile(details: Json) -> bytes:

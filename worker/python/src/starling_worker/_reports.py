@@ -107,8 +107,9 @@ class Reports:
         self._serial += 1
         status.serial, status.is_reported = self._serial, False
         frame = status.frame(quiet=False, state=state)
-        for link in self._links:
-            link.send(frame, hold_seconds(len(self._links)) if lazy and link is not status.backup else 0)
+        for link in self._open_links.share(frame):
+            if link in self._links:
+                link.send(frame, hold_seconds(len(self._links)) if lazy and link is not status.backup else 0)
 
     def _report(self, status: _Status, backup: Link) -> None:
         if backup is not status.backup:

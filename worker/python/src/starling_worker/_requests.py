@@ -47,9 +47,12 @@ class Requests:
         self._last_id = self._last_id % 0xFFFF_FFFF + 1
         return self._last_id
 
-    def send(self, link: Link, request: int, frame: bytes, on_reply: OnReply, until: Until) -> None:
+    def expect(self, link: Link, request: int, on_reply: OnReply, until: Until) -> None:
         """`on_reply` is called exactly once: with the reply, the node's error, or the loss of the link."""
         self._replies[link, request] = on_reply, until
+
+    def send(self, link: Link, request: int, frame: bytes, on_reply: OnReply, until: Until) -> None:
+        self.expect(link, request, on_reply, until)
         link.send(frame)
 
     def call(self, link: Link, encode: Callable[[int], bytes]) -> "Future[Reply]":

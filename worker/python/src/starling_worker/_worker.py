@@ -16,6 +16,7 @@ from . import _outgoing, _seams, _users
 from ._adapter import Adapter
 from ._application import Application
 from ._closing import Closing
+from ._connector import Connector
 from ._dialer import Dialer
 from ._discovery import WRONG_NODE, Discovery
 from ._dispatch import Dispatcher, Job
@@ -28,12 +29,16 @@ from ._incoming import (
     Cause,
     Claim,
     Cluster,
+    Dialed,
+    Ended,
     Error,
     Evict,
     Frame,
+    FromOne,
     Grant,
     InterestChange,
     Reply,
+    Silence,
     Status,
     Vacate,
     Welcome,
@@ -44,7 +49,7 @@ from ._links import Links
 from ._lock import Lock
 from ._managers import Parts
 from ._notices import Notices
-from ._options import Address, Options
+from ._options import Options
 from ._outages import Outages
 from ._presence import Query
 from ._profile import Profiler
@@ -92,6 +97,9 @@ class Worker:
         self.on_update: Callable[[], None] = lambda: None
         self.on_abandon: Callable[[], None] = lambda: None
         self._discovery = Discovery(options.seeds)
+        self._connector = Connector(options)
+        # Whether a tick, a list of nodes or the end of a link has come since the last search for nodes to dial.
+        self._may_dial = True
         self.dialer = Dialer(_CONNECT_SECONDS)
         self.sockets = Sockets(application.server, self._links, self.lock)
         guards = Guards(application, options, self.site)
@@ -145,12 +153,15 @@ class Worker:
     def new_links(self) -> list[Link]:
         """The links that the driver must open now. It calls this after each other event, before it starts jobs."""
         with self.lock:
-            if self._closing.is_unlinking or not self._outages.settle(self._discovery.unlinked()):
+            if self._closing.is_unlinking:
+                self._connector.stop()
                 return []
-            links = [self._dial(address) for address in self._discovery.due([*self._links], time.monotonic())]
+            if not (self._may_dial or self._connector.is_busy) or not self._outages.settle(self._discovery.unlinked()):
+                return []
+            links, self._may_dial = self._dial(), not self.started.done()
             if not self.started.done() and self._discovered:
-                dialing = (link for link in self._links if not link.ready and not link.silent)
-                dialed = all(self._discovery.is_failing(link.address) for link in dialing)
+                dialing = [link.address for link in self._links if not link.ready and not link.silent]
+                dialed = all(map(self._discovery.is_failing, dialing + self._connector.awaited()))
                 if dialed and self._links.preferred() and all(sync.done() for sync in self._start_syncs):
                     self.started.set_result(None)
             return links
@@ -206,36 +217,20 @@ class Worker:
         self._signalled = True
 
     def receive(self, link: Link, data: bytes) -> list[Job]:
-        jobs: list[Job] = []
         with self.lock:
-            try:
-                for frame in link.receive(data):
-                    jobs += self._handle(link, frame)
-            except StarlingError as error:
-                link.fail(error)
-            except (LookupError, TypeError, ValueError) as error:
-                link.fail(ProtocolError(f"a frame has invalid content: {error!r}"))
-        return jobs
+            return self._receive(link, data) + self._remove_carried()
 
     def link_ended(self, link: Link, reason: str) -> list[Job]:
         with self.lock:
-            failure = link.failure or StarlingError("unreachable", reason)
-            link.fail(failure)
-            if not self._closing.has_begun:
-                self._report(link, failure)
-            self._discovery.link_ended(link, time.monotonic())
-            self._links.remove(link)
-            if link.node is not None and not self._closing.is_unlinking:
-                self._outages.link_ended(self._links.sync())
-            jobs = self._dispatcher.link_ended(link)
-            if self._closing.is_unlinking:
-                self._closing.advance()
-            return jobs
+            link.fail(StarlingError("unreachable", reason))
+            return self._remove_carried() + self._remove(link)
 
     def tick(self) -> list[Job]:
         with self.lock:
             now = time.monotonic()
+            self._may_dial = True
             self._links.tick()
+            self._connector.tick()
             self.sockets.gate.tick()
             if self._options.resume or self._options.recover:
                 self.sockets.sessions.tick(self.sockets.connections.values())
@@ -249,7 +244,7 @@ class Worker:
             elif self.serving.done():
                 self.timings.tick()
                 self.profiler.send_changes(self._links)
-            return self._dispatcher.tick()
+            return self._remove_carried() + self._dispatcher.tick()
 
     def flush(self) -> "list[Future[Reply]]":
         """Saves the sessions. The results complete when the nodes have applied all output."""
@@ -259,10 +254,10 @@ class Worker:
             return self._links.sync()
 
     def flush_link(self, link: Link) -> "Future[Reply]":
-        """As `flush`, for one link."""
+        """As `flush`, for one link and those that it carries."""
         with self.lock:
             for connection in self.sockets.connections.values():
-                if connection.link is link:
+                if link in (connection.link, connection.link.home):
                     self.sockets.sessions.save(connection)
             return self._links.requests.call(link, _outgoing.sync)
 
@@ -323,17 +318,51 @@ class Worker:
                 self.started.set_result(None)
         self.on_abandon()
 
-    def _dial(self, address: Address) -> Link:
+    def _dial(self) -> list[Link]:
+        """Returns the links that need a socket."""
+        due = self._discovery.due([*self._links], time.monotonic())
+        direct = [address for address in due if not self._connector.attempt(address, self._discovery.node_at(address))]
+        links = [self._add(Link(address, self._options)) for address in direct]
+        for link in self._connector.take_outcomes():
+            if link.failure:
+                self._note_failure(link)
+            else:
+                self._add(link)
+        return links + self._connector.take_unopened()
+
+    def _add(self, link: Link) -> Link:
         linked = self.started.done() and self._links.preferred() is not None
-        is_partial = linked and self._outages.is_partial(self._discovery.node_at(address))
+        is_partial = linked and self._outages.is_partial(self._discovery.node_at(link.address))
         profile = self.profiler.profile()
-        link = self._links.add(address, self._discovery.peers(), is_partial, profile, self._closing.has_begun)
-        self.profiler.note_hello(link, profile)
         self._discovery.dialing(link)
+        self._links.add(link, self._discovery.peers(), is_partial, profile, self._closing.has_begun)
+        self.profiler.note_hello(link, profile)
         if self._closing.has_begun:
             link.send(_outgoing.stop(0))
         self._send_ready([link])
         return link
+
+    def _remove(self, link: Link) -> list[Job]:
+        """Takes a link that has ended. The connector evaluates those that have not been greeted."""
+        if link not in self._links:
+            return []
+        self._may_dial = True
+        self._note_failure(link)
+        self._links.remove(link)
+        if link.node is not None and not self._closing.is_unlinking:
+            self._outages.link_ended(self._links.sync())
+        jobs = self._dispatcher.link_ended(link)
+        if self._closing.is_unlinking:
+            self._closing.advance()
+        return jobs
+
+    def _remove_carried(self) -> list[Job]:
+        return [job for link in self._connector.take_ended() for job in self._remove(link)]
+
+    def _note_failure(self, link: Link) -> None:
+        if link.failure and not self._closing.has_begun:
+            self._report(link, link.failure)
+        self._discovery.link_ended(link, time.monotonic())
 
     def _takes_clients(self) -> bool:
         return self.serving.done() and not self._is_held and not self._closing.has_begun
@@ -381,6 +410,17 @@ class Worker:
         elif failure.code != WRONG_NODE and not self._discovery.is_failing(link.address):
             log.warning("Cannot link to %s, whose clients wait for this worker's broadcasts: %s", link.address, failure)
 
+    def _receive(self, link: Link, data: bytes) -> list[Job]:
+        jobs: list[Job] = []
+        try:
+            for frame in link.receive(data):
+                jobs += self._handle(link, frame)
+        except StarlingError as error:
+            link.fail(error)
+        except (LookupError, TypeError, ValueError) as error:
+            link.fail(ProtocolError(f"a frame has invalid content: {error!r}"))
+        return jobs
+
     def _handle(self, link: Link, frame: Frame) -> list[Job]:
         match frame:
             case Welcome():
@@ -388,7 +428,7 @@ class Worker:
             case Cluster():
                 self._links.on_cluster(link, frame.details)
                 self._discovery.update(link, frame.details)
-                self._discovered = True
+                self._discovered = self._may_dial = True
                 self.profiler.note_cluster(frame.details)
             case Reply():
                 self._links.on_reply(link, frame)
@@ -408,6 +448,9 @@ class Worker:
                     return [Job(calls)]
             case Claim() | Vacate() | Grant():
                 self._dispatcher.receive_key(link, frame)
+            case Dialed() | FromOne() | Silence() | Ended():
+                if (carried := self._connector.receive(frame)) and isinstance(frame, FromOne):
+                    return self._receive(carried, frame.frames)
             case Error():
                 raise StarlingError("link_refused" if link.node is None else "node_error", frame.message)
             case _:
@@ -431,6 +474,8 @@ class Worker:
         self._links.set_history(details["settings"]["history"])
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
+        if details["settings"].get("carries"):
+            self._connector.start_carrying(link)
         if details["settings"].get("timings"):
             self.timings.add_link(link)
         if link.recovers and details["settings"].get("reports"):

@@ -1,0 +1,96 @@
+"""Opens the links to the other nodes of a worker whose own node carries links, and replaces those that stall."""
+
+from collections.abc import Iterator
+
+from ._attempts import Attempt, Probe
+from ._carrier import CarriedLink, Carrier
+from ._errors import StarlingError
+from ._incoming import Envelope, FromOne
+from ._link import AVOID_TICKS, Link
+from ._options import Address, Options
+
+
+class Connector:
+    """The caller holds the worker's lock."""
+
+    def __init__(self, options: Options) -> None:
+        self._options = options
+        # That of the last home link, which may have ended.
+        self._carrier: Carrier | None = None
+        self._attempts: dict[Address, Attempt] = {}
+        self._probes: dict[CarriedLink, Probe] = {}
+        self._replacements: list[Link] = []
+        self._unopened: list[Link] = []
+
+    @property
+    def is_busy(self) -> bool:
+        return bool(self._attempts or self._probes or self._replacements)
+
+    def start_carrying(self, home: Link) -> None:
+        if self._open_carrier() is None:
+            self._carrier = Carrier(home, self._options)
+
+    def attempt(self, address: Address, node: object) -> bool:
+        """Starts or continues to dial a node. Returns false if only a socket can reach it."""
+        if self._carrier is None or not isinstance(node, int) or node == self._carrier.home.node:
+            return False
+        if address not in self._attempts and all(link.address != address for link in self._replacements):
+            self._attempts[address] = Attempt(address, node, self._open_socket)
+        return True
+
+    def awaited(self) -> list[Address]:
+        """The addresses whose attempts have not been running for long."""
+        return [address for address, attempt in self._attempts.items() if attempt.ticks <= AVOID_TICKS]
+
+    def receive(self, envelope: Envelope) -> CarriedLink | None:
+        """Returns the envelope's link, unless that has ended."""
+        link = self._carrier.find(envelope.link) if self._carrier else None
+        if link and not isinstance(envelope, FromOne):
+            link.note(envelope)
+            if link.is_stalled and link.reached is not None and link not in self._probes:
+                self._probes[link] = Probe(link.address, link.reached, self._open_socket)
+        return link
+
+    def tick(self) -> None:
+        for attempt in self._attempts.values():
+            attempt.tick()
+        for link, probe in [*self._probes.items()]:
+            probe.tick()
+            if not link.is_stalled:
+                self._probes.pop(link).end()
+            elif replacement := probe.advance():
+                del self._probes[link]
+                self._replacements.append(replacement)
+                link.fail(StarlingError("timeout", "it has stalled over QUIC, and a link over TCP replaces it"))
+
+    def take_outcomes(self) -> Iterator[Link]:
+        """One link for each finished attempt. The caller must greet it before it takes the next, unless it failed."""
+        while self._replacements:
+            yield self._replacements.pop()
+        for address, attempt in [*self._attempts.items()]:
+            if link := attempt.advance(self._open_carrier()):
+                self._attempts.pop(address).end(link)
+                yield link
+
+    def take_unopened(self) -> list[Link]:
+        """The links whose sockets the driver must open."""
+        unopened, self._unopened = self._unopened, []
+        return unopened
+
+    def take_ended(self) -> list[CarriedLink]:
+        return self._carrier.take_ended() if self._carrier else []
+
+    def stop(self) -> None:
+        while self._attempts:
+            self._attempts.popitem()[1].end()
+        while self._probes:
+            self._probes.popitem()[1].end()
+        while self._replacements:
+            self._replacements.pop().fail(StarlingError("closed", "the worker has stopped"))
+
+    def _open_carrier(self) -> Carrier | None:
+        return self._carrier if self._carrier and self._carrier.home.failure is None else None
+
+    def _open_socket(self, address: Address) -> Link:
+        self._unopened.append(Link(address, self._options))
+        return self._unopened[-1]
