@@ -35,7 +35,7 @@ test("events that a draining node refuses go through another in order, and fail 
   const [first, second, warnings] = [new RecordingLink(), new RecordingLink(), []];
   const links = [first];
   let position = 0;
-  const cluster = { links, preferred: links, isLinked: true, backlog: { keep() {} }, positions: { nextShared: () => ++position } };
+  const cluster = { links, preferred: links, share: () => [], isLinked: true, backlog: { keep() {} }, positions: { nextShared: () => ++position } };
   const broadcaster = new Broadcaster(cluster, undefined, ({ code }) => warnings.push(code));
   broadcaster.historyRooms = ["chat"];
   const target = { namespace: "/", rooms: ["chat"], except: [] };

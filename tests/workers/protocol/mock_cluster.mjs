@@ -6,11 +6,11 @@ import { argumentsOf, encodeValue } from "../../../worker/js/dist/wire/packet.js
 import { Reader, Splitter } from "../../../worker/js/dist/wire/reader.js";
 import { Writer } from "../../../worker/js/dist/wire/writer.js";
 import { listen } from "../../support/ports.mjs";
-import { advance, every, settle } from "./clock.mjs";
+import { advance, every, reach, settle } from "./clock.mjs";
 
 const { useStarling } = await import("../../../worker/js/dist/index.js");
 
-export const KIND = { hello: 65, broadcast: 73, broadcastAck: 74, publish: 78, relay: 81, sync: 82, ping: 86, timings: 107 };
+export const KIND = { hello: 65, broadcast: 73, broadcastAck: 74, publish: 78, relay: 81, sync: 82, ping: 86, syncConnection: 106, timings: 107 };
 const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, history: ["chat"], timings: true };
 export const w = new Writer();
 
@@ -63,7 +63,7 @@ export class MockNode {
       this.send(w.begin(1).json({ node: this.number, name: `node${this.number}`, settings: this.settings }));
       this.send(w.begin(32).u32(0).u32(0));
       this.list(this.workers);
-    } else if (kind === KIND.sync) {
+    } else if (kind === KIND.sync || kind === KIND.syncConnection) {
       this.send(w.begin(13).u32(fields.u32()).json({}));
     } else if (kind === KIND.broadcastAck) {
       const request = fields.u32();
@@ -131,8 +131,20 @@ export async function mockCluster(t, size, create = (number, nodes) => new MockN
     for (const closing = watch(starling.close({ window: 0 })); closing.isPending;) await advance(250);
   });
   await settle();
-  warnings.length = 0;
   return { io, starling, nodes, warnings };
+}
+
+/** Returns the function with which all these clients send an event together. */
+export async function connectClients(io, node, count) {
+  const [conns, expected] = [Array.from({ length: count }, (_, index) => index + 1), io.sockets.sockets.size + count];
+  const send = (frameOf) => node.link.write(Buffer.concat(conns.map((conn) => frameOf(conn).finish())));
+  const handshake = { method: "GET", url: "/socket.io/", headers: [], address: "127.0.0.1", transport: "websocket", protocol: 4 };
+  send((conn) => w.begin(3).u64(conn).json(handshake));
+  await settle();
+  send((conn) => w.begin(4).u64(conn).str("/").str(`id${node.number}-${conn}`).packet({ text: "0", attachments: [] }));
+  await reach(() => io.sockets.sockets.size === expected);
+  await settle();
+  return (event) => send((conn) => w.begin(5).u64(conn).packet({ text: `2["${event}"]`, attachments: [] }));
 }
 
 /** The state of a promise, as `{ isPending }`, `{ value }` or `{ error }`. */

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { Socket } from "node:net";
 import { test } from "node:test";
 import { advance, compute, reach, settle } from "./clock.mjs";
-import { mockCluster, w } from "./mock_cluster.mjs";
+import { connectClients, mockCluster } from "./mock_cluster.mjs";
 
 /** Returns the function that counts the writes with this text. */
 function watchWrites(t, text) {
@@ -28,17 +28,11 @@ for (const [size, ms] of [[1, 0], [2, 1], [4, 3], [23, 20]]) {
 /** Five clients send an event together. Resolves to the number of writes of replies before each handler, and in all. */
 async function burst(t, handler, call = (work) => work()) {
   const { io, nodes } = await mockCluster(t, 2);
-  const [conns, seen, writes] = [[1, 2, 3, 4, 5], [], watchWrites(t, "reply")];
-  const send = (frameOf) => nodes[0].link.write(Buffer.concat(conns.map((conn) => frameOf(conn).finish())));
-  const handshake = { method: "GET", url: "/socket.io/", headers: [], address: "127.0.0.1", transport: "websocket", protocol: 4 };
+  const [seen, writes] = [[], watchWrites(t, "reply")];
   io.on("connection", (socket) => socket.on("work", () => call(() => handler(socket, seen.push(writes())))));
-  send((conn) => w.begin(3).u64(conn).json(handshake));
-  await settle();
-  send((conn) => w.begin(4).u64(conn).str("/").str(`id${conn}`).packet({ text: "0", attachments: [] }));
-  await reach(() => io.sockets.sockets.size === conns.length);
-  await settle();
-  send((conn) => w.begin(5).u64(conn).packet({ text: '2["work"]', attachments: [] }));
-  await reach(() => seen.length === conns.length);
+  const send = await connectClients(io, nodes[0], 5);
+  send("work");
+  await reach(() => seen.length === 5);
   await settle();
   return [...seen, writes()];
 }

@@ -140,7 +140,8 @@ export class StarlingAdapter extends Adapter {
     const flags = flagsOf(options) | LOCAL;
     const frame = frames.broadcast(targetOf(packet.nsp, options), flags, 0, codec.encode(packet));
     this.#notifyOutgoing(packet, options);
-    for (const link of links) link.send(frame, Boolean(flags & VOLATILE));
+    if (concernsSessions) cluster.sendToAll(frame, Boolean(flags & VOLATILE));
+    else for (const link of links) link.send(frame, Boolean(flags & VOLATILE));
   }
 
   override broadcastWithAck(

@@ -1,16 +1,13 @@
-// Sends broadcasts: one frame per node, whatever the number of recipients.
+// Sends broadcasts: at most one frame per node, whatever the number of recipients.
 //
 // Invariant: all messages for history rooms are submitted through one link until its node is silent, gone or refuses
 // them in a shutdown, so their owners store them in the order of issue. Without any link they wait, for as long as the
 // backlog keeps their markers.
 
-import { messageOf, type Report, StarlingError } from "../errors.js";
-import { PATIENCE_TICKS } from "../link/absences.js";
+import { type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, nextRequest } from "../link/link.js";
-import { TICK_MS, tickCount } from "../link/ticks.js";
 import type { Codec } from "../parser.js";
-import { clearTimeout, performance, setTimeout } from "../timers.js";
 import {
   frames,
   LOCAL,
@@ -22,16 +19,9 @@ import {
   VOLATILE,
 } from "../wire/outbound.js";
 import type { Packet } from "../wire/packet.js";
-import { Omissions, PATIENCE_MS } from "./omissions.js";
+import { type AckListener, Acks } from "./acks.js";
+import { Omissions } from "./omissions.js";
 import { matches } from "./rooms.js";
-
-export interface AckListener {
-  /** Called once, when all nodes have counted their recipients. */
-  counted(recipients: number): void;
-  ack(...args: unknown[]): void;
-  /** The recipients that are known to be on a node that does not count them. */
-  recipientsAt(link: Link): number;
-}
 
 export class Broadcaster {
   /** The patterns of `workers.history`. */
@@ -81,60 +71,15 @@ export class Broadcaster {
     }
   }
 
-  /** If a node is gone or stays silent, the acks of this worker's clients there time out, and others are left out. */
   broadcastWithAck(target: Target, flags: number, packet: Packet, timeout: number, listener: AckListener): void {
     this.checkLinked();
-    const links = this.#cluster.links;
-    const request = nextRequest();
-    const frame = frames.broadcastAck(request, milliseconds(timeout), target, flags, packet);
+    const acks = new Acks({ codec: this.#codec, omissions: this.#omissions, report: this.#report }, listener, timeout);
+    const frame = frames.broadcastAck(acks.request, milliseconds(timeout), target, flags, packet);
     const numbered = flags & VOLATILE ? undefined : frames.at(this.#cluster.positions.nextWithAcks(), frame);
     if (numbered) this.#cluster.backlog.keep(numbered);
-    if (links.length === 0) return;
-    const uncounted = new Set(links);
-    let [recipients, acks] = [0, 0];
-    const count = (link: Link, atLink: number) => {
-      if (!uncounted.delete(link)) return;
-      recipients += atLink;
-      if (uncounted.size === 0) listener.counted(recipients);
-    };
-    const giveUp = (link: Link) => {
-      if (!uncounted.has(link)) return;
-      link.forget(request);
-      count(link, listener.recipientsAt(link));
-    };
-    let isComplete = true;
-    const omit = (link: Link) => {
-      if (!uncounted.has(link)) return;
-      giveUp(link);
-      if (isComplete) this.#omissions.note("a broadcast with acks", `the clients of ${link.name}`);
-      isComplete = false;
-    };
-    const cancels = links.map((link) => whenOverdue(link, timeout, () => omit(link)));
-    const finish = () => {
-      clearTimeout(timer);
-      for (const cancel of cancels) cancel();
-      for (const link of links) link.forget(request);
-    };
-    const timer = setTimeout(finish, milliseconds(timeout)).unref();
-    for (const link of links) {
-      link.expect(request, (response) => {
-        if (response instanceof StarlingError) return giveUp(link);
-        if (response.kind === "ack") {
-          const args = this.#ackArguments(response.packet);
-          if (!args) return;
-          acks++;
-          listener.ack(...args);
-        } else if (response.kind === "reply" && response.body.error) {
-          this.#report(
-            new StarlingError("request_failed", `a broadcast with acks failed: ${response.body.error.message}`),
-          );
-        } else {
-          count(link, (response.body as { count: number }).count);
-        }
-        if (uncounted.size === 0 && acks >= recipients) finish();
-      });
-      link.send((link.continues && numbered) || frame);
-    }
+    for (const link of this.#cluster.links) acks.expect(link);
+    if (numbered) for (const link of this.#cluster.interruptions.links) acks.expect(link);
+    for (const link of this.#cluster.share(numbered ?? frame)) link.send((link.continues && numbered) || frame);
   }
 
   /** Resolves when every earlier message for a history room has been stored or reported as failed. */
@@ -174,26 +119,22 @@ export class Broadcaster {
     this.#report(new StarlingError("node_unreachable", message));
   }
 
-  #ackArguments(packet: Packet): unknown[] | undefined {
-    try {
-      // socket.io reads only the first argument.
-      return this.#codec.decode(packet).slice(0, 1);
-    } catch (error) {
-      this.#report(new StarlingError("protocol_error", `a client's ack was ignored: ${messageOf(error)}`));
-      return undefined;
-    }
-  }
-
   #publish(publication: Publication): void {
     const marker = frames.at(publication.number, frames.publish(0, 0, publication));
     this.#number = publication.number;
     this.#cluster.backlog.keep(marker);
     const submitter = this.#submit(publication, SUBMIT);
-    for (const link of this.#cluster.links) if (link !== submitter) link.sendNumbered(marker);
+    for (const link of this.#cluster.share(marker, false, submitter)) link.sendNumbered(marker);
+  }
+
+  /** With the home link as the submitter, all carried links share one marker. */
+  #chooseSubmitter(): Link | undefined {
+    const { home, preferred } = this.#cluster;
+    return home?.responsive && !home.draining ? home : randomOf(preferred);
   }
 
   #submit(publication: Publication, flags: number): Link | undefined {
-    const link = (this.#submitter ??= randomOf(this.#cluster.preferred));
+    const link = (this.#submitter ??= this.#chooseSubmitter());
     if (!link && this.#cluster.isKeeping)
       return void this.#unconfirmed.set(publication.number, { publication, request: 0 });
     if (!link) return void this.#settle(publication, "no node is linked");
@@ -246,20 +187,6 @@ interface Receipt {
   failure?: StarlingError;
 }
 
-/** Calls `listener` once if a query can wait no longer for a silent node. Returns the function that cancels that. */
-function whenOverdue(link: Link, timeout: number, listener: () => void): () => void {
-  // At the end of the timeout, the timer of socket.io would come first and fail the call.
-  const latest = timeout < PATIENCE_MS ? Infinity : performance.now() + timeout - TICK_MS;
-  const check = () => {
-    const left = Math.min((link.lastSign + PATIENCE_TICKS - tickCount()) * TICK_MS, latest - performance.now());
-    if (left <= 0) return listener();
-    const timer = setTimeout(() => (cancel = link.whenSilent(check)), left).unref();
-    cancel = () => clearTimeout(timer);
-  };
-  let cancel = link.whenSilent(check);
-  return () => cancel();
-}
-
-function randomOf<T>(items: T[]): T | undefined {
+function randomOf<T>(items: readonly T[]): T | undefined {
   return items[Math.floor(Math.random() * items.length)];
 }

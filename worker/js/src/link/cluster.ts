@@ -1,18 +1,15 @@
-// The links to all nodes: discovery, and reconnects with backoff.
-//
-// Invariant: a node never gets a second HELLO while it has a link, because that would replace the link and close its
-// clients. A configured URL may lead to any node, so it is used only while there is no link at all.
+// The links to all nodes, what each node has reported, and the operations that every link gets.
 
 import { setMaxListeners } from "node:events";
-import { messageOf, type Report, StarlingError } from "../errors.js";
-import { performance, sleep } from "../timers.js";
-import type { TlsOptions } from "../types.js";
+import { type Report, StarlingError } from "../errors.js";
+import { sleep } from "../timers.js";
 import { atMost, until } from "../wait.js";
 import type {
   ConnectionError,
   ConnectionFrame,
   Eviction,
   KeyFrame,
+  Listing,
   Member,
   NodeFrame,
   NodeSettings,
@@ -20,30 +17,25 @@ import type {
 } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
 import { Absences } from "./absences.js";
-import { everyAddress, originOf, originOfUrl, type Seeds } from "./address.js";
 import { Backlog } from "./backlog.js";
-import { dial } from "./dial.js";
+import { Connector, type ConnectorOptions } from "./connector.js";
+import { Discovery } from "./discovery.js";
+import { Fanout } from "./fanout.js";
 import { Gate } from "./gate.js";
 import { bucketOf } from "./interest.js";
+import { Interruptions } from "./interruptions.js";
 import { Link, nextRequest } from "./link.js";
 import { holdMs } from "./output.js";
 import { Positions } from "./positions.js";
-import { onTick, TICK_MS } from "./ticks.js";
-import { tlsFor } from "./tls.js";
+import { onTick, tickCount } from "./ticks.js";
+import type { Transport } from "./transport.js";
 
-const BACKOFF_MS = { first: 50, max: 1000 };
-/** How long the start waits for the nodes after the first one. */
-const START_TICKS = 8;
-/** While no node is reachable, every this many attempts are reported. */
-const REPORT_ATTEMPTS = 30;
+const DRAIN_POLL_MS = 10;
+const TIMINGS_TICKS = 4;
 /** How long a worker that closes waits for the links over which it must resend operations. */
 const RELINK_MS = 3000;
 
-export interface ClusterOptions {
-  seeds: Seeds;
-  credentials: Record<string, string>;
-  tls?: TlsOptions | undefined;
-  bufferMax: number;
+export interface ClusterOptions extends ConnectorOptions {
   report: Report;
 }
 
@@ -69,10 +61,13 @@ export interface ClusterHandler {
 interface View {
   /** With revision 1, undefined until a link to the configured URL gets WELCOME. */
   node: Member["node"] | undefined;
+  origin: string;
   members: Member[];
   workers: string[];
   /** Those of `workers` that have revision 2 of the protocol. */
   revised: string[];
+  /** Those of `workers` that the node supervises. */
+  own: string[];
   /** Whether every thread of the node knows the worker, so that no handshake is refused for lack of one. */
   ready: boolean;
   /** Whether a SYNC that confirms the backlog awaits its reply. */
@@ -84,43 +79,50 @@ interface View {
 export class Cluster {
   readonly positions = new Positions();
   readonly absences = new Absences();
+  readonly interruptions = new Interruptions();
   readonly backlog: Backlog;
   readonly #gate = new Gate();
   readonly #stopTicks = onTick(() => this.#tick());
   readonly #options: ClusterOptions;
   readonly #handler: ClusterHandler;
   readonly #views = new Map<Link, View>();
-  /** The nodes that are being dialled, each with the end of its first attempt. */
-  readonly #dialling = new Map<Member["node"], Promise<void>>();
+  readonly #connector: Connector;
+  readonly #discovery: Discovery;
   readonly #stopped = new AbortController();
-  #lastMembers: Member[] = [];
+  #fanout = new Fanout([]);
   #lastWorkers: string[] = [];
-  /** The node of this instance, as it lists itself. The other nodes list its worker port. */
-  #home: Member | undefined;
-  /** The nodes that were shutting down when their last links ended. */
-  readonly #drained = new Set<Member["node"]>();
   #wasIntact = false;
   #guarded = false;
   #started = false;
   #silenced = false;
   #ended = false;
-  #bootstrapping = false;
   #onEmpty: (() => void)[] = [];
 
   constructor(options: ClusterOptions, handler: ClusterHandler) {
     this.#options = options;
     this.#handler = handler;
     this.backlog = new Backlog(this.positions, options.bufferMax);
+    this.#connector = new Connector(options, () => this.home, this.#stopped.signal);
+    this.#discovery = new Discovery(options.seeds, this.#stopped.signal, {
+      views: this.#views,
+      link: (origin, node, round) => this.#link(origin, node, round),
+      warn: (warning) => this.#warn(warning),
+    });
     setMaxListeners(0, this.#stopped.signal);
   }
 
   /** The open links, oldest first. */
-  get links(): Link[] {
-    return [...this.#views.keys()];
+  get links(): readonly Link[] {
+    return this.#fanout.links;
+  }
+
+  /** The link to the process's own node, if that carries links. */
+  get home(): Link | undefined {
+    return this.#fanout.home;
   }
 
   /** The links whose nodes respond or, if none does, all. */
-  get preferred(): Link[] {
+  get preferred(): readonly Link[] {
     const responsive = this.links.filter((link) => link.responsive);
     return responsive.length > 0 ? responsive : this.links;
   }
@@ -170,19 +172,26 @@ export class Cluster {
 
   /** The names of the nodes that may be running, have no link, and have not confirmed all broadcasts. */
   get behind(): string[] {
-    const linked = [...this.#views.values()].map((view) => view.node);
-    const absent = this.#lastMembers.filter(({ node }) => !linked.includes(node) && !this.#drained.has(node));
-    return absent.filter(({ node }) => this.backlog.lacks(node, "visible")).map(({ name }) => name);
+    return this.#discovery.absent.filter(({ node }) => this.backlog.lacks(node, "visible")).map(({ name }) => name);
   }
 
   reaches(link: Link, worker: string): boolean {
     return this.#views.get(link)?.workers.includes(worker) ?? false;
   }
 
+  supervises(link: Link, worker: string): boolean {
+    return this.#views.get(link)?.own.includes(worker) ?? false;
+  }
+
+  /** Sends one copy of whole frames for as many links as possible. The caller sends them on those that are returned. */
+  share(run: Buffer, volatile = false, except?: Link): readonly Link[] {
+    return this.#fanout.share(run, volatile, except);
+  }
+
   /** With `rooms`, a node that has no members in them gets the frame a little later. */
   sendToAll(frame: Buffer, volatile = false, rooms: readonly string[] = []): void {
     const [buckets, ms] = [rooms.map(bucketOf), this.holdMs];
-    for (const link of this.#views.keys()) link.send(frame, volatile, link.interest.mayHave(buckets) ? 0 : ms);
+    for (const link of this.share(frame, volatile)) link.send(frame, volatile, link.interest.mayHave(buckets) ? 0 : ms);
   }
 
   /** As `sendToAll`, for an operation that a client must not miss. */
@@ -190,7 +199,7 @@ export class Cluster {
     const numbered = frames.at(this.positions.nextShared(), frame);
     this.backlog.keep(numbered);
     const [buckets, ms] = [rooms.map(bucketOf), this.holdMs];
-    for (const link of this.#views.keys()) link.sendNumbered(numbered, link.interest.mayHave(buckets) ? 0 : ms);
+    for (const link of this.share(numbered)) link.sendNumbered(numbered, link.interest.mayHave(buckets) ? 0 : ms);
   }
 
   /** Sends an EMIT to its socket's node, and returns its position. */
@@ -205,7 +214,7 @@ export class Cluster {
   sendPark(frame: Buffer): void {
     const numbered = frames.at(this.positions.nextShared({ visible: false }), frame);
     this.backlog.keep(numbered);
-    for (const link of this.#views.keys()) if (link.revised) link.sendNumbered(numbered);
+    for (const link of this.share(numbered)) if (link.revised) link.sendNumbered(numbered);
   }
 
   async sync(): Promise<void> {
@@ -214,10 +223,7 @@ export class Cluster {
 
   /** Resolves when one node is linked and each of the others has been tried once, or does not respond. */
   async start(timeout: number): Promise<void> {
-    await this.#bootstrap(performance.now() + timeout);
-    const tried = Promise.all(this.#dialling.values()).then(() => true);
-    for (let tick = 0; tick < START_TICKS; tick++)
-      if (await Promise.race([tried, sleep(TICK_MS, false, { ref: false })])) break;
+    await this.#discovery.start(timeout);
     this.#started = true;
   }
 
@@ -245,7 +251,8 @@ export class Cluster {
   /** Ends all links after the frames that were sent. */
   endLinks(): void {
     this.#handler.leaving();
-    for (const link of this.links) link.end();
+    for (const link of this.links) if (link !== this.home) link.end();
+    this.home?.end();
   }
 
   /** Resolves when all links have ended, and opens no more. */
@@ -257,82 +264,28 @@ export class Cluster {
     await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
   }
 
-  /** Gets a first link. Without a deadline it retries until the worker closes. */
-  async #bootstrap(deadline?: number): Promise<void> {
-    this.#bootstrapping = true;
-    const seeds = this.#options.seeds.map(originOfUrl);
-    for (let attempt = 0; !this.#stopped.signal.aborted; attempt++) {
-      const origins = [...seeds, ...this.#lastMembers.map((member) => this.#originOf(member))];
-      const round = Math.floor(attempt / origins.length);
-      try {
-        await this.#link(origins[attempt % origins.length]!, undefined, round);
-        this.#bootstrapping = false;
-        return this.#discover();
-      } catch (error) {
-        if (deadline !== undefined && isPermanent(error)) throw error;
-        const failure = unreachable(`Starling at ${seeds.join(", ")}`, error);
-        if (deadline !== undefined && performance.now() >= deadline && attempt + 1 >= seeds.length) throw failure;
-        failure.message += "; waiting for it";
-        if (attempt % (REPORT_ATTEMPTS * origins.length) === origins.length) this.#warn(failure);
-      }
-      await this.#backoff(round);
-    }
-  }
-
-  #discover(): void {
-    if (this.#bootstrapping || this.#stopped.signal.aborted) return;
-    if (this.#views.size === 0) return void this.#bootstrap();
-    for (const { node } of this.#members()) {
-      if (this.#dialling.has(node) || !this.#missing(node)) continue;
-      this.#dialling.set(node, new Promise((tried) => void this.#redial(node, tried)));
-    }
-  }
-
-  async #redial(node: Member["node"], tried: () => void): Promise<void> {
-    for (let attempt = 0, member; (member = this.#missing(node)); attempt++) {
-      try {
-        await this.#link(this.#originOf(member), node, attempt);
-      } catch (error) {
-        if (attempt === 0 && !this.#hasRetired(member))
-          this.#warn(unreachable(`${member.name} at ${this.#originOf(member)}`, error));
-        tried();
-        await this.#backoff(attempt);
-      }
-    }
-    this.#dialling.delete(node);
-    tried();
-  }
-
-  #members(): Member[] {
-    return [...this.#views.values()].flatMap((view) => view.members);
-  }
-
-  /** The member, if it is in the cluster and should be dialled now. */
-  #missing(node: Member["node"]): Member | undefined {
-    if (this.#bootstrapping || this.#stopped.signal.aborted) return undefined;
-    if ([...this.#views.values()].some((view) => view.node === node)) return undefined;
-    return this.#members().find((member) => member.node === node);
-  }
-
   /** Resolves when the node has listed the cluster and is ready to assign clients. */
   async #link(origin: string, node: Member["node"] | undefined, round: number): Promise<void> {
-    const { seeds, tls, credentials, bufferMax, report } = this.#options;
-    const options = { ...tlsFor(origin, seeds, tls), ...everyAddress(round) };
     // If all links have ended at once, that must show before HELLO describes the others.
     if (this.#started) await this.sync();
-    const { socket, node: reached, revision } = await dial(origin, credentials, this.#stopped.signal, options);
-    if (this.#stopped.signal.aborted || (node !== undefined && !this.#missing(node))) return void socket.destroy();
-    if (node !== undefined && (revision >= 2 ? reached !== node : this.#isShared(origin, node))) {
-      socket.destroy();
+    const { transport, reached } = await this.#connector.connect(origin, node, round);
+    // The backlogs of all carried links must not fill the buffer of their one socket together.
+    while (transport.isOpen && transport.bufferedBytes > this.#options.bufferMax / 8) await sleep(DRAIN_POLL_MS);
+    if (!this.#discovery.needs(node)) return transport.destroy();
+    if (node !== undefined && (transport.revision >= 2 ? reached !== node : this.#discovery.isShared(origin, node))) {
+      transport.destroy();
       throw new Error("the address leads to another node; give each its own server.admin_listen or server.admin_url");
     }
+    if (!transport.isOpen) throw new Error("the node closed the connection");
+    await this.#greet(transport, origin, reached ?? node);
+  }
+
+  async #greet(transport: Transport, origin: string, node: Member["node"] | undefined): Promise<void> {
     const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
-    const link = Object.assign(new Link(socket, origin, { ...handler, gate: this.#gate }, bufferMax, report), {
-      revision,
-    });
-    const kept = reached === undefined ? undefined : this.backlog.linked(reached);
+    const link = new Link(transport, origin, { ...handler, gate: this.#gate }, this.#options.report);
+    const kept = link.revised && node !== undefined ? this.backlog.linked(node) : undefined;
     const { resumption, notices, resent = [] } = (link.continues && kept) || {};
-    const partial = this.positions.linked(reached ?? node, this.links) && this.#started;
+    const partial = this.positions.linked(node, this.links) && this.#started;
     const history = {
       position: this.positions.shared,
       visible: this.positions.visible,
@@ -347,14 +300,19 @@ export class Cluster {
       this.#handler.linked(link);
       for (const run of resent) link.send(run);
       this.#views.set(link, {
-        node: reached ?? node,
+        node,
+        origin,
         members: [],
         workers: [],
         revised: [],
+        own: [],
         ready: false,
         settle: (error) => (error ? reject(error) : resolve()),
       });
-      this.#handler.workersChanged();
+      this.#fanout = new Fanout(this.#views.keys());
+      this.interruptions.linked(node, link);
+      if (link.responsive) this.#handler.workersChanged();
+      else this.#responsivenessChanged(link);
     });
     await link.sync();
     const view = this.#views.get(link);
@@ -362,6 +320,8 @@ export class Cluster {
   }
 
   #tick(): void {
+    if (tickCount() % TIMINGS_TICKS === 0) for (const link of this.links) link.timings?.report();
+    this.interruptions.tick();
     this.backlog.tick();
     if (this.backlog.isConfirmationDue) {
       // Until a node has listed the others, its confirmation would drop what they need.
@@ -393,12 +353,9 @@ export class Cluster {
     this.#options.report(new StarlingError("node_unreachable", message));
   }
 
-  /** Whether another node is listed under the same address. */
-  #isShared(origin: string, node: Member["node"]): boolean {
-    return this.#members().some((member) => member.node !== node && this.#originOf(member) === origin);
-  }
-
   readonly #responsivenessChanged = (link: Link): void => {
+    const { origin, node } = this.#views.get(link)!;
+    void this.#connector.replaceIfStalled(link, origin, node);
     if (!link.responsive)
       this.#warn(new StarlingError("node_unreachable", `${link.name} does not respond; calls go on without it`));
     this.#handler.workersChanged();
@@ -420,69 +377,52 @@ export class Cluster {
     } else if (frame.kind === "welcome") {
       view.node = frame.body.node;
       link.name = frame.body.name;
+      if (frame.body.settings.carries && !link.isCarried && !this.home) link.startCarrying();
+      this.#fanout = new Fanout(this.links);
       this.#handler.welcome(link, frame.body.settings);
     } else if (frame.kind === "cluster") {
-      this.#lastMembers = view.members = frame.body.nodes;
-      this.#home ??= view.members.find(({ node, worker_port }) => node === view.node && !worker_port);
-      for (const { node } of view.members) this.backlog.listed(node);
-      view.workers = frame.body.workers;
-      view.revised = frame.body.revised ?? [];
-      this.absences.listed(view.node, link, view.workers, frame.body.own ?? []);
-      link.draining = frame.body.draining ?? false;
-      this.#guarded ||= frame.body.guarded ?? false;
-      this.#lastWorkers = [...this.workers];
-      view.settle?.();
-      view.settle = undefined;
-      this.#handler.workersChanged();
-      this.#discover();
+      this.#listed(link, view, frame.body);
     }
     return true;
   };
 
+  #listed(link: Link, view: View, { nodes, workers, revised = [], own = [], draining, guarded }: Listing): void {
+    Object.assign(view, { members: nodes, workers, revised, own });
+    this.#discovery.listed(view);
+    for (const { node } of nodes) this.backlog.listed(node);
+    this.absences.listed(view.node, link, workers, own);
+    link.draining = draining ?? false;
+    this.#guarded ||= guarded ?? false;
+    this.#lastWorkers = [...this.workers];
+    view.settle?.();
+    view.settle = undefined;
+    this.#handler.workersChanged();
+    this.#discovery.discover();
+  }
+
   readonly #closed = (link: Link, reason: StarlingError): void => {
     const { node, members, settle } = this.#views.get(link)!;
     this.#views.delete(link);
+    this.#fanout = new Fanout(this.#views.keys());
+    this.interruptions.unlinked(node, link);
     this.absences.unlinked(node, link, link.mayBeRunning);
     this.positions.lost(node, this.links);
     if (node !== undefined) {
       this.backlog.unlinked(node);
-      this.#drained[link.draining ? "add" : "delete"](node);
+      this.#discovery.unlinked(node, link.draining);
     }
     if (members.length === 1 && (!link.responsive || reason.code === "overflow")) this.positions.lostOnlyNode();
     if (settle) settle(reason);
-    else if (!this.#hasRetired(members.find((member) => member.node === node))) this.#warn(reason);
+    else if (!this.#discovery.hasRetired(members.find((member) => member.node === node))) this.#warn(reason);
     this.#handler.closed(link);
     // A node delivers a resent EMIT only if an operation for all nodes follows it.
     if (link.continues && this.positions.mark.last > this.positions.shared) this.sendPark(frames.emptyPark());
     this.#handler.workersChanged();
     if (this.#views.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
-    this.#discover();
+    this.#discovery.discover();
   };
-
-  /** Whether this is another instance that has shut down, as some do in every rollout. */
-  #hasRetired(member: Member | undefined): boolean {
-    return member?.worker_port !== undefined && this.#drained.has(member.node);
-  }
-
-  #originOf(member: Member): string {
-    return originOf(member.worker_port && member.node === this.#home?.node ? this.#home : member, this.#options.seeds);
-  }
 
   #warn(warning: StarlingError): void {
     if (!this.#silenced) this.#options.report(warning);
   }
-
-  /** Ends early when the worker closes. */
-  async #backoff(attempt: number): Promise<void> {
-    const delay = Math.min(BACKOFF_MS.first * 2 ** attempt, BACKOFF_MS.max) * (0.5 + Math.random() / 2);
-    await sleep(delay, undefined, { signal: this.#stopped.signal }).catch(() => {});
-  }
-}
-
-function isPermanent(error: unknown): boolean {
-  return error instanceof StarlingError && error.code === "link_refused";
-}
-
-function unreachable(what: string, cause: unknown): StarlingError {
-  return new StarlingError("node_unreachable", `cannot link to ${what}: ${messageOf(cause)}`, { cause });
 }

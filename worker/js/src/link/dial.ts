@@ -5,11 +5,12 @@ import type { Socket } from "node:net";
 import type { ConnectionOptions } from "node:tls";
 import { StarlingError } from "../errors.js";
 import { request as send } from "../http_client.js";
-import { clearTimeout, setTimeout } from "../timers.js";
+import { clearTimeout, setTimeout, sleep } from "../timers.js";
 import { explainTls } from "./tls.js";
 import { isWorkerPort, WorkerPortAgent } from "./worker_port.js";
 
 const TIMEOUT_MS = 5000;
+const BACKOFF_MS = { first: 50, max: 1000 };
 const BODY_CHARS_MAX = 2000;
 
 /** A connection to a node, before HELLO. */
@@ -50,6 +51,12 @@ export function dial(
     });
     request.end();
   });
+}
+
+/** The pause after a failed attempt. It ends early at the signal. */
+export async function backoff(attempt: number, signal: AbortSignal): Promise<void> {
+  const delay = Math.min(BACKOFF_MS.first * 2 ** attempt, BACKOFF_MS.max) * (0.5 + Math.random() / 2);
+  await sleep(delay, undefined, { signal }).catch(() => {});
 }
 
 async function refusal(origin: string, response: IncomingMessage): Promise<Error> {

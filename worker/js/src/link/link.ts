@@ -1,4 +1,4 @@
-// One link to one node: batching, flow control, heartbeats and requests.
+// One link to one node: the turns in which its frames are handled, flow control and requests.
 //
 // Invariants: frames are sent and handled in order; the frames of one pass of the event loop leave in one write unless
 // they are many, change rooms or the pass is long; `closed` is called once, after the last frame was handled, and never
@@ -7,27 +7,22 @@
 // A turn is one callback of the event loop, with its ticks and microtasks. It handles the frames of one connection
 // only, as a stock server's read does, so an `async` handler that waits for no I/O finishes before another client's.
 
-import type { Socket } from "node:net";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { clearImmediate, setImmediate, soon } from "../timers.js";
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames, POSITION_BYTES } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
+import { Carrier } from "./carrier.js";
 import type { Gate } from "./gate.js";
 import { Interest } from "./interest.js";
 import { Output } from "./output.js";
-import { onTick, TICK_MS, tickCount } from "./ticks.js";
 import { Timings } from "./timings.js";
+import type { Transport } from "./transport.js";
 
 /** The credit that a node gets for client packets, in bytes. */
 export const WINDOW = 1024 * 1024;
-const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
-const PING_TICKS = 8;
-const TIMINGS_TICKS = 4;
-/** A node that has been silent for this long is avoided. With revision 1 it pings only every 2 s. */
-const SUSPECT_TICKS = { revised: 6, unrevised: 12 };
-/** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
-const SILENT_TICKS_MAX = 40;
+/** Stands for a connection of any other link on the same socket. */
+const OTHER_CONN = -1;
 /** The most turns in one pass of the event loop for frames that are left over from the previous one. */
 const TURNS_MAX = 256;
 /** The most writes in one pass that do not wait for its end, so that a loop of joins still shares its writes. */
@@ -58,35 +53,23 @@ export function failureOf(response: ResponseFrame): StarlingError | undefined {
 }
 
 export class Link {
-  /** The links that are flushed when the process exits, so that `process.exit()` can directly follow an emit. */
-  static readonly #open = new Set<Link>();
-
-  static #flushAll(this: void): void {
-    for (const link of Link.#open) {
-      link.#output.flush();
-      if (link.#socket.writableLength === 0) continue;
-      console.error(`StarlingWarning: events for ${link.name} may be lost: await starling.close() before the exit`);
-    }
-  }
-
   /** The node's name, or its address until it has sent WELCOME. */
   name: string;
   /** The node's revision of the protocol. */
-  revision = 1;
+  readonly revision: number;
   /** Whether the node is shutting down. */
   draining = false;
   /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
   sendEmit: ((frame: Buffer) => void) | undefined;
+  /** Present if the link has ended and another to the same node is expected. It may never resolve. */
+  successor: Promise<Link> | undefined;
   readonly interest = new Interest();
-  readonly #socket: Socket;
-  readonly #output: Output;
+  readonly #transport: Transport;
   readonly #handler: LinkHandler;
-  readonly #bufferMax: number;
-  readonly #report: Report;
   readonly #splitter = new Splitter();
   readonly #requests = new Map<number, Responder>();
   readonly #onSilent = new Set<() => void>();
-  readonly #stopTicks = onTick(() => this.#tick());
+  #carrier: Carrier | undefined;
   #timings: Timings | undefined;
   #earlyWrites = 0;
   #turn = 0;
@@ -101,37 +84,41 @@ export class Link {
   #handled = 0;
   #consumed = 0;
   #changes = 0;
-  #ticks = 0;
-  #responsive = true;
-  #lastSign = tickCount();
-  #dropped = 0;
   #failure: StarlingError | undefined;
   #state: "open" | "ended" | "closed" = "open";
 
-  constructor(socket: Socket, name: string, handler: LinkHandler, bufferMax: number, report: Report) {
+  constructor(transport: Transport, name: string, handler: LinkHandler, report: Report) {
     this.name = name;
-    this.#socket = socket;
-    this.#output = new Output(socket);
+    this.revision = transport.revision;
+    this.#transport = transport;
     this.#handler = handler;
-    this.#bufferMax = bufferMax;
-    this.#report = report;
     handler.gate.add(this);
-    if (Link.#open.add(this).size === 1) process.on("exit", Link.#flushAll);
-    socket.on("data", (chunk: Buffer) => {
-      this.#lastSign = tickCount();
-      this.#setResponsive(true);
-      this.#read(chunk);
+    transport.start({
+      read: (chunk) => this.#read(chunk),
+      responsivenessChanged: () => this.#responsivenessChanged(),
+      dropped: (count) => {
+        const message = `${count} volatile events were dropped, because ${this.name} reads too slowly`;
+        report(new StarlingError("volatile_dropped", message));
+      },
+      failed: (code, reason) => this.fail(code, reason),
+      ended: () => this.#ended(),
+      abandoned: () =>
+        console.error(`StarlingWarning: events for ${this.name} may be lost: await starling.close() before the exit`),
     });
-    socket.on("error", (error) => this.fail("link_lost", error.message));
-    socket.on("end", () => socket.destroy());
-    socket.on("close", () => {
-      this.#stopTicks();
-      this.#timings?.stop();
-      if (Link.#open.delete(this) && Link.#open.size === 0) process.off("exit", Link.#flushAll);
-      this.#state = "ended";
-      handler.gate.abandon(this);
-      this.#schedule();
-    });
+  }
+
+  get isOpen(): boolean {
+    return this.#state === "open";
+  }
+
+  /** Whether the link travels inside the home link. */
+  get isCarried(): boolean {
+    return this.#transport.isCarried;
+  }
+
+  /** Present on the home link. */
+  get carrier(): Carrier | undefined {
+    return this.#carrier;
   }
 
   /** Whether the node has at least revision 2 of the protocol. */
@@ -166,17 +153,17 @@ export class Link {
 
   /** False while the node is silent. The link stays open and keeps its frames, but no call waits for it. */
   get responsive(): boolean {
-    return this.#responsive;
+    return this.#transport.responsive;
   }
 
   /** The tick of the node's last sign of life. */
   get lastSign(): number {
-    return this.#lastSign;
+    return this.#transport.lastSign;
   }
 
   /** After the end of the link, whether the node may still have its clients. */
   get mayBeRunning(): boolean {
-    return !this.#wasEnded && (this.#wasDismissed || !this.#responsive);
+    return !this.#wasEnded && (this.#wasDismissed || !this.responsive);
   }
 
   /** Whether this worker has ended the link in order, so that the node and its clients are still there. */
@@ -187,7 +174,7 @@ export class Link {
   /** Calls `listener` once if the node is or falls silent. Returns the function that cancels that. */
   whenSilent(listener: () => void): () => void {
     this.#onSilent.add(listener);
-    if (!this.#responsive) soon(() => this.#onSilent.delete(listener) && listener());
+    if (!this.responsive) soon(() => this.#onSilent.delete(listener) && listener());
     return () => this.#onSilent.delete(listener);
   }
 
@@ -197,11 +184,16 @@ export class Link {
   }
 
   keepProcessAlive(isOn: boolean): void {
-    this.#socket[isOn ? "ref" : "unref"]();
+    this.#transport.keepProcessAlive(isOn);
+  }
+
+  /** Makes this the home link. */
+  startCarrying(): void {
+    this.#carrier = new Carrier({ transport: this.#transport, send: (frame, volatile) => this.send(frame, volatile) });
   }
 
   startTimings(): void {
-    if (Link.#open.has(this)) this.#timings = new Timings((frame) => this.send(frame));
+    if (this.isOpen) this.#timings = new Timings((frame) => this.send(frame));
   }
 
   noteChange(): void {
@@ -216,21 +208,9 @@ export class Link {
 
   /** The frame waits up to `holdMs` for others to share its write. */
   send(frame: Buffer, volatile = false, holdMs = 0): void {
-    if (!this.#socket.writable) return;
-    const buffered = this.#output.bytes;
-    if (volatile && buffered > Math.min(this.#bufferMax / 4, VOLATILE_BYTES_MAX)) {
-      this.#dropped++;
-    } else if (buffered > this.#bufferMax) {
-      this.fail(
-        "overflow",
-        `the node reads too slowly: more than ${this.#bufferMax} bytes (maxBufferSize) are waiting`,
-      );
-    } else if (holdMs > 0) {
-      this.#output.hold(frame, holdMs);
-    } else {
-      this.#output.push(frame);
-      this.#schedule();
-    }
+    if (!this.isOpen) return;
+    this.#transport.send(frame, volatile, holdMs);
+    if (holdMs === 0) this.#schedule();
   }
 
   /** Passes the responses to a request to `responder` until `forget` is called. */
@@ -261,14 +241,14 @@ export class Link {
 
   /** Resolves when the node has applied all earlier frames, is silent or is gone. */
   async sync(): Promise<void> {
-    if (!this.#responsive) return;
+    if (!this.responsive) return;
     const request = nextRequest();
     await this.request(frames.sync(request), request);
   }
 
   /** As `sync`, for the frames that concern one connection. The gate holds back the nodes' frames meanwhile. */
   syncConnection(conn: number): Promise<void> {
-    if (!this.#responsive || this.#state !== "open") return Promise.resolve();
+    if (!this.responsive || this.#state !== "open") return Promise.resolve();
     const request = nextRequest();
     this.send(this.continues ? frames.syncConnection(request, conn) : frames.sync(request));
     return this.#handler.gate.wait(this, conn, request);
@@ -276,7 +256,7 @@ export class Link {
 
   /** Writes the frames now, before the application can notify another process. */
   writeEarly(): void {
-    if (this.#earlyWrites++ < EARLY_WRITES_MAX) this.#output.flush();
+    if (this.#earlyWrites++ < EARLY_WRITES_MAX) this.#transport.flush();
   }
 
   /** Goes on with the frames that the gate has held. */
@@ -294,15 +274,14 @@ export class Link {
   /** Ends the link after the frames that were sent. */
   end(): void {
     this.#wasEnded = true;
-    this.#output.flush();
-    this.#socket.end();
-    this.whenSilent(() => this.#socket.destroy());
+    this.#transport.end();
+    this.whenSilent(() => this.#transport.destroy());
   }
 
   /** Ends the link at once. The first reason is the one that is reported. */
   fail(code: StarlingError["code"], reason: string): void {
     this.#failure ??= new StarlingError(code, `the link to ${this.name} ended: ${reason}`);
-    this.#socket.destroy();
+    this.#transport.destroy();
   }
 
   /** Makes sure that the output is flushed, after `turns` more turns for the frames that wait. */
@@ -316,6 +295,7 @@ export class Link {
 
   readonly #nextTurn = (): void => {
     this.#endTurn();
+    Output.beginPass();
     Output.continuePass();
     this.#receive();
   };
@@ -329,32 +309,30 @@ export class Link {
     this.#lastTurn = undefined;
     this.#earlyWrites = 0;
     this.#endTurn();
-    this.#output.endPass();
+    this.#transport.endPass();
     const waiting = this.#inbox.length - this.#handled;
-    if (waiting > 0 && this.#handler.gate.holds(this, this.#inbox[this.#handled]!)) {
-      // The reply that opens the gate must be read, so the inbox may never become empty.
-      this.#socket.resume();
+    const isHeld = waiting > 0 && this.#handler.gate.holds(this, this.#inbox[this.#handled]!);
+    // The reply that opens the gate must be read, so the inbox may never become empty.
+    this.#transport.setPaused(this, waiting > 0 && !isHeld);
+    if (isHeld) {
       if (this.#handled > waiting) this.#handled -= this.#inbox.splice(0, this.#handled).length;
     } else if (waiting > 0) {
-      // The node cannot be judged silent while this worker does not read.
-      this.#lastSign = tickCount();
-      this.#socket.pause();
       this.#schedule(Math.min(waiting, TURNS_MAX));
     } else if (this.#state === "ended") {
       this.#close();
-    } else if (this.#socket.isPaused()) {
-      this.#socket.resume();
     }
   };
 
   #read(chunk: Buffer): void {
     Output.beginPass();
     const wasEmpty = this.#inbox.length === 0;
+    if (this.isCarried) this.#turnConn = OTHER_CONN;
     let [turns, conn] = [0, this.#turnConn];
     this.#splitter.push(chunk);
     for (let frame; (frame = this.#decode());) {
       if (frame.kind === "reply" && this.#handler.gate.takeReply(frame.request)) continue;
-      this.#inbox.push(frame);
+      if ("carried" in frame) this.#carrier?.receive(frame);
+      else this.#inbox.push(frame);
       if (!("conn" in frame)) continue;
       if (conn !== undefined && conn !== frame.conn) turns++;
       conn = frame.conn;
@@ -403,30 +381,18 @@ export class Link {
     return true;
   }
 
-  #tick(): void {
-    const silentTicks = tickCount() - this.#lastSign;
-    if (silentTicks > SILENT_TICKS_MAX) {
-      return this.fail("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * TICK_MS} ms`);
-    }
-    if (silentTicks >= SUSPECT_TICKS[this.revised ? "revised" : "unrevised"]) this.#setResponsive(false);
-    if (++this.#ticks % TIMINGS_TICKS === 0) this.#timings?.report();
-    if (this.#ticks % PING_TICKS !== 0) return;
-    this.send(frames.ping());
-    this.#reportDropped();
-  }
-
-  #setResponsive(responsive: boolean): void {
-    if (this.#responsive === responsive) return;
-    this.#responsive = responsive;
+  #responsivenessChanged(): void {
     this.#handler.responsivenessChanged(this);
-    if (!responsive) for (const listener of [...this.#onSilent]) if (this.#onSilent.delete(listener)) listener();
+    this.#carrier?.homeResponsivenessChanged();
+    if (!this.responsive) for (const listener of [...this.#onSilent]) if (this.#onSilent.delete(listener)) listener();
   }
 
-  #reportDropped(): void {
-    if (this.#dropped === 0) return;
-    const message = `${this.#dropped} volatile events were dropped, because ${this.name} reads too slowly`;
-    this.#dropped = 0;
-    this.#report(new StarlingError("volatile_dropped", message));
+  #ended(): void {
+    this.#timings?.stop();
+    this.#state = "ended";
+    this.#handler.gate.abandon(this);
+    this.#carrier?.homeEnded();
+    this.#schedule();
   }
 
   #reason(): StarlingError {
@@ -436,7 +402,6 @@ export class Link {
   #close(): void {
     this.#state = "closed";
     this.#handler.gate.remove(this);
-    this.#reportDropped();
     this.#handler.closed(this, this.#reason());
     for (const responder of this.#requests.values()) responder(this.#reason());
     this.#requests.clear();

@@ -33,8 +33,9 @@ export class Output {
   /** Writes the frames that are due on all sockets, if the pass has lasted long enough. */
   static continuePass(this: void): void {
     Output.#isCheckQueued = false;
+    if (Output.#waiting.size === 0) return;
     const now = performance.now();
-    if (now - (Output.#since ??= now) < PASS_MS || Output.#waiting.size === 0) return;
+    if (now - (Output.#since ??= now) < PASS_MS) return;
     for (const output of Output.#waiting) if (output.#dueAt <= now) output.flush();
     Output.#since = performance.now();
   }

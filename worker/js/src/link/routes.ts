@@ -1,5 +1,7 @@
 // Chooses the links for the messages to each other worker, and resends a message whose links have all failed.
 //
+// A message travels once through the receiver's own node, which shares its fate, and otherwise through two nodes.
+//
 // Invariant: a message is resent with its serial number, and only to a worker that drops copies by that number.
 
 import { frames } from "../wire/outbound.js";
@@ -54,7 +56,7 @@ export class Routes {
     return this.#routes.get(worker)?.links.some((link) => link.responsive) ?? false;
   }
 
-  /** Updates the routes. A link carries a peer's messages for as long as it can. */
+  /** Updates the routes. */
   refresh(absent: ReadonlyMap<string, unknown>): void {
     const { workers, preferred } = this.#cluster;
     for (const worker of workers) {
@@ -64,9 +66,11 @@ export class Routes {
     let hasChanged = false;
     for (const [worker, route] of this.#routes) {
       const usable = preferred.filter((link) => this.#cluster.reaches(link, worker));
-      const surviving = route.links.filter((link) => usable.includes(link));
-      hasChanged ||= surviving.length < route.links.length || (surviving.length === 0 && usable.length > 0);
-      route.links = [...new Set([...surviving, ...usable])].slice(0, route.dropsCopies ? 2 : 1);
+      const own = usable.find((link) => this.#cluster.supervises(link, worker));
+      const ranked = new Set([...route.links.filter((link) => usable.includes(link)), ...usable]);
+      const links = own ? [own] : [...ranked].slice(0, route.dropsCopies ? 2 : 1);
+      hasChanged ||= links.length !== route.links.length || links.some((link) => !route.links.includes(link));
+      route.links = links;
       const isNeeded = usable.length > 0 || absent.has(worker) || this.#kept.some((kept) => kept.route === route);
       if (!isNeeded) this.#routes.delete(worker);
     }

@@ -79,7 +79,8 @@ export class Reports {
     status.serial = ++this.#serial;
     this.#pending.add(status);
     const frame = frames.report(session, status.serial, false);
-    for (const link of this.#links) link.send(frame, false, lazy && link !== status.backup ? this.#cluster.holdMs : 0);
+    for (const link of this.#share(frame))
+      link.send(frame, false, lazy && link !== status.backup ? this.#cluster.holdMs : 0);
   }
 
   /** A session that is not parked has moved to another worker. */
@@ -90,11 +91,16 @@ export class Reports {
     this.#pending.delete(status);
     if (status.serial > 0 && !isParked) {
       const frame = frames.report(session, ++this.#serial, false, "");
-      for (const link of this.#links) link.send(frame);
+      for (const link of this.#share(frame)) link.send(frame);
     }
     if (this.#statuses.size > 0) return;
     this.#stopTicks?.();
     this.#stopTicks = undefined;
+  }
+
+  /** As `Cluster.share`, for the nodes that take reports. Those with carried links all do. */
+  #share(frame: Buffer): Link[] {
+    return this.#cluster.share(frame).filter((link) => this.#links.includes(link));
   }
 
   #open(session: Session): Status | undefined {

@@ -18,6 +18,8 @@ export interface NodeSettings {
   timings?: boolean;
   /** Whether the node takes REPORT. */
   reports?: boolean;
+  /** Whether the node carries this worker's links to other nodes. */
+  carries?: boolean;
 }
 
 export interface Member {
@@ -149,7 +151,16 @@ export interface ConnectionError {
   handshake: Handshake;
 }
 
+/** What the home node sends about the link with the number `carried`. */
+export type Envelope =
+  | { kind: "dialled"; carried: number; revision: number }
+  | { kind: "from_one"; carried: number; run: Buffer }
+  | { kind: "silence"; carried: number; silent: boolean }
+  | { kind: "ended"; carried: number; cause: number; message: string }
+  | { kind: "dropped"; carried: number; count: number };
+
 export type NodeFrame =
+  | Envelope
   | ConnectionFrame
   | ResponseFrame
   | Eviction
@@ -243,6 +254,16 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "connection_error", error: r.json() };
     case 32:
       return { kind: "interest", added: r.list(() => r.u32()), removed: r.list(() => r.u32()) };
+    case 41:
+      return { kind: "dialled", carried: r.u32(), revision: r.u32() };
+    case 42:
+      return { kind: "from_one", carried: r.u32(), run: r.bytes() };
+    case 43:
+      return { kind: "silence", carried: r.u32(), silent: r.u8() === 1 };
+    case 44:
+      return { kind: "ended", carried: r.u32(), cause: r.u8(), message: r.str() };
+    case 45:
+      return { kind: "dropped", carried: r.u32(), count: r.u32() };
     default:
       throw new RangeError(`unknown frame kind ${kind}`);
   }

@@ -10,10 +10,12 @@ export const RESUBMIT = 8;
 /** The flags of `admit`, for a session that the workers have restored and for one that the cluster holds. */
 export const REPLAY = 1;
 export const SESSION = 2;
+/** The flag of `toAll` for frames that the home node applies too. */
+export const WITH_HOME = 2;
 /** The flags of `report`. */
 const QUIET = 1;
 const WITH_STATE = 2;
-const REVISION = 5;
+const REVISION = 6;
 /** The size of the POSITION frame that `frames.at` prepends. */
 export const POSITION_BYTES = 13;
 
@@ -184,6 +186,10 @@ export const frames = {
   adopt: (conn: number, namespace: string, pid: string) => w.begin(110).u64(conn).str(namespace).str(pid).finish(),
   profile: (profile: Profile) => w.begin(111).json(profile).finish(),
   timings: (report: object) => w.begin(107).json(report).finish(),
+  dial: (link: number, node: number, bufferMax: number) => w.begin(114).u32(link).u32(node).u64(bufferMax).finish(),
+  toOne: (link: number, flags: number, run: Buffer) => w.begin(115).u32(link).u8(flags).bytes(run).finish(),
+  toAll: (flags: number, run: Buffer) => w.begin(116).u8(flags).bytes(run).finish(),
+  hangUp: (link: number, abort: boolean) => w.begin(117).u32(link).u8(Number(abort)).finish(),
   drain: (conn: number) => w.begin(112).u64(conn).finish(),
   evicted: (number: number) => w.begin(94).u32(number).finish(),
   tried: (conn: number, namespace: string, accepted: boolean) =>

@@ -1,0 +1,121 @@
+// Chooses the transport of each new link: a carried one if the home node can open it, and otherwise a socket.
+//
+// Invariant: a link that responds keeps its transport, because a new link closes the clients of the old one.
+
+import { messageOf } from "../errors.js";
+import { sleep } from "../timers.js";
+import type { TlsOptions } from "../types.js";
+import type { Member } from "../wire/inbound.js";
+import { everyAddress, type Seeds } from "./address.js";
+import { backoff, dial } from "./dial.js";
+import type { Link } from "./link.js";
+import { SocketTransport } from "./socket_transport.js";
+import { TICK_MS } from "./ticks.js";
+import { tlsFor } from "./tls.js";
+import type { Transport } from "./transport.js";
+
+/** The time between attempts at a carried link while a socket does not connect. */
+const CARRY_AGAIN_MS = 500;
+/** How long a socket waits for the stalled link that it replaces to close. */
+const SPARE_MS = 3000;
+
+type Node = Member["node"] | undefined;
+
+export interface ConnectorOptions {
+  seeds: Seeds;
+  credentials: Record<string, string>;
+  tls?: TlsOptions | undefined;
+  bufferMax: number;
+}
+
+export interface Connected {
+  transport: Transport;
+  /** A node with revision 1 of the protocol states its number only after HELLO. */
+  reached: Node;
+}
+
+export class Connector {
+  readonly #options: ConnectorOptions;
+  readonly #home: () => Link | undefined;
+  readonly #stopped: AbortSignal;
+  readonly #stalled = new Set<Link>();
+  /** The sockets that replace stalled links. */
+  readonly #spares = new Map<Node, Connected>();
+
+  constructor(options: ConnectorOptions, home: () => Link | undefined, stopped: AbortSignal) {
+    this.#options = options;
+    this.#home = home;
+    this.#stopped = stopped;
+  }
+
+  /** `node` is undefined for an address that may lead to any node. */
+  async connect(origin: string, node: Node, round: number): Promise<Connected> {
+    const spare = this.#spares.get(node);
+    this.#spares.delete(node);
+    if (spare) return spare;
+    if (node === undefined) return this.#dial(origin, round);
+    let carried = await this.#carry(node);
+    if (isTransport(carried)) return { transport: carried, reached: node };
+    const direct = this.#dial(origin, round).catch((cause: unknown) => new Error(messageOf(cause), { cause }));
+    for (;;) {
+      const outcome = await Promise.race([direct, sleep(CARRY_AGAIN_MS, undefined, { ref: false })]);
+      if (outcome instanceof Error) {
+        if (carried) outcome.message += `; over QUIC: ${carried.message}`;
+        throw carried ? outcome : outcome.cause;
+      }
+      // A node that has just started accepts sockets before it has joined the mesh.
+      carried = await this.#carry(node);
+      if (isTransport(carried)) {
+        void direct.then((unused) => unused instanceof Error || unused.transport.destroy());
+        return { transport: carried, reached: node };
+      }
+      if (outcome) return outcome;
+    }
+  }
+
+  /** Ends a silent carried link as soon as its node responds over TCP. The next `connect` returns that socket. */
+  async replaceIfStalled(link: Link, origin: string, node: Node): Promise<void> {
+    const isSilent = () => link.isCarried && link.isOpen && !link.responsive && !this.#stopped.aborted;
+    const isStalled = () => isSilent() && Boolean(this.#home()?.responsive);
+    if (!isStalled() || this.#stalled.has(link)) return;
+    this.#stalled.add(link);
+    for (let round = 0; isSilent(); round++) {
+      // The silence has been reported, and a machine that is down fails here too.
+      const spare = await this.#dial(origin, round).catch(() => undefined);
+      // A node that was only paused responds on both ways at about the same time.
+      if (spare) await sleep(TICK_MS);
+      if (spare && spare.reached === node && spare.transport.isOpen && isStalled()) {
+        void this.#offer(spare);
+        link.fail("link_lost", "it has stalled over QUIC, and a link over TCP replaces it");
+      } else {
+        spare?.transport.destroy();
+        await backoff(round, this.#stopped);
+      }
+    }
+    this.#stalled.delete(link);
+  }
+
+  async #offer(spare: Connected): Promise<void> {
+    this.#spares.set(spare.reached, spare);
+    await sleep(SPARE_MS, undefined, { signal: this.#stopped }).catch(() => {});
+    if (this.#spares.get(spare.reached) !== spare) return;
+    this.#spares.delete(spare.reached);
+    spare.transport.destroy();
+  }
+
+  #carry(node: Member["node"]): Promise<Transport | Error> | undefined {
+    return this.#home()?.carrier?.dial(Number(node), this.#options.bufferMax);
+  }
+
+  async #dial(origin: string, round: number): Promise<Connected> {
+    const { seeds, tls, credentials, bufferMax } = this.#options;
+    this.#stopped.throwIfAborted();
+    const options = { ...tlsFor(origin, seeds, tls), ...everyAddress(round) };
+    const { socket, node, revision } = await dial(origin, credentials, this.#stopped, options);
+    return { transport: new SocketTransport(socket, revision, bufferMax), reached: node };
+  }
+}
+
+function isTransport(outcome: Transport | Error | undefined): outcome is Transport {
+  return outcome !== undefined && !(outcome instanceof Error);
+}

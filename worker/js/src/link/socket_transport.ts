@@ -1,0 +1,150 @@
+// The transport of a link with a socket of its own: the bounds of its output, and the heartbeats.
+
+import type { Socket } from "node:net";
+import { frames } from "../wire/outbound.js";
+import { Output } from "./output.js";
+import { onTick, TICK_MS, tickCount } from "./ticks.js";
+import { SUSPECT_TICKS, type Transport, type TransportListener } from "./transport.js";
+
+const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
+const PING_TICKS = 8;
+/** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
+const SILENT_TICKS_MAX = 40;
+
+export class SocketTransport implements Transport {
+  /** Those that are flushed when the process exits, so that `process.exit()` can directly follow an emit. */
+  static readonly #started = new Set<SocketTransport>();
+
+  static #flushAll(this: void): void {
+    for (const transport of SocketTransport.#started) {
+      transport.flush();
+      if (transport.bufferedBytes > 0) transport.#listener?.abandoned();
+    }
+  }
+
+  readonly isCarried = false;
+  readonly revision: number;
+  readonly #socket: Socket;
+  readonly #output: Output;
+  readonly #bufferMax: number;
+  readonly #pausedBy = new Set<object>();
+  #listener: TransportListener | undefined;
+  #ticks = 0;
+  #responsive = true;
+  #lastSign = 0;
+  #dropped = 0;
+
+  constructor(socket: Socket, revision: number, bufferMax: number) {
+    this.revision = revision;
+    this.#socket = socket;
+    this.#output = new Output(socket);
+    this.#bufferMax = bufferMax;
+    socket.on("error", (error) => this.#listener?.failed("link_lost", error.message));
+    socket.on("end", () => socket.destroy());
+  }
+
+  get isOpen(): boolean {
+    return !this.#socket.destroyed;
+  }
+
+  get responsive(): boolean {
+    return this.#responsive;
+  }
+
+  get lastSign(): number {
+    return this.#lastSign;
+  }
+
+  get bufferedBytes(): number {
+    return this.#output.bytes;
+  }
+
+  start(listener: TransportListener): void {
+    const [started, stopTicks] = [SocketTransport.#started, onTick(() => this.#tick())];
+    this.#listener = listener;
+    this.#lastSign = tickCount();
+    if (started.add(this).size === 1) process.on("exit", SocketTransport.#flushAll);
+    this.#socket.on("data", (chunk: Buffer) => {
+      this.#lastSign = tickCount();
+      this.#setResponsive(true);
+      listener.read(chunk);
+    });
+    this.#socket.on("close", () => {
+      stopTicks();
+      if (started.delete(this) && started.size === 0) process.off("exit", SocketTransport.#flushAll);
+      this.#reportDropped();
+      listener.ended();
+    });
+  }
+
+  send(run: Buffer, volatile: boolean, holdMs: number): void {
+    if (!this.#socket.writable) return;
+    const buffered = this.#output.bytes;
+    if (volatile && buffered > Math.min(this.#bufferMax / 4, VOLATILE_BYTES_MAX)) {
+      this.#dropped++;
+    } else if (buffered > this.#bufferMax) {
+      const reason = `the node reads too slowly: more than ${this.#bufferMax} bytes (maxBufferSize) are waiting`;
+      this.#listener?.failed("overflow", reason);
+    } else if (holdMs > 0) {
+      this.#output.hold(run, holdMs);
+    } else {
+      this.#output.push(run);
+    }
+  }
+
+  flush(): void {
+    this.#output.flush();
+  }
+
+  endPass(): void {
+    this.#output.endPass();
+  }
+
+  setPaused(reader: object, isPaused: boolean): void {
+    if (isPaused) {
+      // The node cannot be judged silent while this worker does not read.
+      this.#lastSign = tickCount();
+      this.#pausedBy.add(reader);
+      this.#socket.pause();
+    } else if (this.#pausedBy.delete(reader) && this.#pausedBy.size === 0) {
+      this.#socket.resume();
+    }
+  }
+
+  keepProcessAlive(isOn: boolean): void {
+    this.#socket[isOn ? "ref" : "unref"]();
+  }
+
+  end(): void {
+    this.flush();
+    this.#socket.end();
+  }
+
+  destroy(): void {
+    this.#socket.destroy();
+  }
+
+  #tick(): void {
+    const silentTicks = tickCount() - this.#lastSign;
+    if (silentTicks > SILENT_TICKS_MAX) {
+      return this.#listener?.failed("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * TICK_MS} ms`);
+    }
+    if (silentTicks >= SUSPECT_TICKS[this.revision >= 2 ? "revised" : "unrevised"]) this.#setResponsive(false);
+    if (++this.#ticks % PING_TICKS !== 0) return;
+    this.send(frames.ping(), false, 0);
+    this.flush();
+    this.#reportDropped();
+  }
+
+  #setResponsive(responsive: boolean): void {
+    if (this.#responsive === responsive) return;
+    this.#responsive = responsive;
+    this.#listener?.responsivenessChanged();
+  }
+
+  #reportDropped(): void {
+    const count = this.#dropped;
+    this.#dropped = 0;
+    if (count > 0) this.#listener?.dropped(count);
+  }
+}

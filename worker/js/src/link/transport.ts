@@ -1,0 +1,43 @@
+// What a link needs from the way to its node, which is a socket of its own or the link to the process's own node.
+
+import type { ErrorCode } from "../errors.js";
+
+/** A node that has been silent for this long is avoided. With revision 1 it pings only every 2 s. */
+export const SUSPECT_TICKS = { revised: 6, unrevised: 12 };
+
+export interface TransportListener {
+  read(chunk: Buffer): void;
+  responsivenessChanged(): void;
+  /** Volatile frames have been dropped. */
+  dropped(count: number): void;
+  /** The listener must destroy the transport. */
+  failed(code: ErrorCode, reason: string): void;
+  /** The last call. */
+  ended(): void;
+  /** The process is exiting, and the kernel has not taken all output. */
+  abandoned(): void;
+}
+
+export interface Transport {
+  readonly isCarried: boolean;
+  /** The node's revision of the protocol. */
+  readonly revision: number;
+  /** Whether the transport has not ended. It can end before `start`. */
+  readonly isOpen: boolean;
+  readonly responsive: boolean;
+  /** The tick of the node's last sign of life. */
+  readonly lastSign: number;
+  /** The output that the kernel has not taken yet. */
+  readonly bufferedBytes: number;
+  start(listener: TransportListener): void;
+  /** Takes whole frames. They leave after at most `holdMs` or, if that is 0, by the next `endPass`. */
+  send(frames: Buffer, volatile: boolean, holdMs: number): void;
+  flush(): void;
+  endPass(): void;
+  /** Input stops for as long as any reader has paused it. */
+  setPaused(reader: object, isPaused: boolean): void;
+  keepProcessAlive(isOn: boolean): void;
+  /** Ends the transport after the frames that were sent. */
+  end(): void;
+  destroy(): void;
+}
