@@ -218,6 +218,7 @@ metrics! {
     worker_keys_split: Gauge = "Keys of workers.route_by that are open in more than one worker";
     worker_key_splits: Counter = "Times this node found a key of workers.route_by in more than one worker";
     worker_packets_unconfirmed: Counter = "Client packets sent to a worker that sent nothing more before its link ended";
+    worker_queries_incomplete: Counter = "Queries of workers that resolved without a silent node or worker";
     worker_journal_bytes: Gauge = "Bytes of the workers' recent operations that are kept for connection state recovery";
     worker_order_skipped: By<WorkerWait, Counter> =
         "Messages of history rooms that a shard delivered without one of their two orders";

@@ -15,6 +15,8 @@ pub(crate) struct Timings {
     blocked_ms: u32,
     /// How many events had no handler, by the names that clients have chosen.
     unhandled: Vec<(String, u32)>,
+    /// How many queries have resolved without a silent node or worker.
+    incomplete_queries: u32,
     exception: Option<Box<Exception>>,
 }
 
@@ -35,6 +37,7 @@ impl Timings {
         if let Some(exception) = self.exception.as_ref().filter(|exception| !exception.is_copy()) {
             metrics.events.find(exception.event()).add_exception();
         }
+        metrics.worker_queries_incomplete.inc_by(self.incomplete_queries.into());
         metrics.blocked_ms.inc_by(self.blocked_ms.into());
         self.blocked_ms.into()
     }
