@@ -32,7 +32,11 @@ use protocol::{
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
-use self::{client_limiter::ClientLimiter, outbox::behind_max, ws_writer::Wire};
+use self::{
+    client_limiter::ClientLimiter,
+    outbox::behind_max,
+    ws_writer::{CloseSignal, Wire},
+};
 use crate::{
     auth::{handshake::Headers, identity::Identity},
     shard::{
@@ -114,10 +118,20 @@ pub(crate) struct Connection {
     /// Whether the node has closed the connection to shed load. A polling client gets the close packet with its next
     /// poll.
     pub(crate) shed: bool,
+    /// Whether the client stops reading at a close frame, but stays connected until its ping timeout.
+    ignores_close_frames: bool,
 }
 
 const _: () = assert!(size_of::<Connection>() <= 512);
 impl Connection {
+    /// How the node signals a close with this code to the client.
+    ///
+    /// A client that ignores close frames gets one only for malformed or oversized input, as from a stock server.
+    pub(crate) fn close_signal(&self, code: Option<u16>) -> CloseSignal {
+        let reports_bad_input = matches!(code, Some(1002 | 1007 | 1009));
+        if self.ignores_close_frames && !reports_bad_input { CloseSignal::HalfClose } else { CloseSignal::Frame(code) }
+    }
+
     /// Records that the client has connected to a namespace. For the first namespace, returns when the connection was
     /// opened.
     pub(crate) fn mark_connected(&mut self) -> Option<Instant> {

@@ -61,6 +61,8 @@ pub(crate) struct NewSession {
     pub(crate) long_responses: bool,
     /// Whether the client is python-engineio, which does not reconnect after a close packet.
     pub(crate) is_python: bool,
+    /// Whether the client uses OkHttp. The Java and Android client does, and does not notice a close frame.
+    pub(crate) is_okhttp: bool,
     /// In worker mode, the handshake that a worker has accepted.
     pub(crate) worker: Option<ConnId>,
 }
@@ -211,6 +213,7 @@ impl Permits {
             forwarded_for: None,
             long_responses,
             is_python: is_python(query, request.headers()),
+            is_okhttp: is_okhttp(request.headers()),
             permit,
             random,
             address,
@@ -252,11 +255,21 @@ fn accepts_long_responses(query: &str) -> bool {
 
 /// Recognizes python-engineio by its parameter `t` or, because that can be turned off, by its HTTP libraries.
 fn is_python(query: &str, headers: &HeaderMap) -> bool {
-    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    let agent = user_agent(headers);
     let is_fraction = |time: &str| time.contains('.') && time.parse::<f64>().is_ok();
     query.split('&').filter_map(|pair| pair.strip_prefix("t=")).any(is_fraction)
         || agent.starts_with("python-requests/")
         || agent.contains(" aiohttp/")
+}
+
+/// Recognizes OkHttp by its user agent, also where an application has added its own name.
+fn is_okhttp(headers: &HeaderMap) -> bool {
+    const NAME: &[u8] = b"okhttp";
+    user_agent(headers).as_bytes().windows(NAME.len()).any(|part| part.eq_ignore_ascii_case(NAME))
+}
+
+fn user_agent(headers: &HeaderMap) -> &str {
+    headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default()
 }
 
 impl SessionPermit {

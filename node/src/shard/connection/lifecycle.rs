@@ -81,6 +81,7 @@ pub(crate) fn open(
         timer_at: None,
         dirty: false,
         shed: false,
+        ignores_close_frames: new_session.is_okhttp,
     };
     (connection, implied)
 }
@@ -140,12 +141,13 @@ pub(crate) fn close_websocket(
     tally: &mut Tally,
     now: Instant,
 ) {
+    let signal = connection.close_signal(code);
     if let Some(reason) = connection.session.graceful_close_reason().filter(|_| !connection.polls()) {
-        // Without a FIN, at which a proxy would close both directions and discard what the client has written.
-        return connection.wire.iter_mut().for_each(|wire| wire.put_close(code, Some(reason)));
+        // No FIN follows a close frame, because a proxy would then discard what the client has written.
+        return connection.wire.iter_mut().for_each(|wire| wire.put_close(signal, Some(reason)));
     }
     let Some(wire) = connection.wire.take() else { return };
-    wire.close(code, connection.session.closed_for(), rooms, tally);
+    wire.close(signal, connection.session.closed_for(), rooms, tally);
     if connection.polls() {
         let late = connection.polling.as_ref().and_then(|polling| polling.upgrade_by).is_some_and(|by| by <= now);
         let result = if late { UpgradeResult::TimedOut } else { UpgradeResult::Abandoned };

@@ -32,6 +32,24 @@ use crate::shard::{
 };
 use crate::state::client_limits::Stall;
 
+/// How a client learns that the node closes its WebSocket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CloseSignal {
+    /// A close frame, with or without a code.
+    Frame(Option<u16>),
+    /// The end of the stream, without a close frame.
+    HalfClose,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteSide {
+    Open,
+    /// Nothing more may be queued, and the write side is shut down once the kernel has all output.
+    HalfClosing,
+    /// The close frame has been queued or the write side is shut down, so nothing more may be queued.
+    Closed,
+}
+
 /// The state that a `Wire` shares with the reader of its TCP socket.
 pub(crate) struct WireHandle {
     tcp: Tcp,
@@ -40,8 +58,7 @@ pub(crate) struct WireHandle {
     window: Option<Window>,
     /// Whether this WebSocket is the transport. Duplicates the session's state, so that a fan-out avoids a cache miss.
     is_transport: Cell<bool>,
-    /// The close frame has been queued, so nothing more may be.
-    closed: Cell<bool>,
+    write_side: Cell<WriteSide>,
     ended: Cell<bool>,
     /// Whether the wire has a backlog that the kernel has not accepted.
     lags: Cell<bool>,
@@ -139,7 +156,7 @@ impl Wire {
             deflater: window.map(|_| deflater.clone()),
             window,
             is_transport: Cell::new(false),
-            closed: Cell::new(false),
+            write_side: Cell::new(WriteSide::Open),
             ended: Cell::new(false),
             lags: Cell::new(false),
             paused: Cell::new(false),
@@ -223,21 +240,37 @@ impl Wire {
         self.outbox.own()
     }
 
-    /// Adds frames of the WebSocket layer itself, unless they would follow the close frame.
+    /// Adds frames of the WebSocket layer itself, unless they would follow the close.
     pub(crate) fn put_control(&mut self, frames: &[u8]) {
-        if !self.handle.closed.get() {
+        if self.handle.write_side.get() == WriteSide::Open {
             self.own().extend_from_slice(frames);
         }
     }
 
-    /// Adds the close frame, with the code and reason if there is a code. The WebSocket can still be read, but is no
-    /// longer the transport for output.
-    pub(crate) fn put_close(&mut self, code: Option<u16>, reason: Option<CloseReason>) {
+    /// Queues the signal behind all output. A close frame with a code also has the reason. The WebSocket can still be
+    /// read, but is no longer the transport for output.
+    pub(crate) fn put_close(&mut self, signal: CloseSignal, reason: Option<CloseReason>) {
         self.handle.is_transport.set(false);
-        match code {
-            _ if self.handle.closed.replace(true) => {}
-            Some(code) => frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str)),
-            None => self.own().extend_from_slice(&[0x88, 0]),
+        if self.handle.write_side.get() != WriteSide::Open {
+            return;
+        }
+        match signal {
+            CloseSignal::Frame(Some(code)) => {
+                frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str))
+            }
+            CloseSignal::Frame(None) => self.own().extend_from_slice(&[0x88, 0]),
+            CloseSignal::HalfClose => return self.handle.write_side.set(WriteSide::HalfClosing),
+        }
+        self.handle.write_side.set(WriteSide::Closed);
+    }
+
+    /// Performs a queued half-close if a write has left no backlog.
+    fn half_close_if_due(&self) {
+        if self.handle.write_side.get() == WriteSide::HalfClosing && !self.outbox.is_lagging() {
+            self.handle.write_side.set(WriteSide::Closed);
+            // The kernel must accept the `close_notify` of TLS, which is not written again.
+            self.handle.tcp.allow_unsent();
+            self.handle.tcp.shut_down_write();
         }
     }
 
@@ -256,6 +289,7 @@ impl Wire {
     pub(crate) fn flush(&mut self, queue_bytes: usize, tally: &mut Tally) -> Next {
         self.show_offer(&[]);
         let progress = self.outbox.flush(&self.handle.tcp);
+        self.half_close_if_due();
         self.finish_write(progress, queue_bytes, tally)
     }
 
@@ -289,6 +323,7 @@ impl Wire {
         tally.writes += 1;
         self.queue_own();
         let progress = self.outbox.catch_up(&self.handle.tcp, rooms);
+        self.half_close_if_due();
         self.finish_write(progress, queue_bytes, tally)
     }
 
@@ -306,18 +341,18 @@ impl Wire {
         self.outbox.stays_behind(queue_bytes, stall)
     }
 
-    /// Sends a close frame, with the code and reason if there is a code, and ends the wire. The backlog of a client
-    /// that is not reading is discarded first, since it would only delay the close frame.
+    /// Sends the signal, and ends the wire. The backlog of a client that is not reading is discarded first, since it
+    /// would only delay the signal.
     pub(crate) fn close(
         mut self,
-        code: Option<u16>,
+        signal: CloseSignal,
         reason: Option<CloseReason>,
         rooms: &mut Rooms,
         tally: &mut Tally,
     ) {
         let reads = !matches!(reason, Some(CloseReason::SlowConsumer | CloseReason::PingTimeout));
         if reads || self.discard_backlog(rooms) {
-            self.put_close(code, reason);
+            self.put_close(signal, reason);
         }
         self.end(rooms, tally);
     }

@@ -29,7 +29,7 @@ use crate::{
         connection::{
             client_limiter::{Flood, Input},
             input_limits, lifecycle,
-            ws_writer::{Wire, WireHandle},
+            ws_writer::{CloseSignal, Wire, WireHandle},
         },
         message::reply,
         transport::{deflate::Window, poll_reply::PollReply, tcp::Tcp},
@@ -96,7 +96,7 @@ impl Gateway {
             return self.drive(key, now);
         }
         self.env.context.metrics.upgrades.of(UpgradeResult::Refused).inc();
-        wire.close(None, None, &mut self.rooms, &mut self.tally);
+        wire.close(CloseSignal::Frame(None), None, &mut self.rooms, &mut self.tally);
     }
 
     /// Handles a poll. The response is sent when the session has output.
@@ -193,8 +193,9 @@ impl Gateway {
         now: Instant,
     ) {
         let Some(connection) = self.clients.get_by_websocket(key, handle) else { return };
+        let signal = connection.close_signal(code);
         if let (Some(_), Some(wire)) = (code, &mut connection.wire) {
-            wire.put_close(code, None);
+            wire.put_close(signal, None);
         }
         if lifecycle::lose_websocket(connection, clean, &self.env, &mut self.rooms, &mut self.tally, now) {
             if let Some(code) = code.filter(|_| !connection.polls()) {
