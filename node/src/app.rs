@@ -3,7 +3,7 @@
 //! `start` builds the state and spawns the threads, and `join` waits for the cluster. `shard_thread` is the event loop
 //! of a shard, and `mesh_events` routes what peers send to the shards. `reload` applies a changed configuration.
 //! `drain`, `handover`, `last_statuses` and `saved_journal` are the graceful shutdown.
-//! `supervisor` runs the application of `starling start` or `run`.
+//! `supervisor` runs the application of `starling start` or `run`, and `worker_tasks` lists the tasks of worker mode.
 //!
 //! Invariants:
 //! - Startup errors occur before any client is served, each with a one-sentence message.
@@ -22,6 +22,7 @@ mod shard_thread;
 mod simulation;
 mod start;
 mod supervisor;
+mod worker_tasks;
 
 use std::{
     any::Any,
@@ -60,9 +61,8 @@ use crate::{
     shard::{
         context::Context,
         handler::{self, Handler, NoHandler},
-        workers::{audit, journals},
     },
-    state::{anti_entropy, distance, memory, repair, shutdown::Urgency},
+    state::{anti_entropy, memory, repair, shutdown::Urgency},
 };
 use start::{Node, Services, Serving, Started};
 #[cfg(test)]
@@ -140,10 +140,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
     saved_journal::load(&context, &previous);
-    let vetting = links::vetting::Vetting(&context);
-    anti_entropy::load(&context, &vetting);
-    let presence_use = links::presence_use::PresenceUse(&context);
-    anti_entropy::load(&context, &presence_use);
+    worker_tasks::load(&context);
     let configuration = ConfigReloader::new(&context, services.api_keys.clone(), set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port is served from before the first client until after the last, so startup and shutdown can be
@@ -154,7 +151,6 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = heartbeat(&context) => Ok(()),
         () = repair::run(&context) => Ok(()),
         () = join::watch(&context) => Ok(()),
-        () = distance::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),
         () = tls::watch([services.port.tls.as_ref(), services.admin_tls.as_ref()], &context.metrics) => Ok(()),
@@ -164,16 +160,8 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = key::retired::keep(&context) => Ok(()),
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
-        () = links::readiness::watch(&context) => Ok(()),
-        () = links::machines::watch(&context) => Ok(()),
-        () = links::reach::watch(&context) => Ok(()),
-        () = links::absence::watch(&context) => Ok(()),
-        () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
-        () = anti_entropy::run_anti_entropy(&context, &presence_use) => Ok(()),
-        () = links::emitters::hub::run(&context) => Ok(()),
+        () = worker_tasks::run(&context) => Ok(()),
         () = api::usage::watch(&context) => Ok(()),
-        () = audit::run(&context) => Ok(()),
-        () = journals::expire(&context) => Ok(()),
         () = context.old_peers.watch(context.mesh.as_ref(), context.node, || context.announce_old_peer()) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),
         () = memory::watch(&context) => Ok(()),

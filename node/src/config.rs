@@ -17,6 +17,7 @@ mod backend;
 mod bridge;
 mod check;
 mod cluster_secret;
+pub(crate) mod commands;
 mod defaults;
 mod deprecated;
 mod encoding;

@@ -1,6 +1,4 @@
-//! What `starling start` and `starling run` share: the application's command, and the defaults of a node that runs it.
-//!
-//! Invariant: without a configuration file, the node writes no file unless it is given a data directory.
+//! What `starling start` and `starling run` share: the application's command, and the search for free ports.
 
 use std::{
     ffi::OsString,
@@ -11,12 +9,7 @@ use std::{
 use clap::Args;
 
 use super::{ServeArgs, sources};
-use crate::config::{Code, Flag, Launch, Problem, Raw, Sources};
-
-/// Without a configuration file, the application's output comes first.
-const QUIET_LOG: &str = "warn,starling::app::supervisor=info";
-/// The stop of a cluster's member must also fit the ten seconds that Docker allows.
-pub(super) const DRAIN_WINDOW: &str = "2s";
+use crate::config::{Code, Launch, Problem, Sources, commands};
 
 #[derive(Debug, Args)]
 pub(super) struct LaunchArgs {
@@ -46,14 +39,7 @@ impl LaunchArgs {
         let mut launch = Launch { program, arguments, processes, recover, resume, ..Launch::default() };
         let serve = ServeArgs { config, ..ServeArgs::default() };
         let mut sources = sources::gather(&serve);
-        sources.flags.push(flag(name, "workers.enabled", "true"));
-        launch.defaults.push(flag(name, "server.upstream_pool", "false"));
-        if serve.config.is_none() {
-            launch.defaults.push(flag(name, "log.filter", QUIET_LOG));
-            if !sources.environment.iter().any(|(name, value)| name == "STARLING_STORE__DIR" && !value.is_empty()) {
-                launch.defaults.push(flag(name, "store.kind", "memory"));
-            }
-        }
+        commands::add_shared_defaults(name, &mut launch, &mut sources);
         (launch, serve, sources)
     }
 }
@@ -70,8 +56,4 @@ pub(super) fn free_addresses<const N: usize>(ports: [u16; N]) -> Result<[String;
         listeners.push(listener);
     }
     Ok(addresses)
-}
-
-pub(super) fn flag(name: &'static str, path: &'static str, value: &str) -> Flag {
-    Flag { name, path, raw: Raw::Word(value.to_owned()) }
 }

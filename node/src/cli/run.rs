@@ -8,12 +8,14 @@ use std::{env, net::SocketAddr, num::NonZeroU16};
 use clap::Args;
 
 use super::{
-    launch::{DRAIN_WINDOW, LaunchArgs, flag, free_addresses},
+    launch::{LaunchArgs, free_addresses},
     sources,
 };
-use crate::config::{Code, Flag, NodeConfig, Problem};
+use crate::config::{
+    Code, Flag, NodeConfig, Problem,
+    commands::{DRAIN_WINDOW, RUN, flag},
+};
 
-const COMMAND: &str = "starling run";
 const PRODUCTION: &str = "--production";
 
 #[derive(Debug, Args)]
@@ -31,11 +33,11 @@ pub(super) struct RunArgs {
 /// The configuration of a node that runs the application.
 pub(super) fn load(arguments: RunArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
     let RunArgs { production, port, launch } = arguments;
-    let (mut launch, serve, mut sources) = launch.gather(COMMAND);
+    let (mut launch, serve, mut sources) = launch.gather(RUN);
     launch.production = production;
     if serve.config.is_none() && !production {
         // A breakpoint must not end a link.
-        launch.defaults.push(flag(COMMAND, "workers.timeout", "1h"));
+        launch.defaults.push(flag(RUN, "workers.timeout", "1h"));
     }
     let variable = env::var("PORT").ok().filter(|value| !value.is_empty());
     if production {
@@ -44,7 +46,7 @@ pub(super) fn load(arguments: RunArgs, overrides: &str) -> Result<NodeConfig, Ve
     // The remaining values depend on the configured ones.
     let configured = NodeConfig::load_for(Some(launch.clone()), &sources, overrides)?;
     if configured.upstream.is_none() {
-        launch.defaults.push(flag(COMMAND, "workers.serve_http", "true"));
+        launch.defaults.push(flag(RUN, "workers.serve_http", "true"));
     }
     if let Some(port) = port {
         let moved = |address: SocketAddr, port| SocketAddr::new(address.ip(), port).to_string();

@@ -1,0 +1,81 @@
+//! The defaults that `starling start` gives to configuration keys, and those that it shares with `starling run`.
+//!
+//! Invariants:
+//! - Without a configuration file, the node writes no file unless it is given a data directory.
+//! - Under `start` the admin port needs a key, unless the operator has put it on loopback without one.
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+
+use super::{Code, Flag, HeldKey, Keeps, KeyRole, KeyRow, Launch, NodeConfig, Problem, Raw, Sources};
+
+pub(crate) const START: &str = "starling start";
+pub(crate) const RUN: &str = "starling run";
+/// Without a configuration file, the application's output comes first.
+const QUIET_LOG: &str = "warn,starling::app::supervisor=info";
+/// The stop of a cluster's member must also fit the ten seconds that Docker allows.
+pub(crate) const DRAIN_WINDOW: &str = "2s";
+
+/// Adds the defaults of any node that supervises an application. `name` is shown as their origin.
+pub(crate) fn add_shared_defaults(name: &'static str, launch: &mut Launch, sources: &mut Sources) {
+    sources.flags.push(flag(name, "workers.enabled", "true"));
+    launch.defaults.push(flag(name, "server.upstream_pool", "false"));
+    if sources.file.is_none() {
+        launch.defaults.push(flag(name, "log.filter", QUIET_LOG));
+        if sources.variable("STARLING_STORE__DIR").is_none() {
+            launch.defaults.push(flag(name, "store.kind", "memory"));
+        }
+    }
+}
+
+/// The configuration of `starling start`, from a `launch` with the shared defaults. `client` and `admin` are free
+/// addresses on loopback.
+pub(crate) fn load_start(
+    launch: Launch,
+    [client, admin]: [&str; 2],
+    sources: &Sources,
+    overrides: &str,
+) -> Result<NodeConfig, Vec<Problem>> {
+    let mut launch = Launch { production: true, keeps: Keeps::ALL, ..launch };
+    launch.defaults.extend([
+        flag(START, "server.listen", client),
+        flag(START, "server.admin_listen", admin),
+        flag(START, "drain.window", DRAIN_WINDOW),
+        // The application serves its own bundle, and its own parser applies its limits.
+        flag(START, "socketio.serve_client", "false"),
+        flag(START, "limits.header_bytes", "256KiB"),
+        flag(START, "limits.headers", "1000"),
+    ]);
+    launch.join_instances(sources, overrides).map_err(|problem| vec![problem])?;
+    // The remaining values depend on the configured ones.
+    let configured = NodeConfig::load_for(Some(launch.clone()), sources, overrides)?;
+    launch.keep_stored_number(&configured);
+    if configured.upstream.is_none() {
+        launch.defaults.push(flag(START, "workers.serve_http", "true"));
+    }
+    if !has_open_admin_port(&configured) {
+        for role in [KeyRole::Admin, KeyRole::Worker] {
+            match configured.secret() {
+                Some(secret) => launch.keys.extend(secret.keys(role)),
+                None => launch.keys.push(generate_key(role)?),
+            }
+        }
+    }
+    NodeConfig::load_for(Some(launch), sources, overrides)
+}
+
+pub(crate) fn flag(name: &'static str, path: &'static str, value: &str) -> Flag {
+    Flag { name, path, raw: Raw::Word(value.to_owned()) }
+}
+
+fn has_open_admin_port(config: &NodeConfig) -> bool {
+    config.is_set_by_operator("server.admin_listen")
+        && config.server.admin_listen.ip().is_loopback()
+        && KeyRow::of(config).is_empty()
+}
+
+fn generate_key(role: KeyRole) -> Result<HeldKey, Vec<Problem>> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random)
+        .map_err(|error| vec![Problem::new(Code::Value, format!("cannot generate a key: {error}"))])?;
+    Ok(HeldKey { role, text: URL_SAFE_NO_PAD.encode(random) })
+}
