@@ -1,30 +1,39 @@
-// An ordinary Socket.IO application with no line for Starling. tests/k8s/users.mjs has its users, and server.py is its
-// twin. VERSION is a number, or the name of a defect.
+// An ordinary Socket.IO application with no line for Starling. tests/support/load has its users, and server.py is its
+// twin. VERSION is a number, or the name of a defect. With REDIS_URL it has the Redis adapter.
 
 import { createServer } from "node:http";
+import { hostname } from "node:os";
 import { Server } from "socket.io";
 
-const { VERSION = "1" } = process.env;
-const ROOMS = ["lobby", "chat:lobby"];
+const { VERSION = "1", REDIS_URL, HANDLES_SIGTERM } = process.env;
 /** Long enough for requests to be open whenever a process stops. */
 const PAGE_MS = 100;
 
 if (VERSION === "crashing") throw new Error("this version crashes");
 
 const server = createServer(({ method, url }, response) => {
-  const n = Number(url.slice(1));
-  if (method === "POST") io.to(ROOMS[n % ROOMS.length]).emit("event", "page", n);
+  const [, room, id] = url.split("/");
+  if (method === "POST") io.to(room).emit("event", "page", Number(id));
   setTimeout(() => response.end(VERSION), PAGE_MS);
 });
 const io = new Server(server);
 
+if (REDIS_URL) {
+  const [{ createAdapter }, { createClient }] = await Promise.all([import("@socket.io/redis-adapter"), import("redis")]);
+  const connect = () => createClient({ url: REDIS_URL }).connect();
+  io.adapter(createAdapter(await connect(), await connect()));
+}
+
 io.on("connection", (socket) => {
-  socket.join(ROOMS);
-  socket.on("request", (n, client, ack) => {
-    socket.emit("event", client, n);
-    ack(n);
+  socket.join(socket.handshake.auth.rooms);
+  socket.emit("welcome", hostname());
+  socket.on("request", (room, kind, id, ack) => {
+    (room ? io.to(room) : socket).emit("event", kind, id);
+    ack();
   });
 });
+
+if (HANDLES_SIGTERM) process.once("SIGTERM", () => io.close(() => setTimeout(process.exit, PAGE_MS)));
 
 console.log(`application started at ${Date.now()}`);
 if (VERSION === "hanging") setInterval(() => {}, 1000);

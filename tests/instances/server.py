@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -10,29 +11,30 @@ import socketio
 import uvicorn
 
 VERSION = os.environ.get("VERSION", "1")
-ROOMS = ["lobby", "chat:lobby"]
+REDIS_URL = os.environ.get("REDIS_URL")
 # Long enough for requests to be open whenever a process stops.
 PAGE_SECONDS = 0.1
 
-sio = socketio.AsyncServer(async_mode="asgi")
+manager = socketio.AsyncRedisManager(REDIS_URL) if REDIS_URL else None
+sio = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
 
 
 @sio.event
-async def connect(sid: str, environ: dict[str, Any], auth: object) -> None:
-    for room in ROOMS:
+async def connect(sid: str, environ: dict[str, Any], auth: dict[str, Any]) -> None:
+    for room in auth["rooms"]:
         await sio.enter_room(sid, room)
+    await sio.emit("welcome", socket.gethostname(), to=sid, ignore_queue=True)
 
 
 @sio.event
-async def request(sid: str, n: int, client: str) -> int:
-    await sio.emit("event", (client, n), to=sid)
-    return n
+async def request(sid: str, room: str | None, kind: str, number: int) -> None:
+    await sio.emit("event", (kind, number), to=room or sid)
 
 
 async def pages(scope: dict[str, Any], receive: object, send: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
     if scope["method"] == "POST":
-        n = int(scope["path"][1:])
-        await sio.emit("event", ("page", n), to=ROOMS[n % len(ROOMS)])
+        _, room, number = scope["path"].split("/")
+        await sio.emit("event", ("page", int(number)), to=room)
     await asyncio.sleep(PAGE_SECONDS)
     await send({"type": "http.response.start", "status": 200, "headers": []})
     await send({"type": "http.response.body", "body": VERSION.encode()})

@@ -123,6 +123,17 @@ function startDnsServer(file) {
   return server;
 }
 
+/** Skips the processes that have ended meanwhile. @param {number[]} pids @param {NodeJS.Signals} signal */
+export function signalAll(pids, signal) {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, signal);
+    } catch (error) {
+      if (error.code !== "ESRCH") throw error;
+    }
+  }
+}
+
 /** A process on a machine. */
 export class Program {
   /** Both of its output streams so far. */
@@ -275,13 +286,7 @@ export class Machine {
   async signal(signal) {
     if (this.#removed) return;
     const { stdout } = await promisify(execFile)("ip", ["netns", "pids", this.#id]);
-    for (const pid of stdout.match(/\d+/g) ?? []) {
-      try {
-        process.kill(Number(pid), `SIG${signal}`);
-      } catch (error) {
-        if (error.code !== "ESRCH") throw error;
-      }
-    }
+    signalAll((stdout.match(/\d+/g) ?? []).map(Number), `SIG${signal}`);
   }
 
   /** Disconnects the machine and then kills its processes, like a power failure. Its address becomes silent. */

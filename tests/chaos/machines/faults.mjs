@@ -2,13 +2,9 @@
 
 import { check, seconds } from "../../support/report.mjs";
 import { pause } from "../../support/wait.mjs";
+import { applicationOf } from "./setups.mjs";
 
-/**
- * @typedef {object} Scene
- * @property {import("./fleet.mjs").Fleet} fleet
- * @property {import("./fleet.mjs").Instance} faulty
- * @property {import("./load.mjs").Load} load
- */
+/** @typedef {import("./scene.mjs").Scene} Scene */
 
 const DELAY_MS = 150;
 /** Long enough for the others to declare a silent machine down. */
@@ -23,10 +19,11 @@ const READY_MAX_MS = 5_000;
 const NEWCOMERS = 6;
 
 /** Adds a machine, whose users are bystanders too. @param {Scene} scene */
-async function grow({ fleet, load }) {
-  const instance = await fleet.add();
-  check(instance.readyMs <= READY_MAX_MS, `a new machine admits clients ${seconds(instance.readyMs)} after its application's start`);
-  await load.connect([instance], NEWCOMERS);
+async function grow(scene) {
+  const instance = await scene.setup.add();
+  const readyMs = Date.now() - applicationOf(instance).startedAt;
+  check(readyMs <= READY_MAX_MS, `a new machine admits clients ${seconds(readyMs)} after its application's start`);
+  await scene.connect([instance], NEWCOMERS);
 }
 
 /** @type {Record<string, (scene: Scene) => Promise<void>>} */
@@ -37,9 +34,9 @@ export const FAULTS = {
     await restore();
   },
   async freeze({ faulty }) {
-    await faulty.machine.signal("STOP");
+    await faulty.pause();
     await pause(FAULT_MS);
-    await faulty.machine.signal("CONT");
+    await faulty.resume();
   },
   async away({ faulty }) {
     await faulty.machine.unplug();
@@ -51,13 +48,14 @@ export const FAULTS = {
     await pause(FAULT_MS);
   },
   async stuck(scene) {
-    process.kill(scene.faulty.pid, "SIGSTOP");
+    const { pid } = applicationOf(scene.faulty);
+    process.kill(pid, "SIGSTOP");
     await pause(STUCK_MS);
     await grow(scene);
-    process.kill(scene.faulty.pid, "SIGCONT");
+    process.kill(pid, "SIGCONT");
   },
   async die(scene) {
-    await scene.fleet.powerOff(scene.faulty);
+    await scene.setup.service.powerOff(scene.faulty);
     await pause(FAULT_MS);
     await grow(scene);
   },

@@ -5,13 +5,13 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
+import { isolate } from "../../support/machines.mjs";
 import { check, failedChecks, seconds } from "../../support/report.mjs";
-import { installed } from "../../support/installed.mjs";
-import { isolate, Machine } from "../../support/machines.mjs";
 import { pause } from "../../support/wait.mjs";
+import { bridgeLeader, safeToLoseOne } from "./admin.mjs";
 import { FAULTS } from "./faults.mjs";
-import { Fleet, SETUPS } from "./fleet.mjs";
-import { Load } from "./load.mjs";
+import { Scene } from "./scene.mjs";
+import { Setup, SETUPS } from "./setups.mjs";
 
 const USAGE = `Usage: cargo xtask chaos workers --machines [OPTIONS]
 
@@ -64,61 +64,65 @@ function number(name) {
 const [languages, setups, faults] = [list("language", ["js", "python"]), list("setup", SETUPS), list("faults", Object.keys(FAULTS))];
 const [clients, tickMs, lateMs, failoverMs] = ["clients", "tick", "late", "failover"].map(number);
 
-/** @param {import("./user.mjs").User} user @returns {string[]} */
-function troublesOf({ troubles, delays }) {
-  const late = [...delays].filter(([kind, ms]) => ms >= (DIRECT.includes(kind) ? lateMs : failoverMs));
-  return [...troubles, ...late.map(([kind]) => `late ${kind}`)];
-}
-
-/** @param {string} fault @param {Load} load @param {string} setup */
-function report(fault, load, setup) {
-  const { bystanders, failures } = load;
+/** Waits for the last events, and reports which bystanders the fault has touched. @param {string} fault @param {Scene} scene */
+async function report(fault, scene) {
+  const { bystanders, load, setup } = scene;
+  load.quiet();
+  const findings = await load.verify(bystanders.filter((user) => !user.wasDisconnected));
+  const failures = findings.filter((finding) => finding.fault === "failed");
+  const delaysOf = ({ name }) => load.checker.delays(name);
+  const troublesOf = (user) => [
+    ...(user.wasDisconnected ? ["disconnected"] : []),
+    ...new Set(findings.filter((finding) => finding.user === user.name).map((finding) => `${finding.fault} ${finding.kind}`)),
+    ...[...delaysOf(user)].filter(([kind, ms]) => ms >= (DIRECT.includes(kind) ? lateMs : failoverMs)).map(([kind]) => `late ${kind}`),
+  ];
   const touched = bystanders.filter((user) => troublesOf(user).length > 0);
   // Only `start` keeps a client's worker on the machine of its node.
-  const guarded = bystanders.filter((user) => setup === "start" || !load.dependsOnFaulty(user));
+  const guarded = bystanders.filter((user) => setup.name === "start" || !scene.dependsOnFaulty(user));
   const troubles = guarded.flatMap(troublesOf);
   const share = `${touched.length} of ${bystanders.length} bystanders (${Math.round((100 * touched.length) / bystanders.length)} %)`;
-  const dependent = touched.filter((user) => load.dependsOnFaulty(user)).length;
+  const dependent = touched.filter((user) => scene.dependsOnFaulty(user)).length;
   const counts = [...new Set(troubles)].map((trouble) => `; ${trouble}: ${troubles.filter((each) => each === trouble).length}`);
   check(troubles.length === 0, `${fault} touched ${share}, ${dependent} with a worker on that machine${counts.join("")}`);
-  if (failures.length > 0) check(false, `${failures.length} calls of jobs failed: ${failures[0]}`);
-  const kinds = [...new Set(guarded.flatMap(({ delays }) => [...delays.keys()]))].sort();
-  const longest = (kind) => Math.max(...guarded.map(({ delays }) => delays.get(kind) ?? 0));
+  if (failures.length > 0) check(false, `${failures.length} calls of jobs failed: ${failures[0].detail}`);
+  const kinds = [...new Set(guarded.flatMap((user) => [...delaysOf(user).keys()]))].sort();
+  const longest = (kind) => Math.max(...guarded.map((user) => delaysOf(user).get(kind) ?? 0));
   console.log(`    longest delays: ${kinds.map((kind) => `${kind} ${seconds(longest(kind))}`).join(", ")}`);
 }
 
-/** @param {Fleet} fleet @param {string} setup */
-async function runFaults(fleet, setup) {
-  await fleet.startRedis();
-  while (fleet.instances.length < MACHINES) await fleet.add();
+/** @param {Setup} setup */
+async function runFaults(setup) {
+  const { service } = setup;
+  await service.startRedis();
+  while (service.instances.length < MACHINES) await setup.add();
   for (const fault of faults) {
-    await fleet.healthy();
+    await safeToLoseOne(service);
     // The bridge loses messages when its leader fails, but a slow leader must hand over without loss.
-    const leader = await fleet.bridgeLeader();
-    const faulty = fault === "slow" ? leader : fleet.instances.findLast((instance) => instance !== leader);
-    const load = new Load(fleet, faulty);
+    const leader = await bridgeLeader(service);
+    const faulty = fault === "slow" ? leader : service.instances.findLast((instance) => instance !== leader);
+    const scene = new Scene(setup, faulty);
     try {
-      await load.connect(fleet.instances, clients);
-      await load.start(tickMs);
+      await scene.connect(service.instances, clients);
+      await scene.start(tickMs);
       await pause(BEFORE_MS);
-      await FAULTS[fault]({ fleet, faulty, load });
+      await FAULTS[fault](scene);
       await pause(AFTER_MS);
+      await report(fault, scene);
     } finally {
-      await load.stop();
+      await scene.close();
     }
-    report(fault, load, setup);
   }
 }
 
-/** Returns whether the trial passed. @param {string} starling @param {string} setup @param {string} language */
-async function runTrial(starling, setup, language) {
+/** Returns whether the trial passed. @param {string} name @param {string} language */
+async function runTrial(name, language) {
   mkdirSync(options.dir, { recursive: true });
   const logs = mkdtempSync(join(resolve(options.dir), "starling-machines-"));
-  console.log(`\n=== ${setup}, ${language}: logs in ${logs}`);
+  console.log(`\n=== ${name}, ${language}: logs in ${logs}`);
   const failedBefore = failedChecks();
-  const fleet = new Fleet({ starling, setup, language, recover: options.recover, logs }, await Machine.create("backend"));
-  await runFaults(fleet, setup).catch((error) => check(false, error.message));
-  await fleet.close();
+  const setup = new Setup(name, { language: language === "js" ? "node" : language, recover: options.recover, logs });
+  await runFaults(setup).catch((error) => check(false, error.message));
+  await setup.service.close();
   const passed = failedChecks() === failedBefore;
   if (passed) process.once("exit", () => rmSync(logs, { recursive: true }));
   return passed;
@@ -129,10 +133,11 @@ if (options.help) {
   process.exit(0);
 }
 await isolate();
-const starling = installed();
+// `chaos workers` takes the interpreter from PYTHON.
+process.env.WORKER_PYTHON = process.env.PYTHON ?? process.env.WORKER_PYTHON ?? "python3";
 const totals = { passed: 0, failed: 0 };
 for (const setup of setups) {
-  for (const language of languages) totals[(await runTrial(starling, setup, language)) ? "passed" : "failed"] += 1;
+  for (const language of languages) totals[(await runTrial(setup, language)) ? "passed" : "failed"] += 1;
 }
 console.log(`\n${totals.passed} passed, ${totals.failed} failed`);
 process.exit(totals.failed === 0 ? 0 : 1);

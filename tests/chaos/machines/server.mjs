@@ -12,8 +12,8 @@ const server = createServer((_request, response) => response.end());
 const io = new (require("socket.io").Server)(server);
 
 io.on("connection", async (socket) => {
-  socket.on("say", (room, event, ack) => {
-    io.to(room).emit("event", event);
+  socket.on("request", (room, kind, id, ack) => {
+    io.to(room).emit("event", kind, id);
     ack();
   });
   await socket.join(socket.handshake.auth.rooms);

@@ -22,8 +22,8 @@ async def connect(sid: str, environ: dict[str, Any], auth: dict[str, Any]) -> No
 
 
 @sio.event
-async def say(sid: str, room: str, event: object) -> None:
-    await sio.emit("event", event, to=room)
+async def request(sid: str, room: str, kind: str, number: int) -> None:
+    await sio.emit("event", (kind, number), to=room)
 
 
 async def remind() -> None:

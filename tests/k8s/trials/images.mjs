@@ -1,12 +1,13 @@
 // Trials with an application's unedited image, in the chart's StatefulSet and in a Deployment of its own.
 
+import { STORED_ROOM } from "../../support/load/recovering.mjs";
 import { check, seconds, waitFor } from "../../support/report.mjs";
 import { checkVersions, withUsers } from "./workers.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../unedited.mjs").Unedited} Unedited */
 /** @typedef {import("../unedited.mjs").Release} Release */
-/** @typedef {import("../users.mjs").Users} Users */
+/** @typedef {import("../../support/load/load.mjs").Load} Load */
 
 /** How long a broken version runs. It exceeds the 10 s after which an instance serves without its peers. */
 const BROKEN_MS = 20_000;
@@ -18,28 +19,27 @@ async function deploy(installation, changes) {
   await installation.healthy();
 }
 
-/** @param {Unedited} installation @param {Users} users */
-async function roll(installation, users) {
+/** @param {Unedited} installation @param {Load} load */
+async function roll(installation, load) {
   await deploy(installation, { version: "2" });
-  await checkVersions(users, ["1", "2"]);
+  await checkVersions(load, ["1", "2"]);
 }
 
-/** The roll also gives clients to the pods that are then removed. @param {Unedited} installation @param {Users} users */
-async function scaleAndRoll(installation, users) {
+/** The roll also gives clients to the pods that are then removed. @param {Unedited} installation @param {Load} load */
+async function scaleAndRoll(installation, load) {
   await deploy(installation, { replicas: 5 });
-  await roll(installation, users);
+  await roll(installation, load);
   await deploy(installation, { replicas: 3 });
 }
 
-/** Stops all pods, and reads the stored room from their successors. @param {Unedited} installation @param {Users} users */
-async function checkHistory(installation, users) {
+/** Stops all pods, and reads the stored room from their successors. @param {Unedited} installation @param {Load} load */
+async function checkHistory(installation, load) {
   await installation.update({ replicas: 0 });
   await installation.healthy();
   await deploy(installation, { replicas: 3 });
   const backup = await installation.cli("history", "backup", "-");
   const stored = [...backup.matchAll(/"page\\?",(\d+)/g)].map(([, n]) => Number(n)).sort((one, other) => one - other);
-  // The application sends the odd broadcasts to the room with a history.
-  const sent = Array.from({ length: Math.ceil(users.broadcasts / 2) }, (_, index) => 2 * index + 1);
+  const sent = load.checker.sentTo(STORED_ROOM);
   check(stored.join() === sent.join(), `the volumes have kept ${stored.length} of ${sent.length} messages`);
 }
 
@@ -53,7 +53,7 @@ const broken = (name, workload, staying) => ({
   name,
   summary: `versions that crash, never listen or take another port halt the rollout of a ${workload}`,
   install: { workload, runtime: "node" },
-  run: withUsers(async (installation, users) => {
+  run: withUsers(async (installation, load) => {
     const { pods } = installation;
     const uids = () => pods.all().map(({ uid }) => uid);
     const old = uids();
@@ -69,7 +69,7 @@ const broken = (name, workload, staying) => ({
     }
     const failed = new Set(pods.takeFailures().map(({ pod }) => pod));
     check(failed.size === 1, `one pod has crashed: ${[...failed]}`);
-    await roll(installation, users);
+    await roll(installation, load);
   }),
 });
 

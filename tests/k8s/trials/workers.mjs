@@ -1,11 +1,12 @@
 // Trials with an application behind the nodes. Each changes the manifests' values and applies them, as the guide does.
 
+import { underLoad } from "../../support/load/recovering.mjs";
 import { check, seconds, TIMEOUT_MS, waitFor } from "../../support/report.mjs";
-import { Users } from "../users.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../installation.mjs").Installation} Installation */
 /** @typedef {import("../pods.mjs").Pods} Pods */
+/** @typedef {import("../../support/load/load.mjs").Load} Load */
 
 const FIRST = { workers: 2, version: "1" };
 /** How long a broken version runs. A pod that became ready would replace an old one after `minReadySeconds`, 5 s. */
@@ -35,30 +36,22 @@ async function deploy(installation, changes) {
 
 /**
  * Returns a trial's `run`, which calls `operate` while the application has users, and then checks what they saw.
- * @param {(installation: Installation, users: Users) => Promise<void>} operate
- * @returns {(installation: Installation) => Promise<Users>}
+ * @param {(installation: Installation, load: Load) => Promise<void>} operate
+ * @returns {(installation: Installation) => Promise<Load>}
  */
 export function withUsers(operate) {
-  return async (installation) => {
-    const users = new Users(`http://${installation.addresses.service.client}`, installation.folder, installation.userCount);
-    try {
-      await users.start();
-      await operate(installation, users);
-      await users.verify();
-      check(users.reconnects > 0, "clients had to reconnect");
-      return users;
-    } finally {
-      users.stop();
-    }
+  return (installation) => {
+    const { addresses, userCount, folder } = installation;
+    return underLoad({ url: `http://${addresses.service.client}`, users: userCount, logs: folder }, (load) => operate(installation, load));
   };
 }
 
 /**
- * @param {Users} users
+ * @param {Load} load
  * @param {string[]} expected
  */
-export async function checkVersions(users, expected) {
-  const versions = await users.versions();
+export async function checkVersions(load, expected) {
+  const versions = await load.pages.versions();
   check(versions.join() === expected.join(), `pages came from the versions ${versions}`);
 }
 
@@ -84,9 +77,9 @@ export const newVersion = {
   name: "workers-deploy",
   summary: "new versions replace two workers, and then a single one",
   install: FIRST,
-  run: withUsers(async (installation, users) => {
+  run: withUsers(async (installation, load) => {
     for (const changes of [{ version: "2" }, { workers: 1 }, { version: "3" }]) await deploy(installation, changes);
-    await checkVersions(users, ["1", "2", "3"]);
+    await checkVersions(load, ["1", "2", "3"]);
   }),
 };
 
@@ -95,16 +88,16 @@ export const broken = {
   name: "workers-broken",
   summary: "versions that crash, never become ready or serve no pages replace no worker",
   install: FIRST,
-  run: withUsers(async (installation, users) => {
+  run: withUsers(async (installation, load) => {
     await deployBroken(installation, "crashing");
     await deployBroken(installation, "unready");
-    check(users.reconnects === 0, "no client has had to reconnect");
+    check(load.reconnects === 0, "no client has had to reconnect");
     // This one does serve sockets, so its clients reconnect when it is replaced.
     await deployBroken(installation, "pageless");
     const failed = new Set(installation.workers.takeFailures().map(({ pod }) => pod));
     check(failed.size === 1, `one pod has crashed: ${[...failed]}`);
     await deploy(installation, { version: "2" });
-    await checkVersions(users, ["1", "2"]);
+    await checkVersions(load, ["1", "2"]);
   }),
 };
 
@@ -113,7 +106,7 @@ export const roll = {
   name: "workers-roll",
   summary: "the nodes are replaced, and then the nodes and the workers together",
   install: FIRST,
-  run: withUsers(async (installation, users) => {
+  run: withUsers(async (installation, load) => {
     const all = () => [installation.pods, installation.workers].flatMap(uids);
     for (const changes of [{ image: "next" }, { image: "current", version: "2" }]) {
       const old = all();
@@ -121,7 +114,7 @@ export const roll = {
       const kept = all().filter((uid) => old.includes(uid)).length;
       check(kept === (changes.version ? 0 : FIRST.workers), `${old.length - kept} of ${old.length} pods were replaced`);
     }
-    await checkVersions(users, ["1", "2"]);
+    await checkVersions(load, ["1", "2"]);
   }),
 };
 

@@ -66,8 +66,9 @@ export class Instance {
   status(holds) {
     return this.#waitFor(`to satisfy ${holds}`, async () => {
       const { code, stdout, output } = await this.command(["status", "--json"]);
-      if (stdout === "" || !holds(JSON.parse(stdout), code)) throw new Error(output);
-      return JSON.parse(stdout);
+      const status = stdout && JSON.parse(stdout);
+      if (!status || !holds(status, code)) throw new Error(output);
+      return status;
     });
   }
 

@@ -1,4 +1,4 @@
-//! `cargo xtask trial leave-redis`: runs `tests/instances/leave_redis/trial.mjs`, which takes stock instances through
+//! `cargo xtask trial leave-redis`: runs `tests/instances/leave_redis.mjs`, which takes stock instances through
 //! the steps of `docs/how-to/move-from-redis.md` under load.
 //!
 //! Invariant: a binary that `STARLING_BIN` names is used as it is, and none is built.
@@ -32,7 +32,7 @@ pub(crate) fn command(Options { stages, language, clients, interval }: &Options)
     install::balancers()?;
     install::redis()?;
     let mut node = run::command("node");
-    node.arg(install::tests().join("instances/leave_redis/trial.mjs")).env("WORKER_PYTHON", install::worker_python()?);
+    node.arg(install::tests().join("instances/leave_redis.mjs")).env("WORKER_PYTHON", install::worker_python()?);
     node.args([format!("--clients={clients}"), format!("--interval={interval}")]);
     node.args(language.iter().map(|language| format!("--language={language}"))).args(stages);
     if std::env::var_os("STARLING_BIN").is_none() {

@@ -1,5 +1,6 @@
-"""The twin of job.mjs."""
+"""The twin of emitter.mjs."""
 
+import json
 import os
 import sys
 
@@ -10,6 +11,6 @@ url = os.environ.get("REDIS_URL")
 emitter = socketio.RedisManager(url, write_only=True) if url else Emitter()
 
 for line in sys.stdin:
-    source, n = line.split()
-    emitter.emit("event", (source, int(n)), room="lobby")
-    print(line, end="", flush=True)
+    room, args = json.loads(line)
+    emitter.emit("event", tuple(args), room=room)
+    print(f"sent {args[1]}", flush=True)
