@@ -4,12 +4,11 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import parser from "socket.io-msgpack-parser";
 import { isolate } from "../../support/machines.mjs";
+import { createService } from "./backends.mjs";
+import { becomes, clientOf, clientsOfProcesses } from "./clients.mjs";
 import { checkInstances, checkJob, checkOperations, received } from "./operations.mjs";
-import { becomes, Service } from "./service.mjs";
 
 await isolate();
-
-const [STOCK, START] = [{}, { words: ["start"] }];
 
 for (const [title, env, options] of [
   ["an adapter among the options", { ADAPTER: "sharded with node-redis", STYLE: "option" }],
@@ -18,15 +17,15 @@ for (const [title, env, options] of [
   ["an adapter with MessagePack clients", { ADAPTER: "redis with node-redis", PARSER: "socket.io-msgpack-parser" }, { parser }],
 ]) {
   test(`${title} works beside a stock instance`, async (t) => {
-    const service = await Service.create(t, env);
-    await checkInstances(await Promise.all([service.add({ env: { STYLE: "call" } }), service.add(START)]), options);
+    const { service } = await createService(t, env);
+    await checkInstances(await Promise.all([service.add({ mode: "stock", env: { STYLE: "call" } }), service.add({ mode: "keep" })]), options);
   });
 }
 
 test("a subclass keeps its members, and chooses the recipients", async (t) => {
-  const service = await Service.create(t, { ADAPTER: "subclass" });
-  const instance = await service.add(START);
-  const [client, muted] = [await instance.client(), await instance.client({ auth: { muted: true } })];
+  const { service } = await createService(t, { ADAPTER: "subclass" });
+  const instance = await service.add({ mode: "keep" });
+  const [client, muted] = [await clientOf(instance), await clientOf(instance, { auth: { muted: true } })];
   await client.call("emit", "all", "secret");
   await received([client], "secret");
   assert.deepEqual(await muted.call("adapter"), { name: "MutingAdapter", hasClient: true });
@@ -36,9 +35,9 @@ test("a subclass keeps its members, and chooses the recipients", async (t) => {
 });
 
 test("an adapter that is set late also serves the earlier clients", async (t) => {
-  const service = await Service.create(t, { ADAPTER: "sharded" });
-  const instances = await Promise.all([service.add(STOCK), service.add({ ...START, env: { STYLE: "late" } })]);
-  const clients = await Promise.all(instances.map((instance) => instance.client()));
+  const { service } = await createService(t, { ADAPTER: "sharded" });
+  const instances = await Promise.all([service.add({ mode: "stock" }), service.add({ mode: "keep", env: { STYLE: "late" } })]);
+  const clients = await Promise.all(instances.map((instance) => clientOf(instance)));
   await clients[1].call("setAdapter");
   await instances[1].program.printed(/ShardedRedisAdapter/);
   await becomes(async () => (await clients[0].call("members", "all")).length, 2);
@@ -50,29 +49,29 @@ test("an adapter that is set late also serves the earlier clients", async (t) =>
 });
 
 test("the cluster adapter connects the children of a primary", async (t) => {
-  const service = await Service.create(t, { ADAPTER: "cluster", STYLE: "cluster" });
-  await checkOperations(await (await service.add(START)).clientsOfProcesses(2));
+  const { service } = await createService(t, { ADAPTER: "cluster", STYLE: "cluster" });
+  await checkOperations(await clientsOfProcesses(await service.add({ mode: "keep" }), 2));
 });
 
 test("two processes share rooms with a stock instance and a job, also after a restart and a reload", async (t) => {
-  const service = await Service.create(t, { ADAPTER: "redis" });
-  const [stock, double] = await Promise.all([service.add(STOCK), service.add({ words: ["start", "--workers", "2"] })]);
+  const { service, job } = await createService(t, { ADAPTER: "redis" });
+  const [stock, double] = await Promise.all([service.add({ mode: "stock" }), service.add({ mode: "keep", flags: ["--workers", "2"] })]);
   const check = async () => {
-    await checkOperations([await stock.client(), ...(await double.clientsOfProcesses(2))]);
-    await checkJob(service.job, [stock, double, double]);
+    await checkOperations([await clientOf(stock), ...(await clientsOfProcesses(double, 2))]);
+    await checkJob(job, [stock, double, double]);
   };
   await check();
   for (const verb of ["restart", "reload"]) {
-    const { code, output } = await double.command(verb);
+    const { code, output } = await double.command([verb]);
     assert.equal(code, 0, output);
     await check();
   }
 });
 
 test("keep without an adapter leaves each process its own clients", async (t) => {
-  const service = await Service.create(t, {});
-  const instance = await service.add({ words: ["start", "--workers", "2", "--adapter", "keep"] });
-  const clients = await instance.clientsOfProcesses(2);
+  const { service } = await createService(t, {});
+  const instance = await service.add({ mode: "keep", flags: ["--workers", "2", "--adapter", "keep"] });
+  const clients = await clientsOfProcesses(instance, 2);
   for (const sender of [clients[0], clients.at(-1), clients[0]]) {
     const own = clients.filter(({ pid }) => pid === sender.pid);
     await sender.call("emit", "all", sender.pid);
@@ -83,8 +82,8 @@ test("keep without an adapter leaves each process its own clients", async (t) =>
 
 for (const flag of ["--recover", "--resume"]) {
   test(`${flag} with a kept adapter is refused`, async (t) => {
-    const service = await Service.create(t, { ADAPTER: "redis" });
-    const { program } = await service.spawn({ words: ["start", flag] });
+    const { service } = await createService(t, { ADAPTER: "redis" });
+    const { program } = await service.spawn({ mode: "keep", flags: [flag] });
     await program.printed(/would lose events .* RedisAdapter.* --adapter listen/);
     await becomes(() => program.running, false);
     assert.notEqual(await program.exited, 0);
@@ -93,13 +92,14 @@ for (const flag of ["--recover", "--resume"]) {
 
 for (const STYLE of ["call", "late"]) {
   test(`run serves with the Streams adapter, and warns about what it cuts off: ${STYLE}`, async (t) => {
-    const service = await Service.create(t, { ADAPTER: "streams with node-redis", STYLE });
-    const instance = await service.add({ words: ["run", "--production"] });
-    const client = await instance.client();
+    const { service } = await createService(t, { ADAPTER: "streams with node-redis", STYLE });
+    const instance = await service.add({ mode: "run", flags: ["--production"] });
+    const client = await clientOf(instance);
     if (STYLE === "late") await client.call("setAdapter");
     await instance.program.printed(/RedisStreamsAdapter, so .* cut off from the other instances and the jobs/);
     await client.call("emit", "all", "served");
     await received([client], "served");
-    await service.stop(instance);
+    client.disconnect();
+    assert.equal(await service.stop(instance), 0);
   });
 }

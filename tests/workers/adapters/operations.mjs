@@ -2,16 +2,16 @@
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
-import { becomes } from "./service.mjs";
+import { becomes, clientOf } from "./clients.mjs";
 
-/** @typedef {import("./service.mjs").Client} Client */
+/** @typedef {import("./clients.mjs").Client} Client */
 
 /** @param {Client[]} clients */
 const idsOf = (clients) => clients.map(({ id }) => id).sort();
 
-/** Runs all operations between two clients of each instance. @param {import("./service.mjs").Instance[]} instances */
+/** Runs all operations between two clients of each instance. @param {import("./clients.mjs").Instance[]} instances */
 export async function checkInstances(instances, options = {}) {
-  const connect = (instance) => ["websocket", "polling"].map((name) => instance.client({ ...options, transports: [name] }));
+  const connect = (instance) => ["websocket", "polling"].map((name) => clientOf(instance, { ...options, transports: [name] }));
   await checkOperations(await Promise.all(instances.flatMap(connect)));
 }
 
@@ -77,9 +77,9 @@ async function checkMembership(sender, clients) {
   await received(clients, "last");
 }
 
-/** @param {import("./service.mjs").Service["job"]} job @param {import("./service.mjs").Instance[]} instances */
+/** @param {import("./backends.mjs").Job} job @param {import("./clients.mjs").Instance[]} instances */
 export async function checkJob(job, instances) {
-  const clients = await Promise.all(instances.map((instance) => instance.client()));
+  const clients = await Promise.all(instances.map((instance) => clientOf(instance)));
   job.socketsJoin("orders");
   for (const client of clients) await becomes(async () => (await client.call("rooms")).includes("orders"), true);
   job.to("orders").emit("event", "paid");

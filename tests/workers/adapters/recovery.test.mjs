@@ -4,15 +4,15 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
-import { CLUSTER, KEEP, LISTEN, STOCK } from "./modes.mjs";
+import { createService } from "./backends.mjs";
+import { becomes, clientOf } from "./clients.mjs";
 import { received } from "./operations.mjs";
-import { becomes, Service } from "./service.mjs";
 
 await isolate();
 
 /**
  * Cuts a client off while `meanwhile` runs, and connects it again.
- * @param {import("./service.mjs").Client} client @param {import("./service.mjs").Instance[]} route from and to
+ * @param {import("./clients.mjs").Client} client @param {import("./clients.mjs").Instance[]} route from and to
  * @param {() => Promise<unknown>} meanwhile
  */
 async function interrupt(client, [from, to], meanwhile) {
@@ -30,10 +30,10 @@ async function interrupt(client, [from, to], meanwhile) {
 
 for (const STYLE of ["call", "late"]) {
   test(`the Streams adapter recovers its sessions between a stock instance and a kept one: ${STYLE}`, async (t) => {
-    const service = await Service.create(t, { ADAPTER: "streams", RECOVERY: "1" });
-    const [stock, kept] = await Promise.all([service.add(STOCK), service.add({ ...KEEP, env: { STYLE } })]);
-    if (STYLE === "late") await (await kept.client()).call("setAdapter");
-    const [sender, client] = [await stock.client(), await kept.client()];
+    const { service } = await createService(t, { ADAPTER: "streams", RECOVERY: "1" });
+    const [stock, kept] = await Promise.all([service.add({ mode: "stock" }), service.add({ mode: "keep", env: { STYLE } })]);
+    if (STYLE === "late") await (await clientOf(kept)).call("setAdapter");
+    const [sender, client] = [await clientOf(stock), await clientOf(kept)];
     const { id } = client;
     for (const route of [[kept, stock], [stock, kept], [kept, kept]]) {
       await interrupt(client, route, async () => {
@@ -50,10 +50,10 @@ for (const STYLE of ["call", "late"]) {
 }
 
 test("a session does not count as recovered if it has missed a broadcast that took the other way", async (t) => {
-  const service = await Service.create(t, { ADAPTER: "streams", RECOVERY: "1" });
-  const [kept, listening] = [await service.add(CLUSTER), await service.add(LISTEN)];
+  const { service } = await createService(t, { ADAPTER: "streams", RECOVERY: "1" });
+  const [kept, listening] = [await service.add({ mode: "cluster" }), await service.add({ mode: "listen" })];
   for (const [source, target] of [[listening, listening], [listening, kept], [kept, listening]]) {
-    const [sender, client, witness] = [await source.client(), await target.client(), await target.client()];
+    const [sender, client, witness] = [await clientOf(source), await clientOf(target), await clientOf(target)];
     await becomes(() => sender.call("serverCount"), 2);
     await interrupt(client, [target, target], async () => {
       await sender.call("emit", "all", "missed");

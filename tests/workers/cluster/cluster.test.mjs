@@ -1,7 +1,6 @@
 // A cluster from one name and one secret: how it forms, and what it reports when it cannot.
 
 import assert from "node:assert/strict";
-import { createHmac } from "node:crypto";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { get } from "node:https";
@@ -9,7 +8,8 @@ import { join } from "node:path";
 import { describe, test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
 import { freshFolder, saved } from "../../support/scratch.mjs";
-import { JOBS, newSecret, received, Service } from "./service.mjs";
+import { LANGUAGES, newSecret } from "../../support/service/service.mjs";
+import { connect, createChat, degraded, job, members, received, sharesRooms } from "./chat.mjs";
 
 await isolate();
 
@@ -17,39 +17,37 @@ await isolate();
 describe("instances", { concurrency: 2 }, () => {
   for (const [protocol, port] of [["udp", 17946], ["tcp", 17947]]) {
     test(`with blocked ${protocol} serve, report the port, and merge later`, async (t) => {
-      const service = new Service(t);
-      const machines = await service.machines(2);
+      const { service, machines } = await createChat(t, 2);
       await machines[1].block(protocol, port);
       const instances = await Promise.all(machines.map((machine) => service.start(machine).ready()));
       for (const instance of instances) {
-        await instance.degraded(new RegExp(`${protocol.toUpperCase()} port ${port}`));
-        await service.client(instance);
+        await degraded(instance, new RegExp(`${protocol.toUpperCase()} port ${port}`));
+        await connect(instance);
       }
       await machines[1].unblock();
       for (const instance of instances) {
         await instance.status(({ healthy, workers }) => healthy && workers.workers.every(({ links }) => links === 2));
       }
-      await service.sharesRooms(...instances);
+      await sharesRooms(...instances);
     });
   }
 
   test("share rooms and jobs in the middle of a rotation, and keep the secret from the application", async (t) => {
-    const service = new Service(t);
-    const [a, b, runner] = await service.machines(3);
+    const { service, machines: [a, b, runner] } = await createChat(t, 3);
     await service.list(a, b);
-    const [old, next] = [service.env.STARLING_SECRET, newSecret()];
+    const [old, next] = [service.cluster.STARLING_SECRET, newSecret()];
     const file = { STARLING_SECRET: undefined, STARLING_SECRET_FILE: saved(`\ufeff"${next}",\r\n${old}\r\n`) };
-    const instances = await Promise.all([service.start(a, { STARLING_SECRET: `${old},${next}` }).ready(), service.start(b, file).ready()]);
-    const clients = await service.sharesRooms(...instances);
-    for (const language of Object.keys(JOBS)) {
+    const instances = await Promise.all([service.start(a, { env: { STARLING_SECRET: `${old},${next}` } }).ready(), service.start(b, { env: file }).ready()]);
+    const clients = await sharesRooms(...instances);
+    for (const language of LANGUAGES) {
       for (const env of [{}, { ...file, STARLING_CLUSTER: `${runner.address}, ${b.address}:17946` }]) {
-        assert.equal((await service.job(runner, language, env)).output, "2\n");
+        assert.equal((await service.runJob(job(language, env), runner)).output, "2\n");
         await received(clients, [language]);
       }
     }
     clients[0].emit("job", "child");
     await received(clients, ["child"]);
-    const restart = await instances[0].command(["restart", "--update-env"], { ...service.env, UPDATED: "1" });
+    const restart = await instances[0].command(["restart", "--update-env"], { ...service.cluster, UPDATED: "1" });
     assert.equal(restart.code, 0, restart.output);
     const inherited = await Promise.all(instances.map(async ({ url }) => (await fetch(url)).text()));
     assert.match(inherited[0], /UPDATED/);
@@ -57,20 +55,19 @@ describe("instances", { concurrency: 2 }, () => {
   });
 
   test("with another secret do not become ready, and halt no other instance or job", async (t) => {
-    const service = new Service(t);
-    const [b, a, c] = await service.machines(3);
+    const { service, machines: [b, a, c] } = await createChat(t, 3);
     await service.list(a);
     const first = await service.start(a).ready();
     await service.list(a, b);
-    const stranger = service.start(b, { STARLING_SECRET: newSecret() });
+    const stranger = service.start(b, { env: { STARLING_SECRET: newSecret() } });
     await stranger.program.printed(/has another secret/);
-    await first.degraded(/has another secret/);
+    await degraded(first, /has another secret/);
     await service.list(a, b, c);
-    const clients = await service.sharesRooms(first, await service.start(c).ready());
-    for (const language of Object.keys(JOBS)) {
-      const refused = await service.job(c, language, { STARLING_SECRET: newSecret() });
+    const clients = await sharesRooms(first, await service.start(c).ready());
+    for (const language of LANGUAGES) {
+      const refused = await service.runJob(job(language, { STARLING_SECRET: newSecret() }), c);
       assert.match(refused.output, /has another STARLING_SECRET/);
-      assert.equal((await service.job(c, language)).output, "2\n");
+      assert.equal((await service.runJob(job(language), c)).output, "2\n");
       await received(clients, [language]);
     }
     // A job sends nothing to a node that has not proved the secret.
@@ -83,48 +80,44 @@ describe("instances", { concurrency: 2 }, () => {
   });
 
   test("serve while the name does not resolve, merge when it does, and forget a dead one", async (t) => {
-    const service = new Service(t);
-    const [a, b] = await service.machines(2);
+    const { service, machines: [a, b] } = await createChat(t, 2);
     await service.list();
     const [first, second] = await Promise.all([a, b].map((machine) => service.start(machine).ready()));
-    await first.degraded(/does not resolve/);
+    await degraded(first, /does not resolve/);
     await service.list(a, b);
     await first.status(({ healthy, workers }) => healthy && workers.workers.every(({ links }) => links === 2));
-    await service.sharesRooms(first, second);
+    await sharesRooms(first, second);
     await b.remove();
     await first.status(({ complaints }) => /is down/.test(complaints.join()));
     await service.list(a);
-    await first.healthy(1);
+    await members(first, 1);
   });
 
   test("draw another number after a collision, and keep that on a disk", async (t) => {
-    const service = new Service(t);
-    const [a, b] = await service.machines(2);
+    const { service, machines: [a, b] } = await createChat(t, 2);
     await service.list(a);
     const first = await service.start(a).ready();
-    const [{ ordinal }] = await first.healthy(1);
+    const [{ ordinal }] = await members(first, 1);
     const disk = { STARLING_STORE__DIR: freshFolder() };
     // The record of an empty directory stands in for the first draw.
     writeFileSync(join(disk.STARLING_STORE__DIR, "node"), `${ordinal} web-1\n`);
     await service.list(a, b);
-    const second = await service.start(b, disk).ready();
+    const second = await service.start(b, { env: disk }).ready();
     await second.program.printed(/drew another/);
-    await service.sharesRooms(first, second);
-    const names = async () => (await first.healthy(2)).map(({ node }) => node);
+    await sharesRooms(first, second);
+    const names = async () => (await members(first, 2)).map(({ node }) => node);
     const before = await names();
     assert.equal(new Set(before).size, 2);
     assert.equal(await second.program.stop("SIGINT"), 0);
-    await service.start(b, disk).ready();
+    await service.start(b, { env: disk }).ready();
     assert.deepEqual(await names(), before);
   });
 
   test("serve only the worker key at the worker port, which follows the port in the name", async (t) => {
-    const service = new Service(t);
-    const [machine] = await service.machines(1);
-    await service.start(machine, { STARLING_CLUSTER: `${service.env.STARLING_CLUSTER}:5000` }).ready();
+    const { service, machines: [machine] } = await createChat(t, 1);
+    await service.start(machine, { env: { STARLING_CLUSTER: `${service.cluster.STARLING_CLUSTER}:5000` } }).ready();
     const status = async (path, role) => {
-      const key = createHmac("sha256", service.env.STARLING_SECRET).update(`starling ${role} key`).digest("base64url");
-      const options = { rejectUnauthorized: false, agent: false, headers: { authorization: `Bearer ${key}` } };
+      const options = { rejectUnauthorized: false, agent: false, headers: { authorization: `Bearer ${service.key(role)}` } };
       const [response] = await once(get(`https://${machine.address}:5001${path}`, options), "response");
       return response.resume().statusCode;
     };
@@ -136,9 +129,8 @@ describe("instances", { concurrency: 2 }, () => {
   });
 
   test("refuse unusable variables, without showing the secret", async (t) => {
-    const service = new Service(t);
-    const [machine] = await service.machines(1);
-    const secret = service.env.STARLING_SECRET;
+    const { service, machines: [machine] } = await createChat(t, 1);
+    const secret = service.cluster.STARLING_SECRET;
     for (const [env, message] of [
       [{ STARLING_SECRET: secret.slice(0, 31) }, /too short/],
       [{ STARLING_SECRET: `${secret}\n${newSecret()}` }, /separate two secrets by a comma/],
@@ -149,7 +141,7 @@ describe("instances", { concurrency: 2 }, () => {
       [{ STARLING_CLUSTER: "" }, /STARLING_SECRET needs STARLING_CLUSTER/],
       [{ STARLING_CLUSTER: "http://chat.test" }, /needs HOST or HOST:PORT/],
     ]) {
-      const { program } = service.start(machine, env);
+      const { program } = service.start(machine, { env });
       await program.printed(message);
       assert.notEqual(await program.exited, 0);
       assert.ok(!program.output.includes(secret.slice(0, 31)));

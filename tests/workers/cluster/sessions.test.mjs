@@ -3,12 +3,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
+import { LANGUAGES, PYTHONPATH, script, WAIT_MS } from "../../support/service/service.mjs";
 import { until } from "../../support/wait.mjs";
-import { PYTHONPATH, received, Service, WAIT_MS } from "./service.mjs";
+import { connect, createChat, received } from "./chat.mjs";
 
 await isolate();
-
-const APPLICATIONS = { node: [process.execPath, "sessions.mjs"], python: [process.env.WORKER_PYTHON, "-B", "sessions.py"] };
 
 const call = (client, action, ...args) => client.timeout(WAIT_MS).emitWithAck("do", action, args);
 
@@ -31,24 +30,21 @@ async function moveTo({ url }, client) {
 const KEPT = [true, true, "book"];
 const NEW = [false, false, null];
 
-for (const [language, application] of Object.entries(APPLICATIONS)) {
+for (const language of LANGUAGES) {
   test(`a quiet session survives its machine, and a changed one begins anew (${language})`, async (t) => {
-    const service = new Service(t);
+    const { service, machines } = await createChat(t, 3);
     // The processes then link from another address than that of their private ports.
     const env = ({ address }) => ({ PYTHONPATH, STARLING_SERVER__ADMIN_LISTEN: `${address}:9000` });
-    const start = (machine) => service.start(machine, env(machine), ["--recover", "--", ...application]).ready();
-    const [a, b, c] = await Promise.all((await service.machines(3)).map(start));
+    const start = (machine) => service.start(machine, { command: script(language, "sessions"), flags: ["--recover"], env: env(machine) }).ready();
+    const [a, b, c] = await Promise.all(machines.map(start));
     await a.program.printed(/the application serves/);
     const isLinked = ({ workers }) => workers.length === 3 && workers.every(({ links }) => links === 3);
     const settled = () => c.status(({ cluster, workers }) => cluster.safe_to_lose_one && isLinked(workers));
     await settled();
-    const clients = await Promise.all([a, a, a, a, a, a, c].map((instance) => service.client(instance)));
+    const clients = await Promise.all([a, a, a, a, a, a, c].map(connect));
     const [quiet, deaf, busy, leaver, removed, operator, bystander] = clients;
     const ids = new Map(clients.map((client) => [client, client.id]));
-    for (const client of clients) {
-      client.io.reconnection(false);
-      await call(client, "keep", client.id, "book");
-    }
+    for (const client of clients) await call(client, "keep", client.id, "book");
     for (const client of [deaf, busy, removed]) vanish(t, client);
     await call(operator, "send", ids.get(deaf), "direct");
     await call(operator, "rest");

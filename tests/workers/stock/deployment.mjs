@@ -2,12 +2,11 @@
 // Visitors use it like a site. Every address is inside the namespaces of `isolate`.
 
 import { once } from "node:events";
-import { writeFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { join } from "node:path";
 import { addAddresses, HOST, Machine } from "../../support/machines.mjs";
+import { Service } from "../../support/service/service.mjs";
 import { until } from "../../support/wait.mjs";
-import { listens, SITES, START_MS } from "./sites.mjs";
+import { SITES, START_MS } from "./sites.mjs";
 
 /**
  * @typedef {object} Layout
@@ -40,29 +39,8 @@ const hostOf = (machine) => ({
   port: () => PORT,
 });
 
-/** The usual configuration for Socket.IO, as behind a proxy that ends TLS. @param {string[]} upstreams @param {string} from */
-const nginxConfiguration = (upstreams, from) => `daemon off; master_process off; pid nginx.pid;
-  events { worker_connections 2000; }
-  http {
-    access_log off;
-    upstream instances {
-      hash $remote_addr;
-      ${upstreams.map((address) => `server ${address}:${PORT} max_fails=0;`).join(" ")}
-    }
-    server {
-      listen 80;
-      location / {
-        proxy_pass http://instances;
-        proxy_bind ${from};
-        proxy_http_version 1.1;
-        proxy_set_header Host $host;
-        proxy_set_header Upgrade $http_upgrade;
-        proxy_set_header Connection "upgrade";
-        proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
-        proxy_set_header X-Forwarded-Proto https;
-      }
-    }
-  }`;
+/** The usual headers of a proxy that ends TLS. */
+const FORWARDED = "proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for; proxy_set_header X-Forwarded-Proto https;";
 
 export class Deployment {
   remote = VISITORS[0];
@@ -70,7 +48,7 @@ export class Deployment {
   instances = [];
   #way;
   #network;
-  #services = [];
+  #service = new Service({});
 
   /** @param {keyof SITES} way @param {Network} network */
   constructor(way, network) {
@@ -82,9 +60,9 @@ export class Deployment {
   async open({ instances = 1, nginx, redis, ...scenario }) {
     const { front } = this.#network;
     const machines = this.#network.machines.slice(0, instances);
-    if (redis) await this.#serve(front, 6379, ["redis-server", "--protected-mode", "no", "--save", ""]);
+    if (redis) await this.#service.startRedis(front);
     this.instances = machines.map((machine) => new SITES[this.#way](hostOf(machine)));
-    const env = { ...scenario.env, REDIS_URL: `redis://${front.address}`, COLLECTOR_URL: `http://${HOST}:${COLLECTOR_PORT}` };
+    const env = { ...scenario.env, REDIS_URL: this.#service.redis?.url, COLLECTOR_URL: `http://${HOST}:${COLLECTOR_PORT}` };
     await Promise.all(this.instances.map((instance) => instance.open({ ...scenario, env })));
     if (!nginx) this.url = this.direct().url;
     else if (nginx === "loopback") await this.#startNginx(machines[0], ["127.0.0.1"], "127.0.0.1");
@@ -105,7 +83,7 @@ export class Deployment {
   }
 
   get output() {
-    return [...this.#services, ...this.instances].map(({ output }) => output).join("\n");
+    return [this.#service, ...this.instances].map(({ output }) => output).join("\n");
   }
 
   /** The subjects of all instances. Of one that several have recorded, it has the last instance's values. */
@@ -124,20 +102,14 @@ export class Deployment {
 
   async close() {
     for (const instance of this.instances) instance.close();
-    await Promise.all(this.#services.map((service) => service.stop("SIGKILL")));
+    await this.#service.close();
     for (const machine of this.#network.machines) await until(async () => !(await hostOf(machine).listens(PORT)), START_MS, () => "the port to close");
   }
 
   /** @param {Machine} machine @param {string[]} upstreams @param {string} from */
   async #startNginx(machine, upstreams, from) {
-    writeFileSync(join(machine.folder, "nginx.conf"), nginxConfiguration(upstreams, from));
-    await this.#serve(machine, 80, ["nginx", "-p", machine.folder, "-c", "nginx.conf", "-e", "stderr"]);
-    this.url = `http://${machine.address}`;
-  }
-
-  /** @param {Machine} machine @param {number} port @param {string[]} command */
-  async #serve(machine, port, command) {
-    this.#services.push(machine.start(command, { cwd: machine.folder }));
-    await until(() => listens(port, machine.address), START_MS, () => command[0]);
+    await this.#service.startBalancer({ routing: "address", failover: true, directives: `proxy_bind ${from}; ${FORWARDED}` }, machine);
+    await this.#service.balancer.route(upstreams.map((address) => `${address}:${PORT}`));
+    this.url = this.#service.url;
   }
 }
