@@ -1,10 +1,11 @@
 // Runs scenarios on a stock server and under Starling's commands, and fails where the results differ in a way that is not allowed.
-// Only the scenarios marked `short` run, unless SCENARIOS is set to a pattern for their names. COMMANDS can select `start` or `run`.
+// selection.mjs chooses the scenarios, unless SCENARIOS is set to a pattern for their names. COMMANDS can select `start` or `run`.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { ALLOWED, allows } from "./allowed.mjs";
+import { select, shareOfCommit } from "./selection.mjs";
 import { TIMED_OUT } from "./visitors.mjs";
 
 /**
@@ -13,7 +14,7 @@ import { TIMED_OUT } from "./visitors.mjs";
  * @typedef {{path: string, stock: any, ours: any}} Difference `path` is the scenario's name and the keys to the value, joined by dots.
  */
 
-const { SCENARIOS, COMMANDS = "start,run" } = process.env;
+const { SCENARIOS, COMMANDS } = process.env;
 /** Headers that describe one hop's framing, or that change with every request. */
 const UNCOMPARED = /^(date|connection|keep-alive|content-length|transfer-encoding|sec-websocket-(key|accept))$/;
 
@@ -58,10 +59,8 @@ export function compareAll(scenarios, create, options = {}) {
   // The sites have process groups of their own, which only an orderly exit ends.
   for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => process.exit(1));
   describe("Starling differs from a stock server only as allowed", options, () => {
-    for (const scenario of scenarios) {
-      const { name, short, startOnly } = scenario;
-      const commands = COMMANDS.split(",").filter((command) => command === "start" || !startOnly);
-      if (commands.length === 0 || !(SCENARIOS ? new RegExp(SCENARIOS).test(name) : short)) continue;
+    for (const { scenario, commands } of select(scenarios, { share: shareOfCommit(), pattern: SCENARIOS, commands: COMMANDS?.split(",") })) {
+      const { name } = scenario;
       test(name, { concurrency: 1 }, async (t) => {
         const stock = await observe(create("stock"), scenario);
         assert.ok(!JSON.stringify(stock).includes(TIMED_OUT), `there is nothing to compare: ${JSON.stringify(stock)}`);

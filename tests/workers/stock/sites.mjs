@@ -24,7 +24,7 @@ import { inPackage } from "../run/harness.mjs";
  * @property {boolean} [pagesOnly] Whether it cannot be a worker, so that its own engine serves its clients.
  * @property {string[]} [job] A command that sends to the room in its last argument.
  * @property {boolean} [startOnly] Whether it covers what only `starling start` keeps.
- * @property {boolean} [short] Whether `cargo xtask test` runs it.
+ * @property {boolean} [always] Whether every commit compares it under `starling start`. All guards have this mark.
  */
 
 /** @typedef {{command(words: string[]): string[], listens(port: number): Promise<boolean>, port(): number | Promise<number>}} Host Where a site runs. */
@@ -39,8 +39,8 @@ async function threePorts() {
 }
 
 /** @param {number} port */
-export function listens(port, address = "127.0.0.1") {
-  const socket = connect(port, address);
+function listens(port) {
+  const socket = connect(port, "127.0.0.1");
   return once(socket, "connect").then(() => true, () => false).finally(() => socket.destroy());
 }
 

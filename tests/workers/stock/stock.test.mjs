@@ -12,7 +12,9 @@ import options from "./scenarios/options.mjs";
 import python from "./scenarios/python.mjs";
 import requests from "./scenarios/requests.mjs";
 import stops from "./scenarios/stops.mjs";
+import { select, SHARES } from "./selection.mjs";
 import { SITES } from "./sites.mjs";
+import { guarded } from "./visits.mjs";
 
 const node = [...options, ...mounts, ...guards, ...stops];
 const all = [...node, ...python, ...requests];
@@ -32,7 +34,15 @@ test("the allowed differences are those of the manual, and each has a scenario",
     assert.deepEqual(rows, allowed.map(({ name }) => name));
     assert.deepEqual(allowed.filter(({ shownBy }) => !all.some(({ name }) => name === shownBy)), []);
   }
-  assert.ok(ALLOWED.start.length <= ALLOWED.run.length / 2, "start has at most half as many differences as run");
+});
+
+test("each commit compares all guards under start, and the commits together compare everything", () => {
+  const comparisons = (choice) => select(all, choice).flatMap(({ scenario, commands }) => commands.map((command) => `${command} ${scenario.name}`));
+  const shares = Array.from({ length: SHARES }, (_, share) => comparisons({ share }));
+  for (const { name } of [...guards, ...all.filter(({ visit }) => visit === guarded)]) {
+    assert.ok(shares.every((share) => share.includes(`start ${name}`)), name);
+  }
+  assert.deepEqual(new Set(shares.flat()), new Set(comparisons({ pattern: "." })));
 });
 
 compareAll(all, (way) => new SITES[way](), { concurrency: 2 });

@@ -1,4 +1,4 @@
-//! `cargo xtask trial stock`: runs every scenario of `tests/workers/stock`, of which `cargo xtask test` runs a few.
+//! `cargo xtask trial stock`: runs every scenario of `tests/workers/stock`, of which `cargo xtask test` runs a share.
 //!
 //! Invariant: a binary that `STARLING_BIN` names is used as it is, and none is built.
 

@@ -84,6 +84,7 @@ const publicVisitors = async (site) => ({
 /** @param {Deployment} site */
 const onlyThroughNginx = async (site) => ({ ...(await ordinary(site)), direct: await admission(site.direct()), exposed: await site.exposed() });
 
+const ON_LOOPBACK = { nginx: "loopback", visit: onlyThroughNginx, always: true };
 const TEAM = { instances: 2, redis: true, visit: team };
 
 const NODE_JOB = `require("redis").createClient({ url: process.env.REDIS_URL }).connect().then((redis) => {
@@ -125,7 +126,7 @@ const ADDRESS_LIST = `const listed = (address) => ["::ffff:${VISITORS[0]}", "${I
   serve(new Server(server.listen(PORT))).use(({ handshake }, next) => next(listed(handshake.address) ? undefined : new Error("not listed")));`;
 
 export default [
-  nodeTeam("two instances behind a public nginx", { nginx: "public", short: true }),
+  nodeTeam("two instances behind a public nginx", { nginx: "public", always: true }),
   nodeTeam("two instances behind a private nginx", { nginx: "private" }),
   nodeTeam("a crowd behind nginx", { nginx: "public", visit: crowd }),
   ...["opentelemetry", "datadog", "sentry"].map(traced),
@@ -134,13 +135,13 @@ export default [
     nginx: "public",
     command: `${PUBLIC_UVICORN} --forwarded-allow-ips 198.51.100.0/24`,
     options: { client_manager: 'socketio.AsyncRedisManager(os.environ["REDIS_URL"])' },
-    short: true,
+    always: true,
   }),
   wsgi("two instances of Gunicorn", { ...PYTHON_TEAM, nginx: "private", command: PUBLIC_GUNICORN, options: { client_manager: 'socketio.RedisManager(os.environ["REDIS_URL"])' } }),
-  server("a loopback service behind nginx", { nginx: "loopback", visit: onlyThroughNginx }),
-  asgi("Uvicorn on loopback behind nginx", { nginx: "loopback", visit: onlyThroughNginx }),
-  wsgi("Gunicorn on loopback behind nginx", { nginx: "loopback", visit: onlyThroughNginx }),
-  program("a list of public addresses", ADDRESS_LIST, { visit: publicVisitors, short: true }),
+  server("a loopback service behind nginx", ON_LOOPBACK),
+  asgi("Uvicorn on loopback behind nginx", ON_LOOPBACK),
+  wsgi("Gunicorn on loopback behind nginx", ON_LOOPBACK),
+  program("a list of public addresses", ADDRESS_LIST, { visit: publicVisitors, always: true }),
   program("a crowd at one public address", ADDRESS_LIST, { visit: crowd }),
   asgi("public visitors of Uvicorn", { command: PUBLIC_UVICORN, visit: publicVisitors }),
   wsgi("public visitors of Gunicorn", { command: PUBLIC_GUNICORN, visit: publicVisitors }),

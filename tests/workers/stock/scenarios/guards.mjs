@@ -1,5 +1,6 @@
 // Checks that a Node.js application makes before Socket.IO's middleware, and the addresses on which they rely.
 
+import { always } from "../selection.mjs";
 import { request } from "../visitors.mjs";
 import { admission, each, FRIEND, guarded, origins, PASSWORD, PROXY, ROUTES } from "../visits.mjs";
 import { program, server } from "./node.mjs";
@@ -20,14 +21,13 @@ const proxies = (name, env) => program(name, `const express = require("express")
   const apps = new Map(${JSON.stringify(Object.values(TRUST))}.map((trust) => ["/" + trust, express().set("trust proxy", trust).use(reply)]));
   serve(new Server(http.createServer((request, response) => (apps.get(request.url) ?? pages)(request, response)).listen(PORT, HOST)));`, {
   env,
-  short: true,
   visit: (site) => each(ROUTES, async (visitor) => ({
     ...(await admission(site, visitor)),
     trust: await each(TRUST, (trust) => request(site, `/${trust}`, visitor)),
   })),
 });
 
-export default [
+export default always([
   guard("allowRequest", "", { options: { allowRequest: '(request, done) => setTimeout(done, 5, "members only", admits(request))' } }),
   guard("engine middleware", `io.engine.use((request, response, next) => {
     response.setHeader("x-frame-options", "DENY");
@@ -40,7 +40,7 @@ export default [
     for (const [event, refuse] of Object.entries(refusals)) {
       const [listener] = server.listeners(event);
       server.removeAllListeners(event).on(event, (request, ...rest) => (admits(request) ? listener.call(server, request, ...rest) : refuse(rest[0])));
-    }`, { short: true }),
+    }`),
   guard("an earlier upgrade listener", 'server.prependListener("upgrade", (request, socket) => admits(request) || socket.destroy());'),
   guard("a patched emit that redirects", `const emit = server.emit;
     server.emit = function (event, request, response, ...rest) {
@@ -63,4 +63,4 @@ export default [
   }),
   proxies("trust proxy", {}),
   proxies("trust proxy with trusted_proxies", { STARLING_SERVER__TRUSTED_PROXIES: `["127.0.0.1", "${PROXY}"]` }),
-];
+]);

@@ -30,7 +30,7 @@ const CORS = {
 
 export default [
   server("default options", {
-    short: true,
+    always: true,
     visit: async (site) => ({
       ...(await ordinary(site)),
       origins: await origins(site),
@@ -44,7 +44,7 @@ export default [
     }),
   }),
   server("path and limits", {
-    short: true,
+    always: true,
     options: { path: '"/live/io"', addTrailingSlash: "false", serveClient: "false", maxHttpBufferSize: "5000", pingInterval: "41000", pingTimeout: "42000", allowEIO3: "true" },
     visit: async (site, visitor = { path: "/live/io" }) => ({
       ...(await ordinary(site, visitor)),
@@ -119,5 +119,5 @@ export default [
       return { complete: await eventually(() => away.events.length > 1), recovered: away.recovered, events: away.events, journal: site.journal() };
     },
   })),
-  ...Object.entries(CORS).map(([name, cors], index) => server(`CORS with ${name}`, { options: { cors }, visit: origins, short: index === 0 })),
+  ...Object.entries(CORS).map(([name, cors]) => server(`CORS with ${name}`, { options: { cors }, visit: origins, always: true })),
 ];

@@ -1,6 +1,7 @@
 // The options of python-socketio and python-engineio, and their web servers, mounts, guards and stops.
 
 import parser from "socket.io-msgpack-parser";
+import { always } from "../selection.mjs";
 import { STOPS } from "../stopping.mjs";
 import { call, client, polling, request } from "../visitors.mjs";
 import { admission, described, each, FRIEND, guarded, largePoll, ordinary, origins, PASSWORD, ROUTES, sizes, TRANSPORTS } from "../visits.mjs";
@@ -145,13 +146,15 @@ export default [
     setUp: 'from werkzeug.middleware.dispatcher import DispatcherMiddleware\napp = DispatcherMiddleware(wsgi_pages, {"/app": inner})',
     visit: (site) => ordinary(site, { path: "/app/socket.io/" }),
   }),
-  asgi("ASGI middleware", { setUp: ASGI_GUARD, visit: guarded, short: true }),
-  wsgi("WSGI middleware", { setUp: `${WSGI_GUARD}\napp = guard`, visit: guarded }),
-  wsgi("gevent", { options: { async_mode: '"gevent"' }, command: `${GUNICORN} -k gevent`, setUp: `${WSGI_GUARD}\napp = guard`, visit: guarded }),
-  asgi("two Uvicorn processes", { command: `${UVICORN} --workers 2 --timeout-worker-healthcheck 60`, processes: 2, setUp: ASGI_GUARD, visit: siblings }),
-  wsgi("two Gunicorn processes", { command: `${GUNICORN} -w 2`, processes: 2, setUp: `${WSGI_GUARD}\napp = guard`, visit: siblings }),
-  program("Flask-SocketIO", FLASK, { visit: guarded }),
-  program("flask run", FLASK, { command: "python -m flask run --port OWN_PORT", visit: guarded }),
-  program("aiohttp", AIOHTTP, { visit: (site) => guarded(site, { path: "/live/" }) }),
+  ...always([
+    asgi("ASGI middleware", { setUp: ASGI_GUARD, visit: guarded }),
+    wsgi("WSGI middleware", { setUp: `${WSGI_GUARD}\napp = guard`, visit: guarded }),
+    wsgi("gevent", { options: { async_mode: '"gevent"' }, command: `${GUNICORN} -k gevent`, setUp: `${WSGI_GUARD}\napp = guard`, visit: guarded }),
+    asgi("two Uvicorn processes", { command: `${UVICORN} --workers 2 --timeout-worker-healthcheck 60`, processes: 2, setUp: ASGI_GUARD, visit: siblings }),
+    wsgi("two Gunicorn processes", { command: `${GUNICORN} -w 2`, processes: 2, setUp: `${WSGI_GUARD}\napp = guard`, visit: siblings }),
+    program("Flask-SocketIO", FLASK, { visit: guarded }),
+    program("flask run", FLASK, { command: "python -m flask run --port OWN_PORT", visit: guarded }),
+    program("aiohttp", AIOHTTP, { visit: (site) => guarded(site, { path: "/live/" }) }),
+  ]),
   ...["SIGTERM", "Ctrl-C", "restart", "reload"].map((way) => asgi(way, { visit: STOPS[way] })),
 ];

@@ -21,7 +21,7 @@ const HANDLERS = {
   "a closed server": onSignal("io.close(save);"),
   "disconnected sockets": onSignal("io.disconnectSockets(true); server.close(save);"),
 };
-const SHORT = ["restart with a goodbye", "SIGTERM with a closed server"];
+const ALWAYS = ["restart with a goodbye", "SIGTERM with a closed server"];
 
 const ENDS = {
   "an exit": ["process.exit(3)", ownEnd],
@@ -35,7 +35,7 @@ const ENDS = {
 export default [
   ...Object.entries(STOPS).flatMap(([way, visit]) => Object.entries(HANDLERS).map(([handler, setUp]) => {
     const name = `${way} with ${handler}`;
-    return server(name, { setUp, visit, short: SHORT.includes(name) });
+    return server(name, { setUp, visit, always: ALWAYS.includes(name) });
   })),
   ...Object.entries(ENDS).map(([name, [action, visit]]) =>
     server(`an end by ${name}`, { setUp: `io.on("connection", (socket) => socket.on("end", () => ${action}));`, visit })),

@@ -1,0 +1,33 @@
+// Chooses the comparisons of a run, because all of them would take too long for CI.
+//
+// Each run compares the scenarios marked `always` under `starling start`. It also compares one of `SHARES` equal shares
+// of all scenarios under both commands. The commit decides which, so a second run of a commit repeats the first.
+
+import { spawnSync } from "node:child_process";
+
+/** @typedef {import("./sites.mjs").Scenario} Scenario */
+
+export const SHARES = 12;
+
+/** A tree without Git has the first share. */
+export function shareOfCommit() {
+  const { status, stdout } = spawnSync("git", ["rev-parse", "HEAD"], { cwd: new URL(".", import.meta.url), encoding: "utf8" });
+  return status === 0 ? parseInt(stdout.slice(0, 8), 16) % SHARES : 0;
+}
+
+/** Marks scenarios for every run. @param {Scenario[]} scenarios @returns {Scenario[]} */
+export const always = (scenarios) => scenarios.map((scenario) => ({ ...scenario, always: true }));
+
+/**
+ * @param {Scenario[]} scenarios
+ * @param {{ share?: number, pattern?: string, commands?: string[] }} choice A pattern for the names replaces the marks and the share.
+ * @returns {{ scenario: Scenario, commands: string[] }[]}
+ */
+export function select(scenarios, { share, pattern, commands = ["start", "run"] }) {
+  return scenarios.flatMap((scenario, index) => {
+    const isChosen = pattern ? new RegExp(pattern).test(scenario.name) : index % SHARES === share;
+    const runs = { start: isChosen || (!pattern && scenario.always), run: isChosen && !scenario.startOnly };
+    const selected = commands.filter((command) => runs[command]);
+    return selected.length > 0 ? [{ scenario, commands: selected }] : [];
+  });
+}
