@@ -120,7 +120,7 @@ for (const [fault, report] of [["stalls", (link) => link.setSilent(true)], ["bre
   test(`a link that ${fault} moves to TCP, with its broadcasts, acks and queries`, async (t) => {
     const { io, nodes, far, counts, sockets } = await meshCluster(t);
     far.hasUdp = false;
-    for (const node of nodes.slice(0, 2)) node.drop("peer2");
+    for (const node of nodes.slice(0, 2)) node.list(["peer1"], nodes.slice(0, 2));
     io.emit("event");
     const calls = [fetchAcks(io), fetchIds(io)];
     await settle();

@@ -89,8 +89,8 @@ export class MockNode {
     this.send(w.begin(12).str(sender).nestedPacket(encodeValue(message)));
   }
 
-  list(workers) {
-    const nodes = this.nodes.map(({ number, url }) => ({ node: number, name: `node${number}`, admin: new URL(url).host }));
+  list(workers, members = this.nodes) {
+    const nodes = members.map(({ number, url }) => ({ node: number, name: `node${number}`, admin: new URL(url).host }));
     const own = workers.filter((worker) => worker === `peer${this.number}`);
     this.workers = workers;
     this.send(w.begin(2).json({ nodes, workers, revised: workers, own }));

@@ -17,6 +17,10 @@ DIAL, TO_ONE, TO_ALL, HANG_UP = 114, 115, 116, 117
 SETTINGS = {"history": ["chat"], "ping_interval_ms": 25_000, "ping_timeout_ms": 20_000, "max_payload": 1_000_000}
 
 
+def listing(nodes):
+    return frame(2, document({"nodes": [{"node": each, "admin": f"127.0.0.1:{each}"} for each in nodes]}))
+
+
 class Cluster:
     """The driver of one worker, and mock nodes. Node N has port N, and node 1 is the worker's own."""
 
@@ -73,8 +77,7 @@ class Cluster:
             self.received[node].append(body)
             if kind == HELLO:
                 welcome = {"node": node, "name": "mock", "settings": {**SETTINGS, "carries": node == 1}}
-                nodes = [{"node": each, "admin": f"127.0.0.1:{each}"} for each in self.received]
-                self.send(node, frame(1, document(welcome)) + frame(2, document({"nodes": nodes})))
+                self.send(node, frame(1, document(welcome)) + listing(self.received))
             elif kind == SYNC:
                 self.send(node, frame(13, u32(fields.u32()), document({})))
             elif kind == BROADCAST_ACK:
@@ -173,6 +176,8 @@ def test_a_cut_of_udp_moves_the_link_to_tcp_with_its_broadcasts_and_acks(mock, f
     mock.server.emit("event")
     mock.worker._links.broadcast_with_ack(Target("/"), Packet('2["asked"]'), acks.append, from_all=True)
     mock.run()
+    for node in (1, 2):
+        mock.send(node, listing([1, 2]))
     if fault == "stall":
         mock.set_silent(3, True)
     else:

@@ -105,6 +105,7 @@ export class Cluster {
     this.#connector = new Connector(options, () => this.home, this.#stopped.signal);
     this.#discovery = new Discovery(options.seeds, this.#stopped.signal, {
       views: this.#views,
+      isInterrupted: (node) => this.interruptions.has(node),
       link: (origin, node, round) => this.#link(origin, node, round),
       warn: (warning) => this.#warn(warning),
     });

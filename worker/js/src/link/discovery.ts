@@ -23,6 +23,7 @@ interface View {
 
 interface Linker {
   readonly views: ReadonlyMap<unknown, View>;
+  isInterrupted(node: Member["node"]): boolean;
   link(origin: string, node: Member["node"] | undefined, round: number): Promise<void>;
   warn: Report;
 }
@@ -37,6 +38,8 @@ export class Discovery {
   #home: Member | undefined;
   /** The nodes that were shutting down when their last links ended. */
   readonly #drained = new Set<Member["node"]>();
+  /** The entries with which the linked and the interrupted nodes were dialled. */
+  readonly #dialled = new Map<Member["node"], Member>();
   #lastMembers: Member[] = [];
   #bootstrapping = false;
 
@@ -48,8 +51,7 @@ export class Discovery {
 
   /** The nodes that may be running and have no link. */
   get absent(): Member[] {
-    const linked = [...this.#linker.views.values()].map((view) => view.node);
-    return this.#lastMembers.filter(({ node }) => !linked.includes(node) && !this.#drained.has(node));
+    return this.#lastMembers.filter(({ node }) => !this.#isLinked(node) && !this.#drained.has(node));
   }
 
   /** Links to one node within the timeout, and then waits briefly for the first attempt at each of the others. */
@@ -77,6 +79,7 @@ export class Discovery {
 
   unlinked(node: Member["node"], wasDraining: boolean): void {
     this.#drained[wasDraining ? "add" : "delete"](node);
+    if (!this.#linker.isInterrupted(node)) this.#dialled.delete(node);
   }
 
   /** Whether a connection that was dialled for this node, or for any, may still become a link. */
@@ -118,6 +121,7 @@ export class Discovery {
 
   async #redial(node: Member["node"], tried: () => void): Promise<void> {
     for (let attempt = 0, member; (member = this.#missing(node)); attempt++) {
+      this.#dialled.set(node, member);
       try {
         await this.#linker.link(this.#originOf(member), node, attempt);
       } catch (error) {
@@ -128,17 +132,24 @@ export class Discovery {
       }
     }
     this.#dialling.delete(node);
+    if (!this.#isLinked(node) && !this.#linker.isInterrupted(node)) this.#dialled.delete(node);
     tried();
   }
 
+  #isLinked(node: Member["node"]): boolean {
+    return [...this.#linker.views.values()].some((view) => view.node === node);
+  }
+
+  /** Without UDP the nodes stop listing each other, but an interrupted one may still respond over TCP. */
   #members(): Member[] {
-    return [...this.#linker.views.values()].flatMap((view) => view.members);
+    const interrupted = [...this.#dialled.values()].filter(({ node }) => this.#linker.isInterrupted(node));
+    return [...this.#linker.views.values()].flatMap((view) => view.members).concat(interrupted);
   }
 
   /** The member, if it is in the cluster and should be dialled now. */
   #missing(node: Member["node"]): Member | undefined {
     if (this.#bootstrapping || this.#stopped.aborted) return undefined;
-    if ([...this.#linker.views.values()].some((view) => view.node === node)) return undefined;
+    if (this.#isLinked(node)) return undefined;
     return this.#members().find((member) => member.node === node);
   }
 

@@ -14,6 +14,10 @@ export class Interruptions {
     return [...this.#byNode.values()].map(({ link }) => link);
   }
 
+  has(node: Node): boolean {
+    return this.#byNode.has(node);
+  }
+
   unlinked(node: Node, link: Link): void {
     if (!link.isCarried || !link.mayBeRunning) return;
     link.successor = new Promise((replace) => this.#byNode.set(node, { link, replace }));

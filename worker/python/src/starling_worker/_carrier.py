@@ -14,7 +14,8 @@ from ._options import Address, Options
 from ._upgrade import Accepted
 
 _RUN_BYTES = 256 << 10
-# The cause in `ENDED`.
+# The causes in `ENDED`.
+UNREACHABLE = 1
 _OVERFLOW = 2
 
 

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from ._attempts import Attempt, Probe
-from ._carrier import CarriedLink, Carrier
+from ._carrier import UNREACHABLE, CarriedLink, Carrier
 from ._errors import StarlingError
-from ._incoming import Envelope, FromOne
+from ._incoming import Ended, Envelope, FromOne
 from ._link import AVOID_TICKS, Link
 from ._options import Address, Options
 
@@ -49,6 +49,9 @@ class Connector:
             link.note(envelope)
             if link.is_stalled and link.reached is not None and link not in self._probes:
                 self._probes[link] = Probe(link.address, link.reached, self._open_socket)
+            elif isinstance(envelope, Ended) and envelope.cause == UNREACHABLE:
+                # Without UDP the nodes stop listing each other, but this one may still respond over TCP.
+                self.attempt(link.address, link.node)
         return link
 
     def tick(self) -> None:
