@@ -16,7 +16,7 @@ const server = createServer(({ method, url }, response) => {
   if (method === "POST") io.to(room).emit("event", "page", Number(id));
   setTimeout(() => response.end(VERSION), PAGE_MS);
 });
-const io = new Server(server);
+export const io = new Server(server);
 
 if (REDIS_URL) {
   const [{ createAdapter }, { createClient }] = await Promise.all([import("@socket.io/redis-adapter"), import("redis")]);
@@ -29,6 +29,10 @@ io.on("connection", (socket) => {
   socket.emit("welcome", hostname());
   socket.on("request", (room, kind, id, ack) => {
     (room ? io.to(room) : socket).emit("event", kind, id);
+    ack();
+  });
+  socket.on("padded", (room, kind, id, size, ack) => {
+    io.to(room).emit("event", kind, id, "x".repeat(size));
     ack();
   });
 });

@@ -31,6 +31,11 @@ async def request(sid: str, room: str | None, kind: str, number: int) -> None:
     await sio.emit("event", (kind, number), to=room or sid)
 
 
+@sio.event
+async def padded(sid: str, room: str, kind: str, number: int, size: int) -> None:
+    await sio.emit("event", (kind, number, "x" * size), to=room)
+
+
 async def pages(scope: dict[str, Any], receive: object, send: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
     if scope["method"] == "POST":
         _, room, number = scope["path"].split("/")

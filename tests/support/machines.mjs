@@ -235,7 +235,22 @@ export class Machine {
    */
   block(protocol, port) {
     const matches = port ? [`${protocol} sport ${port}`, `${protocol} dport ${port}`] : [`meta l4proto ${protocol}`];
-    const rules = ["iifname", "oifname"].flatMap((side) => matches.map((match) => `${side} ${this.#id} ${match} drop;`));
+    return this.#drop(["iifname", "oifname"], matches);
+  }
+
+  /** Drops a random share of the UDP packets that it sends to other machines, until `unblock`. @param {number} percent */
+  loseUdp(percent) {
+    return this.#drop(["iifname"], [`meta l4proto udp numgen random mod 100 < ${percent}`]);
+  }
+
+  /** @param {number} bytes */
+  setMtu(bytes) {
+    return ip([`link set eth0 mtu ${bytes}`], this.#enter);
+  }
+
+  /** @param {string[]} sides @param {string[]} matches expressions of nftables */
+  #drop(sides, matches) {
+    const rules = sides.flatMap((side) => matches.map((match) => `${side} ${this.#id} ${match} drop;`));
     const chain = `chain blocked { type filter hook forward priority 0; ${rules.join(" ")} }`;
     return configure(["nft", `table bridge ${this.#id} { ${chain}; }`]);
   }

@@ -57,6 +57,8 @@ pub(crate) enum Trial {
     MemoryCap(scripts::MemoryCap),
     /// Restart an application with a database under 2,000 users; measures refusals and time beside a stock server.
     Storm(scripts::Storm),
+    /// Measure what a broadcast costs on 1, 3 and 12 instances: over QUIC, over TCP links, and on stock with Redis.
+    Routing(scripts::Routing),
     /// Measure the server's memory per idle client.
     Idle(idle::Options),
     /// Measure publishes over the HTTP API at rising rates, and the effect of a backend that stalls for 30 seconds.
@@ -106,6 +108,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
             scripts::run("tests/workers/traffic/memory_cap.mjs", options)
         }
         Trial::Storm(options) => install::worker_js().and_then(|_| scripts::run("bench/storm.mjs", options)),
+        Trial::Routing(options) => scripts::routing(options),
         Trial::Idle(options) => idle::command(options),
         Trial::Backend(options) => backend::command(options),
         Trial::AnyNode(options) => scripts::run_with_balancers("tests/balancers/any_node.mjs", options),

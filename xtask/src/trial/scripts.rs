@@ -26,6 +26,15 @@ pub(crate) fn run_with_balancers(name: &str, options: &impl Serialize) -> Result
     run(name, options)
 }
 
+/// `cargo xtask trial routing`
+pub(crate) fn routing(options: &Routing) -> Result<bool> {
+    install::machines()?;
+    install::redis()?;
+    install::worker_js()?;
+    let mut script = install::release_script("bench/routing/main.mjs")?;
+    run_prepared(script.env("WORKER_PYTHON", install::worker_python()?), options)
+}
+
 fn arguments(options: &impl Serialize) -> Result<Vec<String>> {
     let options = serde_json::to_value(options)?;
     let argument = |(name, value): (&String, &serde_json::Value)| {
@@ -46,6 +55,26 @@ pub(crate) struct AnyNode {
     /// Milliseconds between two messages of a client.
     #[arg(long, default_value_t = 1_000)]
     every: u32,
+}
+
+/// Options of `cargo xtask trial routing`.
+#[derive(Args, Serialize)]
+pub(crate) struct Routing {
+    /// The application's server.
+    #[arg(long, default_value = "node", value_parser = ["node", "asyncio", "flask"])]
+    application: String,
+    /// The numbers of instances, separated by commas.
+    #[arg(long, default_value = "1,3,12")]
+    sizes: String,
+    /// How often the sides take turns.
+    #[arg(long, default_value_t = 5)]
+    rounds: u32,
+    /// The size of an event's payload.
+    #[arg(long, default_value_t = 100)]
+    bytes: u32,
+    /// The processes of each instance in the measurement at saturation; 0 omits it.
+    #[arg(long, default_value_t = 8)]
+    workers: u32,
 }
 
 /// Options of `cargo xtask trial default-limits`.

@@ -53,6 +53,7 @@ const DROP_REPORT_TICKS: u64 = 8;
 const WORKER_QUEUE_BYTES_MAX: usize = 4 << 20;
 const WORKER_QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const READ_BYTES: usize = 4 << 10;
+const NO_REPLY: &str = "the node does not reply over the mesh: it is paused or gone, or a firewall may block UDP";
 
 type End = (EndCause, String);
 
@@ -118,7 +119,7 @@ impl Task {
         if self.outlet.with_outbox(|outbox| outbox.phase()) == Phase::Overflowed {
             (EndCause::Overflow, "the node reads too slowly: more than maxBufferSize is waiting".to_owned())
         } else if self.is_silent.load(Relaxed) {
-            (EndCause::Unreachable, "the node does not reply over the mesh; a firewall may block UDP".to_owned())
+            (EndCause::Unreachable, NO_REPLY.to_owned())
         } else {
             (EndCause::Closed, "the worker closed it".to_owned())
         }
@@ -175,7 +176,7 @@ impl Task {
             let silence = unanswered.max(without_packets);
             self.set_silent(silence >= SILENT_AFTER);
             if silence >= SILENCE_MAX {
-                return (EndCause::Unreachable, format!("the node sent nothing for {SILENCE_MAX:?}"));
+                return (EndCause::Unreachable, NO_REPLY.to_owned());
             }
             if context.workers.closing().is_cancelled() {
                 draining += TICK;
@@ -211,9 +212,8 @@ impl Task {
 
 fn end_of(result: io::Result<()>) -> End {
     match result {
-        Err(error) if error.kind() != io::ErrorKind::ConnectionReset => {
-            (EndCause::Unreachable, format!("the mesh no longer reaches the node: {error}"))
-        }
+        Err(error) if error.kind() == io::ErrorKind::NotConnected => (EndCause::Unreachable, NO_REPLY.to_owned()),
+        Err(error) if error.kind() != io::ErrorKind::ConnectionReset => (EndCause::Unreachable, error.to_string()),
         Ok(()) | Err(_) => (EndCause::Closed, "the node closed it".to_owned()),
     }
 }

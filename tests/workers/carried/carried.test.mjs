@@ -1,0 +1,129 @@
+// Under `starling start`, each node carries its processes' links over QUIC, and TCP takes over where that fails.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { Load, LOBBY } from "../../support/load/load.mjs";
+import { isolate } from "../../support/machines.mjs";
+import { waitFor } from "../../support/report.mjs";
+import { LANGUAGES, script, Service, WAIT_MS } from "../../support/service/service.mjs";
+
+await isolate();
+
+const APPLICATION = fileURLToPath(new URL("../../instances/server", import.meta.url));
+const EXTENDED = fileURLToPath(new URL("server", import.meta.url));
+const ADMIN_PORT = 3001;
+const USERS_PER_INSTANCE = Number(process.env.USERS ?? 3);
+const BROKEN = "worker_carried_links_broken_total";
+
+/** Starts three instances with users. `prepare` gets each machine first, and may return changes to its release. */
+async function cluster(t, language, prepare = () => {}) {
+  const command = script(language, language === "node" ? EXTENDED : APPLICATION);
+  const service = new Service({ command, env: { STARLING_SERVER__ADMIN_LISTEN: `0.0.0.0:${ADMIN_PORT}` } }, { test: t });
+  const machines = await Promise.all([0, 1, 2].map(() => service.machine()));
+  const changes = await Promise.all(machines.map(prepare));
+  await service.list(...machines);
+  const instances = await Promise.all(machines.map((machine, at) => service.start(machine, changes[at]).ready()));
+  await service.healthy();
+  const load = new Load({ settleMs: WAIT_MS });
+  service.defer(() => load.close());
+  await load.connect(instances.map(({ url }) => url), USERS_PER_INSTANCE);
+  return { instances, load };
+}
+
+async function metric({ machine }, name) {
+  const text = await (await fetch(`http://${machine.address}:${ADMIN_PORT}/metrics`)).text();
+  return Number(text.split("\n").find((line) => line.startsWith(`starling_${name} `)).split(" ")[1]);
+}
+
+/** Waits until an instance has this many links of the other instances' processes. */
+function linked(instance, { quic = 0, tcp = 0 }) {
+  const count = (transport) => metric(instance, `worker_links{transport="${transport}"}`);
+  const holds = async () => assert.deepEqual({ quic: await count("quic"), tcp: await count("tcp") }, { quic, tcp }) ?? true;
+  return waitFor(`the links of ${instance.url}`, holds, WAIT_MS);
+}
+
+const allOverQuic = (instances) => Promise.all(instances.map((instance) => linked(instance, { quic: 2 })));
+
+/** A sender for `load.emit`, which makes the application of an instance handle this event. */
+async function senderAt(instance, event) {
+  const socket = await instance.connect({ auth: { rooms: [] } });
+  return { name: `${event}-${instance.url}`, send: (room, args) => socket.emitWithAck(event, room, ...args) };
+}
+
+async function assertNothingLost(load, users) {
+  load.quiet();
+  assert.deepEqual(await load.verify(users), []);
+  assert.ok(load.checker.deliveries > 0);
+  assert.deepEqual((users ?? load.users).filter((user) => user.wasDisconnected), []);
+}
+
+for (const language of LANGUAGES) {
+  test(`${language}: events of any size cross a lossy network that allows only UDP`, async (t) => {
+    const { instances, load } = await cluster(t, language, async (machine) => {
+      await machine.block("tcp");
+      await machine.loseUdp(1);
+      await machine.setMtu(1280);
+    });
+    await allOverQuic(instances);
+    const failovers = () => Promise.all(instances.map((it) => metric(it, 'member_changes_total{event="down"}')));
+    const [before, sender] = [await failovers(), await senderAt(instances[0], "padded")];
+    load.inTurn(50, (user) => user.request(LOBBY));
+    for (let count = 0; count < 40; count++) await load.emit("large", sender, LOBBY, 50_000);
+    await load.emit("huge", sender, load.users.at(-3).name, 10_000_000);
+    await assertNothingLost(load);
+    for (const instance of instances) assert.equal(await metric(instance, BROKEN), 0);
+    assert.deepEqual(await failovers(), before);
+    assert.match((await instances[0].command(["status"])).output, /links between instances: 6 over QUIC, 0 over TCP/);
+  });
+
+  test(`${language}: when UDP is cut under load, the links move to TCP and lose nothing`, async (t) => {
+    const { instances, load } = await cluster(t, language);
+    const [cut, ...others] = instances;
+    await allOverQuic(instances);
+    load.inTurn(20, (user) => user.request(LOBBY));
+    if (language === "node") {
+      const senders = await Promise.all(instances.map((instance) => senderAt(instance, "relay")));
+      load.every(50, (turn) => load.emit("relayed", senders[turn % senders.length], LOBBY));
+    }
+    await load.served();
+    await cut.machine.block("udp");
+    await linked(cut, { tcp: 2 });
+    for (const instance of others) await linked(instance, { quic: 1, tcp: 1 });
+    await assertNothingLost(load);
+    assert.match(cut.program.output, /a firewall may block UDP/);
+  });
+}
+
+test("an instance with workers.links = tcp neither opens nor accepts carried links", async (t) => {
+  const { instances, load } = await cluster(t, "node", (_, at) => ({ env: { STARLING_WORKERS__LINKS: at === 0 ? "tcp" : "auto" } }));
+  await Promise.all(instances.map((instance, at) => linked(instance, at === 0 ? { tcp: 2 } : { quic: 1, tcp: 1 })));
+  for (const user of load.users) user.request(LOBBY);
+  await assertNothingLost(load);
+  assert.match((await instances[1].command(["status"])).output, /2 over QUIC, 4 over TCP\n +\w{8} uses TCP to /);
+});
+
+test("the other instances notice a stalled process, get its last broadcasts, and do not wait for a killed node", async (t) => {
+  const { instances, load } = await cluster(t, "node");
+  const [faulty, healthy] = instances;
+  await allOverQuic(instances);
+  const pid = await (await senderAt(faulty, "pid")).send(null, []);
+  const traced = (pattern) => waitFor(`${pattern}`, async () => {
+    const { output } = await healthy.command(["trace", "--since", "10m"]);
+    return output.match(pattern)?.length >= instances.length;
+  }, WAIT_MS);
+  process.kill(pid, "SIGSTOP");
+  await traced(/has stopped replying/g);
+  process.kill(pid, "SIGCONT");
+  await traced(/replies again/g);
+
+  await load.emit("last", await senderAt(faulty, "exit"), LOBBY);
+  await assertNothingLost(load, load.users.filter(({ url }) => url !== faulty.url));
+  const closed = () => metric(healthy, 'worker_links_ended_total{reason="closed"}');
+  await waitFor("the end of the link", async () => (await closed()) === 1, WAIT_MS);
+
+  await instances[2].machine.signal("KILL");
+  // Silence would end the link with the reason `timeout`.
+  await waitFor("the end of the killed instance's link", async () => (await closed()) === 2, WAIT_MS);
+  assert.equal(await metric(healthy, BROKEN), 0);
+});
