@@ -257,3 +257,14 @@ fn a_session_from_release_0_4_0_is_read_whole_and_names_a_changed_cookie() {
     let client = HandshakeCredentials::of(&request, &[]);
     assert_eq!(client.changed_cookies(&record.credentials.unwrap(), "bkblWUbb6Z86YN9BYhpzkw").unwrap(), ["theme"]);
 }
+
+#[test]
+fn a_session_from_release_0_5_0_keeps_its_last_change_and_its_presumed_end() {
+    // The socket joined a room after its worker's report, and was recovered after that worker was killed.
+    let stored = include_str!("tests/worker-record-0.5.0.json").trim_end();
+    let record = Record::decode(stored.as_bytes()).unwrap();
+    assert_eq!(record.encode(), stored);
+    let trail = record.trail.as_ref().unwrap();
+    assert_eq!(trail.changed_us(), Some(1_798_873_855_038_353));
+    assert_eq!(trail.presumed_end().unwrap().source, 6_155_422_795_484_908_102);
+}
