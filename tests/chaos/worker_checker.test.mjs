@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { check, coverage } from "./workers/check.mjs";
 import { Options } from "./workers/options.mjs";
 import { workerOptions } from "./workers/setup.mjs";
-import { STEPS, randomPlan, upgradePlan } from "./workers/steps.mjs";
+import { STEPS, named, randomPlan, upgradePlan } from "./workers/steps.mjs";
 
 const SOURCES = {
   broadcast: { source: "w0", to: "room:0" },
@@ -97,6 +97,12 @@ allows("a disconnect by the client's node", (s) => s.reconnect(true, ["kill", "g
 finds("disconnected", "a disconnect by another node", (s) => s.reconnect(true, ["kill", "gw-2"]));
 finds("disconnected", "a disconnect by a worker", (s) => s.reconnect(true, ["stop", "w0"]));
 finds("not-recovered", "a new session after one fault", startAgain);
+const loseNode = (s) => s.reconnect(false, ["kill", "gw-0"]);
+const busy = (s) => s.receive(s.emit(10_500, "socket.emit"));
+finds("not-recovered", "a quiet session lost with its instance", loseNode, killWorker);
+finds("not-recovered", "a busy session lost with its node alone", busy, loseNode);
+allows("a busy session lost with its instance", busy, loseNode, killWorker);
+allows("a quiet session lost with the second instance in a row", loseNode, killWorker, (s) => s.fault("kill", "gw-2", 5000));
 allows("a new session after two faults", double, startAgain, (s) => s.emit(12_000));
 finds("recovered-with-gap", "an inexact recovery after two faults", double, recover, (s) => s.emit(12_000));
 allows("a new session without recovery", startAgain, (s) => (s.record.recovery = false));
@@ -257,7 +263,7 @@ allows("a repeated online after a crash", killWorker, stored([12_000, true]));
 allows("offline and online for a long absence", recover, stored([15_000, false], [15_100, true]));
 
 test("a plan depends only on its seed, and has every kind of step", () => {
-  const names = (seed) => randomPlan(seed, undefined, new Options([]).setup()).map(({ name }) => name);
+  const names = (seed) => randomPlan(seed, undefined, new Options(["--setup", "separate"]).setup()).map(({ name }) => name);
   assert.deepEqual(names(1), names(1));
   assert.notDeepEqual(names(1), names(2));
   assert.deepEqual(names(1).sort(), Object.keys(STEPS).sort());
@@ -277,6 +283,8 @@ test("options expand into one trial for each level and order, and refuse what ca
   const trials = (words) => new Options(words).expand()?.flatMap(trials) ?? [new Options(words)];
   const found = trials(["--upgrade", "--level", "default,both"]).map((options) => `${options.get("level")} ${options.get("order")}`);
   assert.deepEqual(found, ["default nodes-first", "default workers-first", "both nodes-first", "both workers-first"]);
+  assert.deepEqual(trials(["--upgrade", "--from", "ec53480"]).map((options) => options.setup().separate), [false, true, true]);
+  assert.throws(() => named(["break-link"], new Options([]).setup()), /needs --setup separate/);
   assert.throws(() => new Options(["--sign-in", "event"]).setup(), /does not resume/);
   assert.throws(() => new Options(["--own-recovery", "--language", "python"]).setup(), /needs Node.js/);
 });

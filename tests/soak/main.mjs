@@ -9,7 +9,7 @@ import { LEVELS } from "../chaos/workers/setup.mjs";
 import { createTls } from "./operations.mjs";
 import { Soak } from "./soak.mjs";
 
-const NAMES = ["minutes", "interval", "seed", "clients", "language", "level", "in-flight", "dir"];
+const NAMES = ["minutes", "interval", "seed", "clients", "setup", "language", "level", "in-flight", "dir"];
 const { values } = parseArgs({ options: Object.fromEntries(NAMES.map((name) => [name, { type: "string" }])) });
 const missing = NAMES.find((name) => values[name] === undefined);
 if (missing) throw new Error(`--${missing} is missing`);
@@ -19,10 +19,10 @@ const dir = mkdtempSync(join(resolve(values.dir), "starling-soak-"));
 const { language, level } = values;
 const [minutes, interval, seed, clients, inFlight] = ["minutes", "interval", "seed", "clients", "in-flight"].map((name) => Number(values[name]));
 const current = { binary: starling(), packages: fileURLToPath(new URL("../../worker", import.meta.url)) };
-const setup = { language, ...LEVELS[level], signIn: "handshake", roundTrip: 0, groups: 10, nodes: 5, tick: 250, tls: createTls() };
+const setup = { separate: values.setup === "separate", hasDisks: true, language, ...LEVELS[level], signIn: "handshake", roundTrip: 0, groups: 10, nodes: 5, tick: 250, tls: createTls() };
 const timing = { duration: minutes * 60_000, interval: interval * 1000, inFlight, closeWindow: 2000 };
 
-console.log(`${minutes} minutes, ${language} workers at level ${level}, ${clients} clients, seed ${seed}, in ${dir}`);
+console.log(`${minutes} minutes, ${language} ${setup.separate ? "workers" : "instances"} at level ${level}, ${clients} clients, seed ${seed}, in ${dir}`);
 console.log("a sample has each process's heap MiB/resident MiB/descriptors, and the nodes' disk MiB");
 const passed = await new Soak({ ...setup, ...timing, python: process.env.PYTHON, seed, clients, current, dir }).run();
 // This listener runs after those that kill the processes.

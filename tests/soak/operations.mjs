@@ -1,14 +1,14 @@
-// The operations of the soak trial. Each ends with five nodes and three workers.
+// The operations of the soak trial. Each ends with five instances, or with five nodes and three separate workers.
 //
-// A restart would hide a leak, so no operation stops the first two nodes or the first worker.
+// A restart would hide a leak, so no operation stops the first two nodes or one of the workers.
 
 import { once } from "node:events";
 import { renameSync } from "node:fs";
 import { connect, createSecureContext } from "node:tls";
 import { issue } from "../support/certificates.mjs";
 import { pause, until } from "../support/wait.mjs";
-import { WAIT_MS } from "../chaos/workers/fleet.mjs";
-import { STEPS, replaceNode, replaceWorker, restartNode, shuffler, startNode } from "../chaos/workers/steps.mjs";
+import { WAIT_MS } from "../chaos/workers/setup.mjs";
+import { STEPS, killWorker, replaceNode, replaceWorker, restartNode, shuffler, startNode } from "../chaos/workers/steps.mjs";
 import { readBackup } from "./history.mjs";
 
 const LASTING_NODES = 2;
@@ -16,9 +16,9 @@ const LASTING_NODES = 2;
 const SPREAD_MS = 10_000;
 
 /** The processes that run from the start to the end. */
-export const lasting = ({ nodes, workers }) => ({ nodes: nodes.slice(0, LASTING_NODES), worker: workers[0] });
+export const lasting = ({ nodes, workers }) => ({ nodes: nodes.slice(0, LASTING_NODES), worker: workers.find(({ node }) => node === nodes[0]) ?? workers[0] });
 const otherNodes = ({ fleet }) => fleet.nodes.slice(LASTING_NODES);
-const otherWorkers = ({ fleet }) => fleet.workers.slice(1);
+const otherWorkers = ({ fleet }) => fleet.workers.filter((worker) => worker !== lasting(fleet).worker);
 
 const issueForNodes = (subject, issuer) => issue(subject, { names: ["127.0.0.1"], issuer, isLeaf: true, days: 365 });
 
@@ -50,11 +50,6 @@ async function deploy(trial) {
   for (const worker of otherWorkers(trial)) await replaceWorker(trial, worker);
 }
 
-async function killWorker(trial) {
-  await trial.fleet.kill(trial.oneOf(otherWorkers(trial)));
-  await trial.fleet.startWorker();
-}
-
 async function scaleWorkers(trial) {
   await trial.fleet.startWorker();
   await pause(SPREAD_MS);
@@ -73,7 +68,7 @@ async function scaleDown(trial) {
 /** An operation that reads history resolves to its copy. */
 export const OPERATIONS = {
   deploy,
-  "kill-worker": killWorker,
+  "kill-worker": (trial) => killWorker(trial, trial.oneOf(otherWorkers(trial))),
   "scale-workers": scaleWorkers,
   "restart-node": (trial) => restartNode(trial, trial.oneOf(otherNodes(trial))),
   "kill-node": (trial) => replaceNode(trial, (node) => trial.fleet.kill(node), trial.oneOf(otherNodes(trial))),
@@ -85,7 +80,9 @@ export const OPERATIONS = {
 };
 
 /** The names of operations in a seeded order, without end. No kind repeats until every kind has run. */
-export function* randomOperations(seed) {
+export function* randomOperations({ seed, separate }) {
   const shuffle = shuffler(seed);
-  for (;;) yield* shuffle(Object.keys(OPERATIONS));
+  // An instance has a fixed number of processes.
+  const names = Object.keys(OPERATIONS).filter((name) => separate || name !== "scale-workers");
+  for (;;) yield* shuffle(names);
 }

@@ -34,7 +34,7 @@ export class Resources {
   /** Takes a sample, and returns it as a line of text. */
   async sample(fleet, workerHeap) {
     const { nodes, worker } = lasting(fleet);
-    const ofProcess = ({ child: { pid } }, heap, clients = 0) => ({
+    const ofProcess = ({ pid }, heap, clients = 0) => ({
       "heap MiB": heap / MIB,
       "resident MiB": residentBytes(pid) / MIB,
       descriptors: readdirSync(`/proc/${pid}/fd`).length - clients,

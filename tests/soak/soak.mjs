@@ -63,11 +63,11 @@ export class Soak {
   }
 
   *#steps() {
-    const { duration, interval, seed } = this.#options;
+    const { duration, interval } = this.#options;
     yield { name: "open-slots", run: () => openSlots(this.#trial.nextNode()) };
     const end = now() + duration;
     this.#visitors.start();
-    for (const name of randomOperations(seed)) {
+    for (const name of randomOperations(this.#options)) {
       const next = now() + interval;
       yield { name, run: () => this.#operate(name) };
       // The checker excuses some things in the step of a fault, so the rest of the interval is a step of its own.
@@ -86,7 +86,7 @@ export class Soak {
   async #inspect() {
     const { fleet } = this.#trial;
     await this.#probe().catch((error) => this.#trial.fail("stuck", error));
-    await fleet.command(lasting(fleet).worker, { command: "heap" });
+    await lasting(fleet).worker.command({ command: "heap" });
     const entries = await this.#trial.takeJournal();
     this.#ledger.append(entries);
     const sample = await this.#resources.sample(fleet, entries.find(({ type }) => type === "heap").size);

@@ -3,7 +3,7 @@
 import { pause, until } from "../support/wait.mjs";
 import { Client } from "../chaos/workers/client.mjs";
 import { now } from "../chaos/workers/clock.mjs";
-import { WAIT_MS } from "../chaos/workers/fleet.mjs";
+import { WAIT_MS } from "../chaos/workers/setup.mjs";
 import { shuffler } from "../chaos/workers/steps.mjs";
 
 const ARRIVAL_MS = 1000;

@@ -44,7 +44,7 @@ export class Node {
   }
 
   async start() {
-    this.child = spawn(this.binary, ["serve", ...this.flags], {
+    this.child = spawn(this.binary, [this.command ?? "serve", ...this.flags], {
       stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, ...this.environment },
     });
@@ -72,7 +72,7 @@ export class Node {
         await answer?.body?.cancel();
         return answer?.status === 200;
       },
-      READY_MS,
+      this.readyMs ?? READY_MS,
       () => `${this.name} to be ready\n${this.log.join("\n")}`,
     );
   }

@@ -1,11 +1,14 @@
 // The Node.js worker of the chaos trial. `application.py` is its counterpart.
 //
 // It writes each action to its journal before it performs it, without buffering, so the journal is complete after SIGKILL.
-// `check/record.mjs` describes the entries. Commands arrive as lines on standard input, and each gets a line in reply.
+// `check/record.mjs` describes the entries. `workers.mjs` sends the settings and the commands.
 // It links only at the command `link`, so that a restart is short however long the process takes to load.
 
+import { once } from "node:events";
 import { closeSync, openSync, writeSync } from "node:fs";
+import { createServer } from "node:http";
 import { createRequire } from "node:module";
+import { connect } from "node:net";
 import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
@@ -14,7 +17,10 @@ import { now } from "./clock.mjs";
 import { Documents } from "./documents.mjs";
 import { namespaceOf } from "./setup.mjs";
 
-const settings = JSON.parse(process.argv[2]);
+const trial = connect(Number(process.argv[2]), "127.0.0.1");
+const commands = createInterface({ input: trial })[Symbol.asyncIterator]();
+trial.write(`${JSON.stringify({ tag: process.argv[3], pid: process.pid })}\n`);
+const settings = JSON.parse((await commands.next()).value);
 const { name, journal, groups, tick, packages, closeWindow, resume, recover, ownRecovery, signIn, routeBy, presence, broken, dir } = settings;
 const require = createRequire(`${packages}/js/package.json`);
 const { Server } = require("socket.io");
@@ -30,7 +36,7 @@ const members = new Map();
 let [counter, ticks, emitting, closing] = [0, 0, true, false];
 let starling;
 
-const io = new Server(ownRecovery ? { connectionStateRecovery: { skipMiddlewares: false } } : {});
+const io = new Server({ pingInterval: 3000, pingTimeout: 10_000, ...(ownRecovery && { connectionStateRecovery: { skipMiddlewares: false } }) });
 const namespaceFor = (group) => io.of(namespaceOf(settings, group));
 // Other workers can send this as soon as the first link is open.
 io.on("probe", (ack) => ack(name));
@@ -133,14 +139,17 @@ async function storeStatus(user, online) {
   writeSync(store, `${JSON.stringify({ user, online, source: name, at: now() })}\n`);
 }
 
+/** Without a `url` the process runs under `starling start`, whose flags set its level. It then listens and stops as a stock server does. */
 async function link(url) {
-  starling = await useStarling(io, { url, name, resume, recover, onWarning: ({ code, message }) => console.error(code, message) });
+  if (!url) io.attach(createServer());
+  starling = await useStarling(io, { ...(url && { url, resume, recover }), name, onWarning: ({ code, message }) => console.error(name, code, message) });
   for (const namespace of new Set([null, ...Array(groups).keys()].map(namespaceFor))) namespace.use(authorize).on("connection", onConnection);
   if (presence) for (const status of ["online", "offline"]) starling.on(status, ({ user }) => storeStatus(user, status === "online"));
+  if (!url) await once(io.httpServer.listen(Number(process.env.PORT), "127.0.0.1"), "listening");
   setInterval(sendTraffic, tick);
   process.once("SIGTERM", async () => {
     closing = true;
-    await starling.close({ window: closeWindow });
+    await (url ? starling.close({ window: closeWindow }) : io.close());
     process.exit(0);
   });
 }
@@ -157,7 +166,8 @@ function recordHeap() {
   write("heap", { size: heapUsed + external });
 }
 
-for await (const line of createInterface({ input: process.stdin })) {
+trial.write("done\n");
+for await (const line of commands) {
   const { command, url, client, group } = JSON.parse(line);
   if (command === "link") await link(url);
   if (command === "quiet") emitting = false;
@@ -166,6 +176,6 @@ for await (const line of createInterface({ input: process.stdin })) {
   if (command === "save") documents.saveAll();
   if (command === "leave") namespaceFor(group).in(`user:${client}`).socketsLeave(`room:${group}`);
   if (command === "kick") namespaceFor(group).in(`user:${client}`).disconnectSockets();
-  console.log("done");
+  trial.write("done\n");
 }
 process.exit(1);

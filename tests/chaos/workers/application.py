@@ -7,6 +7,7 @@ import json
 import os
 import re
 import signal
+import socket
 import sys
 import time
 from dataclasses import dataclass, field
@@ -15,10 +16,14 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 import socketio
+from aiohttp import web
 from documents import Document, Documents
 from starling_worker import StarlingError, use_starling
 
-SETTINGS = json.loads(sys.argv[1])
+TRIAL = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
+COMMANDS = TRIAL.makefile()
+TRIAL.sendall(f"{json.dumps({'tag': sys.argv[2], 'pid': os.getpid()})}\n".encode())
+SETTINGS = json.loads(COMMANDS.readline())
 NAME = SETTINGS["name"]
 JOURNAL = os.open(SETTINGS["journal"], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 # Python counts the blocks of its heap, but not their bytes. This is a typical size.
@@ -40,7 +45,8 @@ class Member:
     document: Document | None = None
 
 
-sio = socketio.AsyncServer()
+sio = socketio.AsyncServer(async_mode="aiohttp", ping_interval=3, ping_timeout=10)
+runner = web.AppRunner(web.Application())
 counter = itertools.count(1)
 members: dict[str, Member] = {}
 documents = Documents(SETTINGS["dir"], write)
@@ -187,17 +193,27 @@ async def store_status(store: int, event: Any) -> None:
     os.write(store, f"{json.dumps(entry)}\n".encode())
 
 
-async def run_command(command: str, url: str = "", group: int | None = None, **target: str) -> None:
+async def link(url: str) -> None:
+    """Without a `url` the process runs under `starling start`, whose flags set its level."""
     global starling
+    # The packages from which an upgrade starts lack some of these options.
+    options = {"url": url, **{option: True for option in ("resume", "recover") if SETTINGS[option]}} if url else {}
+    if not url:
+        sio.attach(runner.app)
+    starling = await use_starling(sio, name=NAME, **options)
+    if SETTINGS.get("presence"):
+        store = os.open(f"{SETTINGS['dir']}/presence.jsonl", os.O_WRONLY | os.O_APPEND)
+        for status in ("online", "offline"):
+            starling.on(status, partial(store_status, store))
+    if not url:
+        await runner.setup()
+        await web.TCPSite(runner, "127.0.0.1", int(os.environ["PORT"])).start()
+    linked.set()
+
+
+async def run_command(command: str, url: str = "", group: int | None = None, **target: str) -> None:
     if command == "link":
-        # The packages from which an upgrade starts lack some of these options.
-        options = {option: True for option in ("resume", "recover") if SETTINGS[option]}
-        starling = await use_starling(sio, url=url, name=NAME, **options)
-        if SETTINGS.get("presence"):
-            store = os.open(f"{SETTINGS['dir']}/presence.jsonl", os.O_WRONLY | os.O_APPEND)
-            for status in ("online", "offline"):
-                starling.on(status, partial(store_status, store))
-        linked.set()
+        await link(url)
     elif command == "quiet":
         quiet.set()
     elif command == "reopen":
@@ -213,7 +229,7 @@ async def run_command(command: str, url: str = "", group: int | None = None, **t
         await sio.leave_room(target["id"], f"room:{group}", namespace=namespace_of(group))
     elif command == "kick":
         await sio.disconnect(target["id"], namespace=namespace_of(group))
-    print("done", flush=True)
+    TRIAL.sendall(b"done\n")
 
 
 async def main() -> None:
@@ -224,14 +240,15 @@ async def main() -> None:
     async with asyncio.TaskGroup() as tasks:
 
         def read_command() -> None:
-            if not (line := sys.stdin.readline()):
+            if not (line := COMMANDS.readline()):
                 os._exit(1)
             tasks.create_task(run_command(**json.loads(line)))
 
-        loop.add_reader(sys.stdin, read_command)
+        loop.add_reader(TRIAL, read_command)
+        TRIAL.sendall(b"done\n")
         tasks.create_task(send_traffic(tasks))
         await closing.wait()
-        await starling.close(window=SETTINGS["closeWindow"] / 1000)
+        await (runner.cleanup() if runner.sites else starling.close(window=SETTINGS["closeWindow"] / 1000))
         quiet.set()
 
 

@@ -10,7 +10,7 @@ import { starling } from "../../support/cluster.mjs";
 import { ORDERS, Options, USAGE } from "./options.mjs";
 import { report } from "./report.mjs";
 import { RELEASES } from "./setup.mjs";
-import { named, randomPlan, upgradePlan } from "./steps.mjs";
+import { named, randomPlan, rolloutPlan, upgradePlan } from "./steps.mjs";
 import { Trial } from "./trial.mjs";
 
 const AFTER_UPGRADE = "drop,deploy,kill-worker,restart-node";
@@ -33,11 +33,12 @@ async function runTrial() {
   const first = upgrade ? released() : current;
   const kinds = options.get("kinds") ?? (upgrade && !options.get("steps") ? AFTER_UPGRADE : undefined);
   const plan = kinds ? named(kinds.split(","), setup) : randomPlan(seed, options.number("steps"), setup);
-  if (upgrade) plan.unshift(...upgradePlan(options.choice("order", ORDERS), first.release));
+  if (upgrade) plan.unshift(...(setup.separate ? upgradePlan(options.choice("order", ORDERS), first.release) : rolloutPlan("upgrade-instance", current)));
+  if (upgrade && !setup.separate) plan.push(...rolloutPlan("roll-back-instance", first));
   const parent = resolve(options.get("dir") ?? tmpdir());
   mkdirSync(parent, { recursive: true });
   const dir = mkdtempSync(join(parent, "starling-workers-"));
-  console.log(`${setup.language} workers, ${clients} clients, seed ${seed}, in ${dir}: ${options}`);
+  console.log(`${setup.language} ${setup.separate ? "workers" : "instances"}, ${clients} clients, seed ${seed}, in ${dir}: ${options}`);
   const [python, inFlight] = [process.env.PYTHON ?? "python3", options.number("in-flight", 1000)];
   const breaksLinks = plan.some((step) => step.breaksLinks);
   const record = await new Trial({ ...setup, breaksLinks, python, seed, clients, current, inFlight, closeWindow: 2000, dir }).run(first, plan);

@@ -2,7 +2,7 @@
 
 import { io } from "socket.io-client";
 import { pause, until } from "../../support/wait.mjs";
-import { WAIT_MS } from "./fleet.mjs";
+import { WAIT_MS } from "./setup.mjs";
 
 const COUNT = 36;
 const INTERVAL_MS = 200;

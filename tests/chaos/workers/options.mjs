@@ -6,6 +6,7 @@ import { STEPS } from "./steps.mjs";
 
 export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BIN=FILE node tests/chaos/workers/main.mjs [OPTIONS]
 
+  --setup SETUP         start: a cluster of three instances; separate: three nodes and three separate workers (start)
   --language js|python  The workers' language (js). PYTHON names an interpreter that has python-socketio
   --level A,B           The workers' options, one trial for each: default, recover, resume or both (both)
   --own-recovery        Node.js workers use socket.io's connectionStateRecovery instead of recover
@@ -20,9 +21,10 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --short               The form of cargo xtask test --all: a few trials with 30 clients, a few steps, and --in-flight 3000
   --in-flight MS        How long an event may be on its way (1000). Raise it on a busy machine
   --tick MS             The time between two rounds of traffic (100). Raise it on a busy machine
-  --upgrade             First replace the nodes of RELEASED_BIN and the workers of RELEASED_WORKERS, a built worker/ folder
+  --upgrade             First replace the nodes of RELEASED_BIN and the workers of RELEASED_WORKERS, a built worker/ folder.
+                        Instances also roll back at the end. Without --setup, each setup that the release has is a trial
   --from COMMIT         The release that those are: ${Object.keys(RELEASES).join(" or ")}. Without it, cargo xtask builds and runs each
-  --order ORDER         Upgrade only nodes-first, or only workers-first
+  --order ORDER         Upgrade separate processes only nodes-first, or only workers-first
   --machines            Run the trial with faults of whole machines instead. It has its own --help
   --dir DIR             Where a failed trial leaves its folder of logs and records
   --check FILE          Check a record.json again instead of running a trial
@@ -30,17 +32,19 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
 
 WORKER_PACKAGES names a built worker/ folder to test instead of this tree's.`;
 export const ORDERS = ["nodes-first", "workers-first"];
+const SETUPS = ["start", "separate"];
 const SHORT_SIZE = ["--clients", "30", "--in-flight", "3000", "--presence", "last"];
 const SHORT = [
   "--level both --kinds replace-worker,kill-worker,silent-drop,remove-offline,switch-user,kill-node",
+  "--setup separate --level both --kinds replace-worker,kill-worker,kill-node",
   "--level default --sign-in event --round-trip 80 --kinds restart-workers",
 ];
 /** The node does most of the work of these steps, so each runs in one language. */
 const SHORT_BY_LANGUAGE = {
-  js: ["--level recover --route-by query --kinds restart-node+replace-worker", "--level both --own-recovery --kinds silent-drop,broken-version"],
+  js: ["--level recover --route-by query --kinds restart-node+replace-worker", "--setup separate --level both --own-recovery --kinds silent-drop,broken-version"],
   python: ["--level recover --route-by namespace --kinds deploy"],
 };
-const STRINGS = "language level sign-in route-by round-trip presence seed clients steps kinds in-flight tick from order dir check examples";
+const STRINGS = "setup language level sign-in route-by round-trip presence seed clients steps kinds in-flight tick from order dir check examples";
 const FLAGS = "own-recovery short upgrade help";
 const typed = (type, names) => names.split(" ").map((name) => [name, { type }]);
 
@@ -79,7 +83,7 @@ export class Options {
 
   /** @returns {string[][] | undefined} the command lines of the trials, if these options name several */
   expand() {
-    const { short, level, upgrade, order } = this.#values;
+    const { short, level, upgrade, order, setup, from } = this.#values;
     const words = this.#words.filter((word) => word !== "--short");
     if (short) {
       const trials = [...SHORT, ...SHORT_BY_LANGUAGE[this.choice("language", ["js", "python"])]];
@@ -87,7 +91,8 @@ export class Options {
       return (this.#values.kinds || this.#values.steps || upgrade ? [[]] : trials.map((trial) => trial.split(" "))).map((own) => [...SHORT_SIZE, ...own, ...words]);
     }
     if (level?.includes(",")) return level.split(",").map((one) => [...words, "--level", one]);
-    if (upgrade && !order) return ORDERS.map((one) => [...words, "--order", one]);
+    if (upgrade && !setup) return (RELEASES[from]?.hasStart && !order ? SETUPS : ["separate"]).map((one) => [...words, "--setup", one]);
+    if (upgrade && setup === "separate" && !order) return ORDERS.map((one) => [...words, "--order", one]);
     return undefined;
   }
 
@@ -97,9 +102,11 @@ export class Options {
     const [ownRecovery, signIn] = [Boolean(this.#values["own-recovery"]), this.choice("sign-in", ["handshake", "event"])];
     if (ownRecovery && (language !== "js" || !level.recovery)) throw new Error("--own-recovery needs Node.js workers, and --level recover or both");
     if (signIn === "event" && level.resume) throw new Error("--sign-in event needs --level default or recover: a closure does not resume");
+    const separate = this.choice("setup", SETUPS) === "separate";
+    if (this.#values.upgrade && !separate && !RELEASES[this.#values.from]?.hasStart) throw new Error("--setup start needs --from with a release that has starling start");
     const routeBy = this.choice("route-by", [undefined, "query", "namespace"]);
     const when = this.choice("presence", ["each", "last", "off"]);
     const presence = when === "off" || (this.#values.upgrade && !RELEASES[this.#values.from]?.complete) ? undefined : when;
-    return { language, ...level, ownRecovery, signIn, routeBy, presence, roundTrip: this.number("round-trip", 0) };
+    return { separate, language, ...level, ownRecovery, signIn, routeBy, presence, roundTrip: this.number("round-trip", 0) };
   }
 }

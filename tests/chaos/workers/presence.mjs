@@ -5,8 +5,7 @@ import { join } from "node:path";
 import { pause } from "../../support/wait.mjs";
 import { Client } from "./client.mjs";
 import { now } from "./clock.mjs";
-import { WAIT_MS } from "./fleet.mjs";
-import { offlineAfter } from "./setup.mjs";
+import { WAIT_MS, offlineAfter } from "./setup.mjs";
 
 /** For each user who comes in a step, how many steps later each of its tabs closes. */
 const VISITS = [[1], [1], [1, 2]];

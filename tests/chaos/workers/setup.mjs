@@ -2,6 +2,8 @@
 
 /**
  * @typedef {object} Setup
+ * @property {boolean} separate whether nodes and workers are separate processes, instead of instances of `starling start`
+ * @property {boolean} [hasDisks] whether instances keep their stores on disk, as separate nodes always do
  * @property {"js" | "python"} language
  * @property {boolean} resume
  * @property {boolean} recovery whether sessions can be recovered
@@ -14,7 +16,15 @@
  * @property {number} nodes
  * @property {number} tick the milliseconds between two rounds of traffic, each for one group
  * @property {{certFile: string, keyFile: string, secureContext: import("node:tls").SecureContext}} [tls] of the nodes' client ports
+ *
+ * @typedef {object} Version
+ * @property {string} binary
+ * @property {string} packages a built worker/ folder
+ * @property {string} [release] its key in `RELEASES`, unless it is the tree's own version
+ * @property {boolean} [broken] whether its middleware refuses every client
  */
+
+export const WAIT_MS = 60_000;
 
 export const LEVELS = {
   both: { resume: true, recovery: true },
@@ -25,6 +35,7 @@ export const LEVELS = {
 
 /** Only a `complete` release has `recover`, presence and handovers of keys. The Node.js workers of the others use socket.io's own option. */
 export const RELEASES = {
+  ec53480: { canResume: true, complete: true, hasStart: true },
   "2c923f3": { canResume: true, complete: true },
   bae7c4d: { canResume: true, complete: true },
   "9366ae7": { canResume: true },

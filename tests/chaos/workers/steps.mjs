@@ -1,9 +1,10 @@
 // The steps of a trial, and the seeded plans that are made of them. Each step ends with three nodes and three workers.
+//
+// Under `starling start` a worker ends and starts with its node, and `starling reload` replaces it.
 
 import { createHash } from "node:crypto";
 import { pause, until } from "../../support/wait.mjs";
-import { WAIT_MS } from "./fleet.mjs";
-import { RELEASES } from "./setup.mjs";
+import { RELEASES, WAIT_MS } from "./setup.mjs";
 
 /** How long a user's DISCONNECT waits behind an upload, so that the next user's CONNECT overtakes it. */
 const UPLOAD_MS = 1500;
@@ -16,48 +17,47 @@ export function shuffler(seed) {
 }
 
 export async function replaceWorker({ fleet }, worker) {
-  await fleet.startWorker();
-  await fleet.stop(worker);
+  const complete = await fleet.prepareDeploy(worker);
+  await complete();
 }
 
 async function deploy(trial) {
   for (const worker of trial.fleet.workers) await replaceWorker(trial, worker);
 }
 
-async function killWorker(trial) {
-  await trial.fleet.kill(trial.oneOf(trial.fleet.workers));
-  await trial.fleet.startWorker();
+export async function killWorker(trial, worker = trial.oneOf(trial.fleet.workers)) {
+  await trial.fleet.kill(worker);
+  await trial.fleet.replaceCrashed(worker);
 }
 
 /** Starts a node while new clients try to connect to it, so that they arrive as early as it admits them. */
-export async function startNode(trial, node) {
+export async function startNode(trial, node, version = undefined) {
   for (const client of trial.someClients()) client.open(node);
-  await trial.fleet.startNode(node);
+  await trial.fleet.startNode(node, version);
 }
 
 /** Ends a node with `end`, and starts it again when the other nodes serve its clients. */
-export async function replaceNode(trial, end, node = trial.oneOf(trial.fleet.nodes)) {
+export async function replaceNode(trial, end, node = trial.oneOf(trial.fleet.nodes), version = undefined) {
   await end(node);
   await trial.served();
-  await startNode(trial, node);
+  await startNode(trial, node, version);
 }
 
-export const restartNode = (trial, node) => replaceNode(trial, (own) => trial.fleet.stop(own), node);
+export const restartNode = (trial, node, version) => replaceNode(trial, (own) => trial.fleet.stop(own), node, version);
 
-/** Stops a node and a worker at nearly the same time, and replaces both. */
-async function restartNodeAndWorker(trial, node = trial.oneOf(trial.fleet.nodes), worker = trial.oneOf(trial.fleet.workers)) {
+/** Stops a node and the oldest worker that does not depend on it at nearly the same time, and replaces both. */
+async function restartNodeAndWorker(trial, node = trial.oneOf(trial.fleet.nodes)) {
   const { fleet } = trial;
-  await fleet.startWorker();
-  const stopSoon = (member) => pause(trial.oneOf([0, 300, 700])).then(() => fleet.stop(member));
-  await replaceNode(trial, () => Promise.all([stopSoon(node), stopSoon(worker)]), node);
+  const completeDeploy = await fleet.prepareDeploy(fleet.workersApartFrom(node)[0]);
+  const soon = (act) => pause(trial.oneOf([0, 300, 700])).then(act);
+  await replaceNode(trial, () => Promise.all([soon(() => fleet.stop(node)), soon(completeDeploy)]), node);
 }
 
-/** Calls `restart` for each node and one of the workers, each time as soon as the cluster is safe. */
+/** Calls `restart` for each node, each time as soon as the cluster is safe. */
 const roll = (restart) => async (trial) => {
-  const { nodes, workers } = trial.fleet;
-  for (const [index, node] of nodes.entries()) {
+  for (const node of trial.fleet.nodes) {
     await trial.settle();
-    await restart(trial, node, workers[index]);
+    await restart(trial, node);
   }
 };
 
@@ -85,7 +85,7 @@ async function removeOffline(trial) {
     for (const [index, client] of clients.entries()) {
       const { name, group, connections } = client.record;
       const command = { command: index % 2 ? "kick" : "leave", client: name, id: connections.at(-1).id, group };
-      await fleet.fault(command.command, client, () => fleet.command(trial.oneOf(fleet.workers), command));
+      await fleet.fault(command.command, client, () => trial.oneOf(fleet.workers).command(command));
     }
     await pause(trial.inFlight);
   });
@@ -105,7 +105,7 @@ async function loseWorker(trial) {
   const { fleet } = trial;
   const worker = trial.oneOf(fleet.workers);
   await fleet.lose(worker, () => fleet.linked(worker, 0));
-  await fleet.startWorker();
+  await fleet.replaceCrashed(worker);
 }
 
 /** Freezes a worker until the nodes have ended its links, as a long computation does. */
@@ -121,18 +121,11 @@ const breakLink = (trial, ms) => trial.fleet.unlink(trial.oneOf(trial.fleet.work
 const dropDuringBreak = (trial) => Promise.all([breakLink(trial, 2500), offline(trial, trial.someClients(), () => pause(1000))]);
 
 /** Stops all workers, calls `meanwhile`, and links new ones a second later. */
-async function restartAllWorkers({ fleet }, meanwhile = () => {}) {
-  const { workers } = fleet;
-  const loaded = await Promise.all(workers.map(() => fleet.loadWorker()));
-  await Promise.all(workers.map((worker) => fleet.stop(worker)));
-  meanwhile();
-  await pause(1000);
-  await Promise.all(loaded.map((worker) => fleet.linkWorker(worker)));
-}
+const restartAllWorkers = ({ fleet }, meanwhile = () => {}) => fleet.restartWorkers(() => Promise.all([meanwhile(), pause(1000)]));
 
 /** Runs a worker that refuses every client beside the others, beyond the time after which connections spread, and rolls it back. */
 async function brokenVersion(trial) {
-  const worker = await trial.fleet.startBrokenWorker();
+  const worker = await trial.fleet.startWorker({ broken: true });
   await trial.fleet.settled();
   await trial.countRefusals();
   await trial.fleet.stop(worker);
@@ -152,10 +145,8 @@ async function switchUsersOffline(trial, silent) {
 }
 
 async function switchUsersInDeploy(trial) {
-  const { fleet } = trial;
-  const old = trial.oneOf(fleet.workers);
-  await fleet.startWorker();
-  await Promise.all([fleet.stop(old), pause(trial.oneOf([0, 100, 500])).then(() => switchUsersOnline(trial))]);
+  const completeDeploy = await trial.fleet.prepareDeploy(trial.oneOf(trial.fleet.workers));
+  await Promise.all([completeDeploy(), pause(trial.oneOf([0, 100, 500])).then(() => switchUsersOnline(trial))]);
 }
 
 async function scaleNodes(trial) {
@@ -167,6 +158,13 @@ async function scaleNodes(trial) {
 
 const killNodeAnd = (other) => (trial) => replaceNode(trial, (node) => Promise.all([trial.fleet.kill(node), other(trial)]));
 
+function freezeNodeAndKillWorker(trial) {
+  const node = trial.oneOf(trial.fleet.nodes);
+  return trial.fleet.freeze(node, () => Promise.all([killWorker(trial, trial.oneOf(trial.fleet.workersApartFrom(node))), pause(4000)]));
+}
+
+/** An instance has a fixed number of processes, and its links pass no relay. */
+const isSeparate = ({ separate }) => separate;
 /** The handshakes of an application that signs users in by an event are equal for all users of a page. */
 const hasCredentials = ({ signIn }) => signIn === "handshake";
 /** socket.io's own option gives a session that has ended to any client with its id, as on a stock server. */
@@ -181,15 +179,15 @@ export const STEPS = {
   "freeze-worker": { run: (trial) => trial.fleet.freeze(trial.oneOf(trial.fleet.workers), () => pause(3000)) },
   "lose-worker": { run: loseWorker },
   "outlast-timeout": { run: outlastTimeout },
-  "reset-link": { breaksLinks: true, run: (trial) => breakLink(trial, 50) },
-  "break-link": { breaksLinks: true, run: (trial) => breakLink(trial, trial.oneOf([1000, 5000])) },
-  "break-all-links": { breaksLinks: true, run: (trial) => trial.fleet.unlink(trial.oneOf(trial.fleet.workers), trial.fleet.nodes, 1000) },
-  "drop+break-link": { breaksLinks: true, double: true, run: dropDuringBreak },
-  "scale-workers": { run: scaleWorkers },
+  "reset-link": { needs: isSeparate, breaksLinks: true, run: (trial) => breakLink(trial, 50) },
+  "break-link": { needs: isSeparate, breaksLinks: true, run: (trial) => breakLink(trial, trial.oneOf([1000, 5000])) },
+  "break-all-links": { needs: isSeparate, breaksLinks: true, run: (trial) => trial.fleet.unlink(trial.oneOf(trial.fleet.workers), trial.fleet.nodes, 1000) },
+  "drop+break-link": { needs: isSeparate, breaksLinks: true, double: true, run: dropDuringBreak },
+  "scale-workers": { needs: isSeparate, run: scaleWorkers },
   "no-worker": { run: (trial) => offline(trial, trial.someClients(), () => restartAllWorkers(trial)) },
   "restart-workers": { run: (trial) => restartAllWorkers(trial, () => trial.someClients().forEach((client) => client.open())) },
   // By namespace, the new clients would all have one key.
-  "broken-version": { needs: ({ routeBy }) => routeBy !== "namespace", run: brokenVersion },
+  "broken-version": { needs: ({ separate, routeBy }) => separate && routeBy !== "namespace", run: brokenVersion },
   "restart-node": { run: restartNode },
   "restart-node+replace-worker": { run: restartNodeAndWorker },
   roll: { run: roll(restartNode) },
@@ -210,28 +208,37 @@ export const STEPS = {
   "drop+kill-node": { run: (trial) => replaceNode(trial, (node) => offline(trial, trial.someClients(), () => trial.fleet.kill(node))) },
   "kill-node+kill-worker": { double: true, run: killNodeAnd(killWorker) },
   "kill-node+deploy": { double: true, run: killNodeAnd(deploy) },
-  "freeze-node+kill-worker": {
-    double: true,
-    run: (trial) => trial.fleet.freeze(trial.oneOf(trial.fleet.nodes), () => Promise.all([killWorker(trial), pause(4000)])),
-  },
+  "freeze-node+kill-worker": { double: true, run: freezeNodeAndKillWorker },
 };
 
-/** The steps with these names that apply to the setup. */
+const applies = (name, setup) => STEPS[name].needs?.(setup) ?? true;
+
+/** The steps with these names that apply to the setup. It is an error to name one that only lacks separate workers. */
 export function named(names, setup) {
-  const unknown = names.find((name) => !STEPS[name]);
-  if (unknown !== undefined) throw new Error(`no step is called "${unknown}": use ${Object.keys(STEPS).join(", ")}`);
-  return names.map((name) => ({ name, ...STEPS[name] })).filter((step) => step.needs?.(setup) ?? true);
+  for (const name of names) {
+    if (!STEPS[name]) throw new Error(`no step is called "${name}": use ${Object.keys(STEPS).join(", ")}`);
+    if (!applies(name, setup) && applies(name, { ...setup, separate: true })) throw new Error(`the step "${name}" needs --setup separate`);
+  }
+  return names.filter((name) => applies(name, setup)).map((name) => ({ name, ...STEPS[name] }));
 }
 
 /** `count` random steps. No kind repeats until every kind has run. */
 export function randomPlan(seed, count, setup) {
-  const [shuffle, kinds, plan] = [shuffler(seed), named(Object.keys(STEPS), setup), []];
+  const [shuffle, kinds, plan] = [shuffler(seed), named(Object.keys(STEPS).filter((name) => applies(name, setup)), setup), []];
   while (plan.length < (count ?? kinds.length)) plan.push(...shuffle(kinds));
   return plan.slice(0, count);
 }
 
+/** Restarts each instance with this version while a quarter of the clients are offline, and checks the traffic of each mix of versions. */
+export function rolloutPlan(name, version) {
+  return [0, 1, 2].flatMap((index) => [
+    { name, run: (trial) => offline(trial, trial.someClients(), () => restartNode(trial, trial.fleet.nodes[index], version)) },
+    { name: "traffic", ...STEPS.traffic },
+  ]);
+}
+
 /**
- * Replaces each process of a release while a quarter of the clients are offline, and then checks the traffic of that mix of versions.
+ * Replaces each separate process of a release while a quarter of the clients are offline, and then checks the traffic of that mix of versions.
  * A step is `released` while a process of an incomplete release runs, and `mixed` while it replaces one that cannot resume.
  */
 export function upgradePlan(order, release) {

@@ -5,10 +5,11 @@ import { isInFlight } from "./check.mjs";
 import { Client } from "./client.mjs";
 import { now } from "./clock.mjs";
 import { savedEdits } from "./documents.mjs";
-import { Fleet, WAIT_MS } from "./fleet.mjs";
+import { InstanceFleet } from "./instances.mjs";
 import { sendNewcomers } from "./newcomers.mjs";
 import { Presence } from "./presence.mjs";
-import { namespaceOf } from "./setup.mjs";
+import { SeparateFleet } from "./separate.mjs";
+import { WAIT_MS, namespaceOf } from "./setup.mjs";
 import { shuffler } from "./steps.mjs";
 
 const LAG_PROBE_MS = 20;
@@ -33,7 +34,7 @@ export class Trial {
     const { language, resume, recovery, routeBy, inFlight } = (this.#options = options);
     const setup = { resume, recovery, releasedRecovery: recovery && language === "js", routed: Boolean(routeBy), inFlight };
     this.#record = { ...setup, start: now(), startedOn: Date.now(), steps: [], faults: [], additions: [], newcomers: [], lags: [], failures: [] };
-    this.#fleet = new Fleet(options, this.#record);
+    this.#fleet = new (options.separate ? SeparateFleet : InstanceFleet)(options, this.#record);
     this.#shuffle = shuffler(`targets ${options.seed}`);
     this.#presence = options.presence && new Presence(options);
   }
@@ -96,7 +97,7 @@ export class Trial {
       await this.#step({ name: "start", mixed: plan[0]?.mixed, released: plan[0]?.released, run: () => this.#start(version) });
       for (const step of plan) await this.#step(step);
       this.#sending = false;
-      for (const worker of this.#fleet.workers) await this.#fleet.command(worker, { command: "quiet" });
+      for (const worker of this.#fleet.workers) await worker.command({ command: "quiet" });
       const deadline = now() + DRAIN_MS;
       do await pause(1000);
       while (isInFlight(this.snapshot()) && now() < deadline);
@@ -111,18 +112,18 @@ export class Trial {
   async #collectDocuments() {
     const { dir, groups } = this.#options;
     const savedAt = now();
-    for (const worker of this.#fleet.workers) await this.#fleet.command(worker, { command: "save" });
+    for (const worker of this.#fleet.workers) await worker.command({ command: "save" });
     this.#record.documents = { savedAt, edits: Array.from({ length: groups }, (_, key) => savedEdits(dir, key)) };
   }
 
   /** Removes the journal from the record, and returns it. */
   async takeJournal() {
-    return [...(await this.#fleet.takeJournals()), ...this.#published.splice(0)];
+    return [...(await this.#fleet.processes.takeJournals()), ...this.#published.splice(0)];
   }
 
   /** The record so far. Except for `journal` and `clients`, its lists are the trial's own, and not copies. */
   snapshot() {
-    const journal = [...this.#fleet.journals(), ...this.#published];
+    const journal = [...this.#fleet.processes.journals(), ...this.#published];
     return { ...this.#record, end: now(), journal, presence: this.#presence?.record, clients: this.#clients.flatMap(({ records }) => records) };
   }
 

@@ -4,11 +4,26 @@ import { LINK_ENDS } from "./record.mjs";
 
 /** How often a worker saves `data`. */
 const SAVE_MS = 1000;
+/** A worker reports a session to a second node when that has had no join, leave or `socket.emit` for this long. */
+const QUIET_MS = 750;
+/** No node uses such a report if a second node has gone down this long before. */
+const SECOND_LOSS_MS = 10_000;
 
 /** A session that began beside released workers without recovery never gains it. */
 function isRecoverable(record, client, id) {
   const { at } = client.connections.find((connection) => connection.id === id);
   return record.stepAt(at).released ? record.releasedRecovery : record.recovery;
+}
+
+/** Whether the connection's node was killed together with its worker, and no other node had a usable report of the session. */
+function isLostWithInstance(record, client, { id, node, endedAt }) {
+  const killOf = (target) => record.faultsOf(target).find(({ kind, from }) => kind === "kill" && record.stepAt(from) === record.stepAt(endedAt));
+  const admission = record.admissionsOf(client.name).findLast((entry) => entry.id === id && entry.at <= endedAt);
+  const kill = killOf(node);
+  if (!kill || !killOf(admission?.source)) return false;
+  const isRecent = (at, ms) => at > kill.from - ms - record.inFlight;
+  const isSecondLoss = (fault) => fault.target.startsWith("gw-") && fault.kind !== "stop" && fault.from < kill.from && isRecent(fault.to, SECOND_LOSS_MS);
+  return [admission, ...record.emitsTo(id)].some(({ at }) => isRecent(at, QUIET_MS)) || record.faults.some(isSecondLoss);
 }
 
 export function* connections(record, client) {
@@ -24,7 +39,7 @@ export function* connections(record, client) {
     const kick = record.faultsOf(client.name).find(({ kind, from }) => kind === "kick" && from > endedAt && from < at);
     if (recovered && kick) yield { kind: "not-removed", at, text: `recovered despite disconnectSockets at ${record.time(kick.to)}` };
     if (recovered && next.id !== id) yield { kind: "identity", at, text: `recovered ${id} as ${next.id}` };
-    if (!recovered && !kick && isRecoverable(record, client, id) && !record.stepAt(endedAt).double) {
+    if (!recovered && !kick && isRecoverable(record, client, id) && !record.stepAt(endedAt).double && !isLostWithInstance(record, client, connection)) {
       yield { kind: "not-recovered", at, text: `lost its session on the way from ${node} to ${next.node}` };
     }
   }
