@@ -12,6 +12,15 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  checks:
+    strategy:
+      fail-fast: false
+      matrix:
+        group: [compat, long, stock, upgrade, model, plant]
+    uses: ./.github/workflows/ci.yml
+    with:
+      release-checks: ${{ matrix.group }}
+
   packages:
     uses: ./.github/workflows/packages.yml
 
@@ -37,7 +46,7 @@ jobs:
           if-no-files-found: error
 
   draft:
-    needs: [test, packages, manual]
+    needs: [test, checks, packages, manual]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -76,13 +76,12 @@ pub(crate) fn build_released(debug: bool) -> Result<PathBuf> {
     released::build(RELEASED, debug).context("cannot build the released version: name its binary instead")
 }
 
-/// Runs the short scenarios of `cargo xtask test`: cluster formation, kills, scaling, a rolling restart, session
-/// recovery and operations on stored history. Each round counts as one test.
-pub(crate) fn short() -> Result<Count> {
+/// Runs scenarios of `cargo xtask test`, each with its arguments. Each round counts as one test.
+pub(crate) fn short(scenarios: &[(&str, &str)]) -> Result<Count> {
     install::npm()?;
     binaries::build()?;
     let mut sum = Count::default();
-    for (kind, arguments) in SHORT {
+    for (kind, arguments) in scenarios {
         let mut chaos = run::command(binaries::folder().join("chaos"));
         chaos.arg(kind).args(arguments.split(' ')).arg("--binary").arg(binaries::folder().join("starling"));
         chaos.arg("--dir").arg(run::target().join("chaos").join(kind)).env("STARLING_E2E", install::tests());
@@ -91,9 +90,12 @@ pub(crate) fn short() -> Result<Count> {
     Ok(sum)
 }
 
+/// The scenario that CI runs: the owner of a room is killed under load.
+pub(crate) const ONE_KILL: (&str, &str) = ("kill", "--rounds 1 --copies 2 --pause-max 6000 --rate 150");
+
 /// The arguments of the short scenarios. The time limits are relaxed for debug builds on a busy machine. The kill
 /// scenario is skipped unless the nodes replicate.
-const SHORT: [(&str, &str); 7] = [
+pub(crate) const SHORT: [(&str, &str); 7] = [
     ("form", "--three-max 6000 --five-max 10000"),
     ("kill", "--rounds 3 --copies 2 --pause-max 6000 --rate 150"),
     ("scale", "--pause-max 6000 --rate 100"),

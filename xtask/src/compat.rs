@@ -51,17 +51,6 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(true)
 }
 
-/// The `rust-api` step of `cargo xtask test --all`. Each library counts as a test. The tests must also run in a tree
-/// without the Git history, where this step checks nothing.
-pub(crate) fn rust_api() -> Result<Count> {
-    if !released::is_in_history(LATEST) {
-        println!("NOT CHECKED: this checkout lacks commit {LATEST}. Fetch the full history to compare the Rust API");
-        return Ok(Count::default());
-    }
-    crates::check(None)?;
-    Ok(Count::passed(crates::LIBRARIES.len()))
-}
-
 /// The `compat` step of `cargo xtask test`: everything except the Rust API. Each kind of name counts as a test.
 pub(crate) fn names() -> Result<Count> {
     let text = read_record()?;

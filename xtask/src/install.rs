@@ -28,11 +28,11 @@ const SHARED_PACKAGES: [(&str, &str); 3] = [
     ("bench", "../tests/node_modules"),
 ];
 
-/// Installs everything that `cargo xtask test --all` needs. All failures are reported together, so that they can be
-/// fixed at once.
-pub(crate) fn everything() -> Result<()> {
+/// Installs everything that CI needs, and on request what the long part adds. All failures are reported together, so
+/// that they can be fixed at once.
+pub(crate) fn everything(with_long_part: bool) -> Result<()> {
     // Install the quick prerequisites first, because building cargo-nextest takes minutes.
-    let outcomes = [
+    let mut outcomes = vec![
         make(),
         npm(),
         eslint().map(drop),
@@ -43,7 +43,6 @@ pub(crate) fn everything() -> Result<()> {
         npm_of(&tests().join("examples")),
         examples_python().map(drop),
         openssl(),
-        valgrind(),
         programs(&[("patch", "patch")]),
         balancers(),
         machines(),
@@ -56,9 +55,11 @@ pub(crate) fn everything() -> Result<()> {
         kubectl().map(drop),
         helm().map(drop),
         mdbook().map(drop),
-        newest_runtimes().map(drop),
         nextest(),
     ];
+    if with_long_part {
+        outcomes.extend([valgrind(), newest_runtimes().map(drop)]);
+    }
     let missing: Vec<String> =
         outcomes.into_iter().filter_map(Result::err).map(|error| format!("\n- {error:#}")).collect();
     if missing.is_empty() { Ok(()) } else { bail!("some prerequisites are missing:{}", missing.concat()) }

@@ -91,13 +91,11 @@ fn count_regressions(options: &Options) -> Result<u64> {
         Err(_) => Baseline::default(),
     };
     let toolchain = toolchain()?;
-    let comparable = known.toolchain == toolchain;
-    if !comparable && !options.write {
-        println!(
-            "the baseline is for {}, but this is {toolchain}: the counts are shown but not checked",
-            known.toolchain
-        );
-    }
+    ensure!(
+        known.toolchain == toolchain || options.write,
+        "the baseline is for {}, but this is {toolchain}: record one with `cargo xtask instructions --write`",
+        known.toolchain
+    );
     let programs = build(&cases)?;
     let mut regressions = 0;
     for case in cases {
@@ -106,7 +104,7 @@ fn count_regressions(options: &Options) -> Result<u64> {
         let before = known.instructions.get(case.what).copied();
         let (verdict, good) = compare(before, now);
         println!("{:<38} {now:>10} {verdict}", case.what);
-        regressions += u64::from(comparable && !good);
+        regressions += u64::from(!good);
         if options.write {
             known.instructions.insert(case.what.to_owned(), now);
         }

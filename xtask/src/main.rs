@@ -29,12 +29,14 @@ mod model;
 mod notices;
 #[path = "../../chaos/src/ports.rs"]
 mod ports;
+mod release_checks;
 mod released;
 mod run;
 mod server;
 mod sim;
 mod steps;
 mod tidy;
+mod timed;
 mod trial;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -55,6 +57,11 @@ enum Command {
     Test(steps::Options),
     /// Check the format and the conventions, and run the linters and the type checkers.
     Lint,
+    /// Run what a release needs beyond CI: the long part, all comparisons, upgrades, the model and injected bugs.
+    ReleaseChecks(release_checks::Options),
+    /// Run a program, and record the CPU time of all its processes.
+    #[command(hide = true)]
+    Timed(timed::Options),
     /// Run one of the long trials with real processes; without a name, list them.
     #[command(subcommand)]
     Trial(Trial),
@@ -114,6 +121,8 @@ fn main() -> ExitCode {
     let outcome = match cli.command {
         Command::Test(options) => steps::test(&options),
         Command::Lint => steps::test(&steps::Options::linters()),
+        Command::ReleaseChecks(options) => release_checks::command(&options),
+        Command::Timed(options) => timed::command(&options),
         Command::Trial(trial) | Command::TrialAlias(trial) => trial::command(&trial),
         Command::Tidy => tidy::command(),
         Command::Docs(options) => docs::command(&options),
@@ -147,6 +156,13 @@ fn main() -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_check_of_a_release_is_a_command() {
+        for line in release_checks::GROUPS.iter().flat_map(|(_, lines)| *lines) {
+            assert!(command_line().try_get_matches_from(format!("xtask {line}").split(' ')).is_ok(), "{line}");
+        }
+    }
 
     #[test]
     fn the_name_of_a_trial_is_a_hidden_command() {

@@ -5,16 +5,9 @@
 use crate::run;
 use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 /// The commit of the latest release.
 pub(crate) const LATEST: &str = "ec53480";
-
-/// Whether the Git history has this commit. A shallow clone or an unpacked archive lacks it.
-pub(crate) fn is_in_history(commit: &str) -> bool {
-    let found = run::command("git").args(["cat-file", "-e", commit]).stderr(Stdio::null()).status();
-    found.is_ok_and(|found| found.success())
-}
 
 /// The folder in which [`build`] exports this commit.
 pub(crate) fn tree(commit: &str) -> PathBuf {

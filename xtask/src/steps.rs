@@ -150,7 +150,6 @@ const STEPS: &[Step] = &[
     step("e2e-js", "the official JavaScript client on one and on three processes", Suite(suites::e2e_js)),
     step("k8s", "the chart and the manifests render, validate and agree with each other", Whole(kube::run)),
     step("compat", "no route, key, flag, metric, chart value or export of the release is gone", Whole(compat::names)),
-    step("rust-api", "programs that use the library crates of the release still compile", Whole(compat::rust_api)),
     step("client", "the client package loses no room messages, also in React", Suite(suites::client)),
     step("e2e-python", "python-socketio on one and on three processes", Suite(suites::e2e_python)),
     step("worker-js", "socket.io applications run behind real nodes", Suite(suites::worker_js)),
@@ -160,8 +159,8 @@ const STEPS: &[Step] = &[
     step("installs", "the npm packages and the wheels install without Rust and run a chat", Suite(suites::installs)),
     step("promises", "revocation, token expiry and reload meet their documented time limits", Suite(suites::promises)),
     step("browser", "the chat page, the demo, the Admin UI and a report in a headless browser", Suite(suites::browser)),
-    step("chaos", "real nodes scale and are killed; clients see one order and lose nothing", Whole(chaos::short)),
-    step("worker-chaos", "workers on three nodes deploy and crash; clients lose nothing", Split(worker_chaos)),
+    step("chaos", "real nodes scale and are killed; clients see one order and lose nothing", Split(node_chaos)),
+    step("worker-chaos", "three instances deploy and crash; clients lose nothing", Split(worker_chaos)),
     step("apps", "real applications deploy no worse than on a stock server", Whole(apps::short)),
     step("examples", "the examples type-check, start as their READMEs show, and deploy", Suite(suites::examples)),
 ];
@@ -193,7 +192,7 @@ fn run_in_lanes(options: &Options) -> Result<Count> {
             println!("\n--- the output of the failed step {}\n{output}", outcome.job.step);
         }
     }
-    println!("\n--- the time of each step; some ran at the same time");
+    println!("\n--- the elapsed time and the CPU time of each step; some ran at the same time");
     let mut total = Count::default();
     for outcome in &outcomes {
         println!("{outcome}");
@@ -239,7 +238,7 @@ fn prerequisites(parts: &[Part]) -> Result<Count> {
         install::npm()?;
         install::worker_python()?;
     } else {
-        install::everything()?;
+        install::everything(parts.contains(&Part::Long))?;
     }
     Ok(Count::ONE)
 }
@@ -250,13 +249,18 @@ fn packages() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// The quick part deploys all workers once. The long part runs the short trials, which also inject faults.
+/// The rest kills one node. The long part runs all short scenarios, which include that round.
+fn node_chaos(parts: &[Part]) -> Result<Count> {
+    chaos::short(if parts.contains(&Part::Long) { &chaos::SHORT } else { &[chaos::ONE_KILL] })
+}
+
+/// The quick part deploys to all instances, and the rest stops and kills them. The long part runs the short trials.
 fn worker_chaos(parts: &[Part]) -> Result<Count> {
     let mut sum = Count::default();
     for part in parts {
         sum += chaos::workers::short(match part {
             Part::Quick => &["--level", "recover", "--kinds", "deploy"],
-            Part::Rest => continue,
+            Part::Rest => &["--level", "default", "--kinds", "restart-node,kill-worker,kill-node"],
             Part::Long => &[],
         })?;
     }
@@ -294,7 +298,7 @@ mod tests {
                         [Part::Quick, Part::Rest, Part::Long].map(|part| Files::of(step.name, &[part], &[]).is_ok());
                     assert_eq!(runs, has_files.map(usize::from), "{}", step.name);
                 }
-                Split(_) => assert!(matches!(runs, [1, 0 | 1, 1]), "{}", step.name),
+                Split(_) => assert!(matches!(runs, [0 | 1, 1, 1]), "{}", step.name),
                 Build(_) => assert_eq!(runs, [1, 1, 1], "{}", step.name),
             }
         }

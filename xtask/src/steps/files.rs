@@ -40,9 +40,9 @@ const RULES: &[Rule] = &[
             "tests/workers/history/history",
             "tests/workers/protocol",
             "tests/workers/resume/resume",
-            "tests/workers/run/run",
             "tests/workers/run/run_pages",
             "tests/workers/setup/options",
+            "tests/workers/start/supervisor",
         ],
     ),
     rule(

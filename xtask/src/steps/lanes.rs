@@ -7,11 +7,11 @@
 
 use super::plan::{self, Lane, Part};
 use crate::counts::{self, Count};
-use crate::{binaries, clock, run};
+use crate::timed::{Times, Xtask};
+use crate::{binaries, run};
 use anyhow::{Context, Result};
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::time::Duration;
 use std::{fmt, thread};
 
 /// Starts the last two lines of a run.
@@ -31,7 +31,7 @@ pub(super) struct Job {
 pub(super) struct Outcome {
     pub(super) job: Job,
     pub(super) count: Count,
-    time: Duration,
+    times: Times,
     /// The step's output if it failed. That of a step that passed is already printed.
     pub(super) failure: Option<String>,
 }
@@ -39,7 +39,7 @@ pub(super) struct Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Job { step, part, .. }, Count { passed, failed }) = (self.job, self.count);
-        write!(f, "{:<6} {step:<13} {:>5.0} s {passed:>5} ok", part.name(), self.time.as_secs_f64())?;
+        write!(f, "{:<6} {step:<13} {} {passed:>5} ok", part.name(), self.times)?;
         if failed > 0 { write!(f, ", {failed} FAILED") } else { Ok(()) }
     }
 }
@@ -72,50 +72,42 @@ pub(super) fn run_all(parts: &[Part], keep_going: bool, run_job: impl Fn(Job) ->
 /// Runs steps as `xtask test --PART --only STEP`, with their output in a file each.
 pub(super) struct Children {
     folder: PathBuf,
-    /// A copy of this program, because cargo may replace the original during the run.
-    program: PathBuf,
+    xtask: Xtask,
 }
 
 impl Children {
     /// Creates the folder for the output.
     pub(super) fn new() -> Result<Children> {
         let folder = run::target().join("test-steps");
-        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        let program = folder.join("xtask");
-        // A step of an interrupted run may still execute the previous copy, which can then be removed but not written.
-        _ = fs::remove_file(&program);
-        fs::copy(std::env::current_exe()?, &program).with_context(|| format!("cannot write {}", program.display()))?;
+        let xtask = Xtask::copy_to(&folder)?;
         println!("the output of running steps is in {}", folder.display());
-        Ok(Children { folder, program })
+        Ok(Children { folder, xtask })
     }
 
     /// Runs one step. A step that cannot start, or ends without its counts, is one failure.
     pub(super) fn run(&self, job: Job) -> Outcome {
         println!("--- {} started", job.step);
-        let start = clock::now();
-        let (success, output) = self.output_of(job).unwrap_or_else(|error| (false, format!("{error:#}\n")));
-        let time = start.elapsed();
+        let (success, times, output) =
+            self.output_of(job).unwrap_or_else(|error| (false, Times::default(), format!("{error:#}\n")));
         let count = counts::xtask(&output).filter(|count| success == (count.failed == 0)).unwrap_or(Count::of(0, 1));
         if count.failed > 0 {
-            println!("--- {} FAILED after {:.0} s; its output follows at the end", job.step, time.as_secs_f64());
-            return Outcome { job, count, time, failure: Some(output) };
+            println!("--- {} FAILED; its output follows at the end", job.step);
+            return Outcome { job, count, times, failure: Some(output) };
         }
         // The child's totals would read like those of the whole run.
         println!("{}", output.rsplit_once(TOTALS).map_or(&*output, |(own, _)| own));
-        Outcome { job, count, time, failure: None }
+        Outcome { job, count, times, failure: None }
     }
 
-    fn output_of(&self, Job { step, part, lane, is_after_build }: Job) -> Result<(bool, String)> {
+    fn output_of(&self, Job { step, part, lane, is_after_build }: Job) -> Result<(bool, Times, String)> {
         let path = self.folder.join(format!("{}-{step}.log", part.name()));
         let log = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
-        let mut child = run::command("nice");
-        child.args(["-n", if matches!(lane, Lane::Background(_)) { "19" } else { "0" }]).arg(&self.program);
-        child.args(["test", &format!("--{}", part.name()), "--only", step]).stdout(log.try_clone()?).stderr(log);
-        if is_after_build {
-            child.env(binaries::BUILT, "1");
-        }
-        let status = child.status().context("cannot start nice")?;
-        Ok((status.success(), String::from_utf8_lossy(&fs::read(path)?).into_owned()))
+        let (niceness, errors) = (if matches!(lane, Lane::Background(_)) { 19 } else { 0 }, log.try_clone()?);
+        let (success, times) = self.xtask.run(niceness, |child| {
+            child.args(["test", &format!("--{}", part.name()), "--only", step]).stdout(log).stderr(errors);
+            child.envs(is_after_build.then_some((binaries::BUILT, "1")))
+        })?;
+        Ok((success, times, String::from_utf8_lossy(&fs::read(path)?).into_owned()))
     }
 }
 
@@ -128,7 +120,12 @@ mod tests {
     fn jobs(failing: &str, keep_going: bool, before: impl Fn(Job) + Sync) -> Vec<Job> {
         let outcomes = run_all(Part::ALL, keep_going, |job| {
             before(job);
-            Outcome { job, count: Count::ONE, time: Duration::ZERO, failure: (job.step == failing).then(String::new) }
+            Outcome {
+                job,
+                count: Count::ONE,
+                times: Times::default(),
+                failure: (job.step == failing).then(String::new),
+            }
         });
         outcomes.iter().map(|outcome| outcome.job).collect()
     }

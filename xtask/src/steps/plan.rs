@@ -10,7 +10,7 @@ pub(super) enum Part {
     Quick,
     /// The linters, the tests that are slow to compile or to run, and those that need system packages.
     Rest,
-    /// The fault trials, the costliest system tests and the fuzz targets, which do not fit into the hour of CI.
+    /// What does not fit into CI: most fault trials, some system tests, the newest runtimes and the instruction counts.
     Long,
 }
 
@@ -75,18 +75,22 @@ const REST: &[Stage] = &[
     &[Lane::Normal(&["fmt", "tidy", "test-files", "install", PACKAGES, "ruff", "deny"]), Lane::Normal(&[BUILD])],
     // The system tests mostly wait, so the compilers use the cores meanwhile. Only one lane can hold cargo's lock.
     &[
-        Lane::Background(&["eslint", "mypy", "clippy", "build-tests", "simulation", "instructions", "doctest"]),
-        Lane::Normal(&["e2e-js", "installs", "examples", "worker-newest"]),
-        Lane::Normal(&["e2e-python", "worker-js", "worker-py"]),
+        Lane::Background(&["eslint", "mypy", "clippy", "build-tests", "simulation", "doctest"]),
+        Lane::Normal(&["e2e-js", "installs", "examples", "worker-py"]),
+        Lane::Normal(&["e2e-python", "worker-js"]),
     ],
     &[Lane::Normal(&["nextest"]), Lane::Normal(&["compat", "k8s", "docs"])],
     // A shard yields its core even to a process of the lowest priority, so the steps with tight time limits run alone.
-    &[Lane::Normal(&["nextest-slow", "promises"])],
-    &[Lane::Normal(&["apps", "browser"]), Lane::Background(&["rust-api"])],
+    &[Lane::Normal(&["nextest-slow", "promises", "chaos", "worker-chaos"])],
+    &[Lane::Normal(&["apps", "browser"])],
 ];
 
 const LONG: &[Stage] = &[
     &[Lane::Normal(&["install", PACKAGES]), Lane::Normal(&[BUILD])],
-    &[Lane::Normal(&["e2e-js", "worker-py"]), Lane::Normal(&["worker-js"]), Lane::Background(&["fuzz-check"])],
+    &[
+        Lane::Normal(&["e2e-js", "worker-py"]),
+        Lane::Normal(&["worker-js", "worker-newest"]),
+        Lane::Background(&["fuzz-check", "instructions"]),
+    ],
     &[Lane::Normal(&["worker-chaos", "chaos"])],
 ];
