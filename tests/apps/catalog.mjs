@@ -6,10 +6,10 @@ import { fileURLToPath } from "node:url";
  * @typedef {object} Application
  * @property {string} title Its name in the manual's table.
  * @property {string[]} needs What `cargo xtask trial apps` installs: `npm FOLDER`, `python FOLDER` or `chromium`.
- * @property {("line" | "run")[]} modes How it can get behind a node: by the documented lines, or by `starling run`.
+ * @property {("line" | "run")[]} modes How it can get behind a node besides `starling start`: by the documented lines, or by `starling run`.
  * @property {(port: number, data: string) => {command: string[], env?: Record<string, string>}} process
  * @property {string} [page] A path that it serves only once it is ready. Without one, any reply shows that.
- * @property {Record<string, string>} [settings] The node's keys that the guide requires for it, as variables.
+ * @property {Record<string, string>} [settings] The node's keys that the guide requires for it in the mode `line`, as variables.
  */
 
 /** The absolute path of a file in this folder. */

@@ -14,14 +14,14 @@ const CHOICES = {
   apps: Object.keys(APPLICATIONS),
   levels: ["default", "recover", "resume"],
   faults: ["deploy", "kill", "restart"],
-  modes: ["line", "run"],
+  modes: ["start", "run", "line"],
 };
 const USAGE = `Usage: cargo xtask trial apps [OPTIONS], or STARLING_BIN=FILE node tests/apps/main.mjs [OPTIONS]
 
   --apps A,B      ${CHOICES.apps.join(", ")} (all)
   --levels A,B    ${CHOICES.levels.join(", ")} (all)
   --faults A,B    ${CHOICES.faults.join(", ")} (all)
-  --modes A,B     line: with the documented lines; run: unedited, through starling run (both)
+  --modes A,B     start, run: unedited, under that command; line: a separate worker with the documented lines (start)
   --short         The form of cargo xtask test --all
   --patience S    How many seconds a user waits for one result (30). Raise it on a busy machine
   --jobs N        Trials at a time (twice the number of cores)
@@ -29,16 +29,17 @@ const USAGE = `Usage: cargo xtask trial apps [OPTIONS], or STARLING_BIN=FILE nod
   --needs         Print what the selected applications need, and stop
 
 With STARLING_BIN, the command tests that binary instead of building one.`;
-const SHORT = { apps: "feathers,boardgame,yjs,nest,flask", levels: "default", modes: "line" };
+const SHORT = { apps: "feathers,boardgame,yjs,nest,flask", levels: "default" };
+const DEFAULTS = { modes: "start" };
 /** The short form also runs a level that breaks its application, to show that the checks can fail. */
-const SHORT_CONTROL = { application: "feathers", mode: "line", level: "resume", faults: ["deploy"] };
+const SHORT_CONTROL = { application: "feathers", mode: "start", level: "resume", faults: ["deploy"] };
 
 function readOptions() {
   const typed = (type, names) => names.map((name) => [name, { type }]);
   const options = [...typed("string", [...Object.keys(CHOICES), "patience", "jobs", "dir"]), ...typed("boolean", ["short", "needs", "help"])];
   const { values } = parseArgs({ options: Object.fromEntries(options) });
   const list = ([name, choices]) => {
-    const chosen = (values[name] ?? (values.short ? SHORT[name] : undefined))?.split(",") ?? choices;
+    const chosen = (values[name] ?? (values.short ? SHORT[name] : undefined) ?? DEFAULTS[name])?.split(",") ?? choices;
     if (!chosen.every((choice) => choices.includes(choice))) throw new Error(`--${name} takes a list of ${choices.join(", ")}`);
     return [name, choices.filter((choice) => chosen.includes(choice))];
   };
@@ -53,7 +54,7 @@ function readOptions() {
 /** The trials. That of a stock server precedes those that are compared with it. */
 function plan({ apps, levels, faults, modes, short }) {
   const trials = apps.flatMap((application) => {
-    const possible = modes.filter((mode) => APPLICATIONS[application].modes.includes(mode));
+    const possible = modes.filter((mode) => mode === "start" || APPLICATIONS[application].modes.includes(mode));
     const behind = possible.flatMap((mode) => levels.map((level) => ({ application, mode, level, faults })));
     const hasControl = short && application === SHORT_CONTROL.application && faults.includes("deploy") && !levels.includes("resume");
     return behind.length === 0 ? [] : [{ application, mode: "stock", faults }, ...behind, ...(hasControl ? [SHORT_CONTROL] : [])];

@@ -12,7 +12,7 @@ import { PROCESS_MS } from "./sites/program.mjs";
  *
  * @typedef {object} Trial
  * @property {string} application
- * @property {"stock" | "line" | "run"} mode
+ * @property {"stock" | "start" | "line" | "run"} mode
  * @property {Level} [level]
  * @property {Fault[]} faults
  * @property {number} patience How long a user waits for one result, in milliseconds.
@@ -34,6 +34,7 @@ import { PROCESS_MS } from "./sites/program.mjs";
  * @property {number} recovered How many sessions the node recovered.
  */
 
+const SITES = { stock: "stock", start: "supervised", run: "supervised", line: "line" };
 const ACT_EVERY_MS = 100;
 const RETRY_MS = 50;
 
@@ -112,7 +113,7 @@ const send = (message) => new Promise((sent) => process.send(message, sent));
 try {
   mkdirSync(join(trial.dir, "data"));
   const { open } = await import(`./${trial.application}/users.mjs`);
-  const site = await (await import(`./sites/${trial.mode}.mjs`)).start(trial);
+  const site = await (await import(`./sites/${SITES[trial.mode]}.mjs`)).start(trial);
   for (const fault of trial.faults) await send({ outcome: await undergo(site, open, fault) });
 } catch (error) {
   console.error(error);

@@ -1,4 +1,4 @@
-// The lines that docs/how-to/workers.md adds to a Node.js application. A stock server and `starling run` never load them.
+// The lines that docs/how-to/workers.md adds to a Node.js application. Only the mode `line` loads them.
 
 import { useStarling } from "starling-worker";
 

@@ -1,18 +1,26 @@
-// An unedited application under `starling run`. A deploy is `starling reload`, and a restart is that of `starling run` itself.
+// An unedited application under `starling start` or `starling run`. A restart is that of the command itself.
 
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { starling } from "../../support/cluster.mjs";
+import { installed } from "../../support/installed.mjs";
 import { reserveBlock } from "../../support/ports.mjs";
 import { Admin } from "./admin.mjs";
 import { PROCESS_MS, Program } from "./program.mjs";
+
+/** The deploy that the manual teaches for each command. */
+const DEPLOYS = { start: "restart", run: "reload" };
 
 /** @type {import("../trial.mjs").StartSite} */
 export async function start(trial) {
   const [port, adminPort, ...spare] = await reserveBlock();
   const [url, adminUrl] = [`http://127.0.0.1:${port}`, `http://127.0.0.1:${adminPort}`];
   const admin = new Admin(adminUrl);
-  const launcher = [starling(), "run", "--port", String(port), ...(trial.level === "default" ? [] : [`--${trial.level}`]), "--"];
+  const flags = [...(trial.level === "default" ? [] : [`--${trial.level}`]), "--"];
+  const options =
+    trial.mode === "start"
+      ? { port, launcher: [installed(), "start", ...flags], env: { STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${adminPort}`, PYTHONPATH: undefined } }
+      : { port: spare.at(-1), launcher: [starling(), "run", "--port", String(port), ...flags] };
   /** @type {Program} */
   let run;
 
@@ -21,7 +29,7 @@ export async function start(trial) {
     await run.until(() => admin.hasWorkerExcept(except), "a new worker to link");
   }
   async function launch() {
-    run = new Program(trial, { port: spare.at(-1), launcher });
+    run = new Program(trial, options);
     await serves([]);
   }
 
@@ -30,11 +38,11 @@ export async function start(trial) {
     url,
     admin,
     faults: {
-      deploy: () => promisify(execFile)(starling(), ["reload", "--admin", adminUrl, "--timeout", String(PROCESS_MS / 1000)]),
+      deploy: () => promisify(execFile)(starling(), [DEPLOYS[trial.mode], "--admin", adminUrl, "--timeout", String(PROCESS_MS / 1000)]),
       async kill() {
         // A worker's name is its host and its process id.
         const [{ id, name }] = (await admin.report()).workers;
-        process.kill(Number(/:([1-9]\d*)$/.exec(name)[1]), "SIGKILL");
+        process.kill(Number(/[:-]([1-9]\d*)$/.exec(name)[1]), "SIGKILL");
         await serves([id]);
       },
       async restart() {
