@@ -23,6 +23,8 @@ application:
   port: null
   # Flags of `starling start`, such as [--recover, --workers=2].
   flags: []
+  # Names of the events that are stored, and replayed to a client that joins later, such as ["chat message"].
+  replay: []
   env: []
   envFrom: []
   # For the application and the node together. Default: `resources`.

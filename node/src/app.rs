@@ -67,8 +67,8 @@ use crate::{
 use start::{Node, Services, Serving, Started};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
-pub(crate) use supervisor::ApplicationExit;
 use supervisor::Supervisor;
+pub(crate) use supervisor::{ApplicationExit, place_store};
 
 /// How often the admin thread sends a heartbeat and checks the store's status.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);

@@ -134,7 +134,7 @@ enum Command {
     Rebalance(RebalanceArgs),
     /// Check whether this machine can run the configured node; exits 1 if not.
     Doctor(DoctorArgs),
-    /// Back up or restore the history of a running cluster; export or import that of a stopped node.
+    /// List, erase, back up or restore the history of a running cluster; export or import that of a stopped node.
     #[command(subcommand)]
     History(HistoryCommand),
     /// Create and inspect client tokens.
@@ -264,6 +264,10 @@ struct DoctorArgs {
 
 #[derive(Debug, Subcommand)]
 enum HistoryCommand {
+    /// List the rooms for which a running cluster has stored events.
+    List(history::stored::ListArgs),
+    /// Erase the stored events of a room or of a whole namespace.
+    Erase(history::stored::EraseArgs),
     /// Write the history of a running cluster to one file.
     Backup(history::FileArgs),
     /// Add the messages of a backup or an export to a running cluster. Safe to repeat.

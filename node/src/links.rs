@@ -22,6 +22,7 @@
 //! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | The broadcasts of processes without clients |
+//! | `replayed` | Decides which named events are stored for a replay |
 //! | `exporting` | Passes a link's commands to the Redis bridge |
 
 pub(crate) mod absence;
@@ -42,6 +43,7 @@ mod queries;
 mod quic;
 pub(crate) mod reach;
 pub(crate) mod readiness;
+mod replayed;
 pub(crate) mod session;
 #[cfg(test)]
 pub(crate) mod simulated;

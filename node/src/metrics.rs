@@ -37,9 +37,9 @@ pub use by::{By, ByThread, ByTwo, Highest};
 pub use label::{
     ApiResult, BridgeDrop, CloseReason, Credential, Direction, DropReason, ForwardKind, ForwardResult, HandshakeError,
     Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
-    RecoveryResult, RejectReason, ReloadResult, Replay, Sent, SlotRole, Source, StatusResult, TokenResult, Transport,
-    UpgradeResult, UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd,
-    WorkerMove, WorkerTransport, WorkerWait,
+    RecoveryResult, RejectReason, ReloadResult, Replay, ReplayResult, Sent, SlotRole, Source, StatusResult,
+    TokenResult, Transport, UpgradeResult, UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerGap,
+    WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport, WorkerWait,
 };
 
 pub(crate) use histogram::Durations;
@@ -222,6 +222,7 @@ metrics! {
     worker_journal_bytes: Gauge = "Bytes of the workers' recent operations that are kept for connection state recovery";
     worker_order_skipped: By<WorkerWait, Counter> =
         "Messages of history rooms that a shard delivered without one of their two orders";
+    worker_replays: By<ReplayResult, Counter> = "Joins of rooms that have a replay, by result";
     worker_gap_closes: By<WorkerGap, Counter> = "Connections of workers that were closed because they may have missed events";
     worker_operations_resent: Counter = "Operations that reached this node only because a worker resent them on a new link";
     worker_order_cycles: Counter = "Times a shard found that the orders of two workers and their rooms contradict";

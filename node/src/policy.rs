@@ -31,6 +31,7 @@ pub(crate) mod credentials;
 mod namespaces;
 pub(crate) mod recovery;
 pub(crate) mod refusal;
+pub(crate) mod replay;
 #[cfg(test)]
 mod tests;
 
@@ -42,6 +43,7 @@ use crate::config::{
 pub use capability::Capability;
 use namespaces::Occupancy;
 use recovery::WorkerRetention;
+use replay::ReplayRooms;
 
 /// An action that a client requests. Tokens write it in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -118,6 +120,7 @@ pub struct Policy {
     namespaces: Namespaces<Rules>,
     occupancy: Occupancy,
     worker_retention: WorkerRetention,
+    replay: ReplayRooms,
 }
 
 #[derive(Debug)]
@@ -142,7 +145,18 @@ impl Policy {
             namespaces: Namespaces::new(config, Rules::new),
             occupancy: Occupancy::default(),
             worker_retention: WorkerRetention::default(),
+            replay: ReplayRooms::default(),
         }
+    }
+
+    /// Adds the rooms that have a replay.
+    pub(crate) fn with_replay(self, replay: ReplayRooms) -> Policy {
+        Policy { replay, ..self }
+    }
+
+    /// Whether a room has a replay. The empty name stands for the whole namespace.
+    pub(crate) fn has_replay(&self, room: &str) -> bool {
+        self.replay.covers(room)
     }
 
     /// Takes over what is not configured from the policy that this one replaces on reload.
@@ -251,6 +265,10 @@ impl Policy {
                 ttl: recovery::RECORD_TTL.max(self.recovery_window(namespace)),
             };
         }
+        self.replay.extend(room, self.configured_history(namespace, room))
+    }
+
+    fn configured_history(&self, namespace: &str, room: &str) -> History {
         let Some(rules) = self.namespaces.get(namespace) else { return self.history.clone() };
         let matching = rules.rooms.iter().filter(|compiled| compiled.pattern.matches_shape(room));
         // `size` and `ttl` each come from the most specific rule that sets them.
@@ -266,7 +284,7 @@ impl Policy {
         let namespaces = self.namespaces.values();
         let rules = namespaces
             .flat_map(|rules| rules.rooms.iter().map(|compiled| &compiled.rule.history).chain([&rules.config.history]));
-        let written = rules.filter_map(|rule| rule.ttl);
+        let written = rules.filter_map(|rule| rule.ttl).chain(self.replay.ttl());
         let recovering = self.namespaces.values().filter(|rules| rules.config.recovery != Recovery::Off);
         let windows = recovering.flat_map(|rules| [rules.config.recovery_window, recovery::RECORD_TTL]);
         let open = self.development.then_some(recovery::RECORD_TTL);

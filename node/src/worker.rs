@@ -23,6 +23,7 @@
 //! | `reconnects` | Orders a polling client's new connection behind its old one |
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `reports` | The workers' reports on connected sessions, for the loss of a machine |
+//! | `replay` | The names of the events that are stored for a replay |
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `user` | The user that a worker names for a socket |
 //! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
@@ -59,6 +60,7 @@ pub(crate) mod progress;
 mod reconnects;
 pub(crate) mod registry;
 pub(crate) mod rendezvous;
+pub(crate) mod replay;
 pub(crate) mod reports;
 mod resend;
 pub(crate) mod room_index;

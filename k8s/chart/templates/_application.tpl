@@ -59,6 +59,9 @@ image: {{ quote .image }}
 imagePullPolicy: {{ . }}
 {{- end }}
 {{- $start := list "/opt/starling/bin/starling" "start" "--config" "/etc/starling/starling.toml" }}
+{{- range .replay }}
+{{- $start = append $start (printf "--replay=%s" .) }}
+{{- end }}
 command: {{ concat $start (.flags | default list) (list "--") | toJson }}
 args: {{ toJson .command }}
 {{- with .envFrom }}

@@ -41,6 +41,12 @@ impl Frame {
         first.unwrap_or(self.origin)
     }
 
+    /// The entries of `except` that the publisher has set: those that hold neither a tag nor a removal.
+    pub fn exceptions(&self) -> impl Iterator<Item = &str> {
+        let entries = self.except.iter().take(self.except.len() - usize::from(self.removes().is_some()));
+        entries.map(|entry| &**entry).filter(|entry| !(is_tag(entry) && entry.contains('.')))
+    }
+
     /// Whether the message came from a backup.
     pub(crate) fn is_restored(&self) -> bool {
         self.tag::<0>(RESTORED).is_some()

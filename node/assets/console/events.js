@@ -85,9 +85,29 @@ const faultsOf = (row) => FAULTS.filter(({ count }) => count(row) > 0);
 const marks = (row) =>
   faultsOf(row).map(({ label, title, tone, count }) => Object.assign(element("span", `fault ${tone}`, `${label}: ${number(count(row))}`), { title }));
 
+/** Whether each name of `--replay` is active. @type {Map<string, boolean>} */
+let replayed = new Map();
+
+/** @param {EventRow} row */
+function replayMark({ event, sent }) {
+  /** @type {(tone: string, label: string, title: string) => HTMLElement[]} */
+  const mark = (tone, label, title) => [Object.assign(element("span", `fault ${tone}`, label), { title })];
+  if (!replayed.has(event)) return [];
+  if (!replayed.get(event)) return mark("warn", "replay waits", "It begins when all instances have this name in --replay");
+  if (sent.count > 0) return mark("good", "replayed", "Its broadcasts are stored for clients that join later");
+  return mark("warn", "replayed, but not sent", "No client has received an event of this name in this period. Check its spelling in --replay");
+}
+
+/** The row of a name that was not used. @param {string} event @returns {EventRow} */
+function unused(event) {
+  const handler = { buckets: [], micros: 0 };
+  const flow = { count: 0, bytes: 0, acks: handler, overdue_acks: 0 };
+  return { event, received: flow, sent: flow, handler, unhandled: 0, exceptions: 0 };
+}
+
 /** @type {Table<EventRow>} */
 const table = new Table("events", [
-  { title: "Event", isText: true, key: (row) => row.event, cell: (row) => element("span", "", name(row), ...marks(row)) },
+  { title: "Event", isText: true, key: (row) => row.event, cell: (row) => element("span", "", name(row), ...replayMark(row), ...marks(row)) },
   amount("Received", "Events from clients", (row) => row.received.count, number),
   amount("Bytes in", "Before compression", (row) => row.received.bytes, bytes),
   amount("Sent", "Events to clients, once per recipient", (row) => row.sent.count, number),
@@ -112,7 +132,9 @@ function render() {
 control("event-filter").addEventListener("input", render);
 
 /** @param {Replies["events"]} reply */
-export function showEvents({ events }) {
+export function showEvents({ events: used, replayed: names = [] }) {
+  replayed = new Map(names.map(({ event, active }) => [event, active]));
+  const events = used.concat([...replayed.keys()].filter((event) => !used.some((row) => row.event === event)).map(unused));
   // Similar times rank equally, so that the rows do not change places at each refresh.
   /** @param {EventRow} row */
   const rank = (row) => Math.floor(Math.log2(Math.max(meanMs(slowest(row)), 1)));

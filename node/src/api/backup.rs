@@ -165,7 +165,7 @@ fn retained_size(node: &Node, frame: &Frame) -> Option<u32> {
 fn history_limits(node: &Node, room: &RoomKey) -> Option<RetentionLimits> {
     let name = room.room();
     let is_internal = room.holds_edits()
-        || name.is_empty()
+        || (name.is_empty() && !node.context().settings().policy.has_replay(name))
         || recovery::is_record(name)
         || crate::worker::user::is_room(name)
         || node.is_socket_id(name);

@@ -15,7 +15,10 @@ use super::{
 };
 use crate::{
     formats::envelope::{self, Name},
-    shard::handler::{History, Item, Page, Present},
+    shard::{
+        audience::EVERYONE,
+        handler::{History, Item, Page, Present},
+    },
 };
 
 #[derive(Deserialize, JsonSchema)]
@@ -194,6 +197,25 @@ pub(super) async fn forget(caller: Caller, params: Room) -> Result<ForgetAnswer,
     let unreachable = caller.state.node.delete_history(&RoomKey::new(&namespace, &room)).await?;
     let History { epoch, .. } = position().await?;
     Ok(ForgetAnswer { epoch, partial: unreachable.into() })
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Erase {
+    /// The empty name stands for the broadcasts to the whole namespace.
+    room: String,
+    #[serde(default = "root")]
+    namespace: String,
+}
+
+/// `POST /api/history/erase`
+pub(super) async fn erase(caller: Caller, Erase { room, namespace }: Erase) -> Result<Partial, ApiError> {
+    let node = &caller.state.node;
+    drop(caller.emitter(&namespace)?);
+    if room != EVERYONE {
+        node.context().names.room(&room).map_err(ApiError::bad_request)?;
+    }
+    Ok(node.delete_history(&RoomKey::new(&namespace, &room)).await?.into())
 }
 
 #[derive(Serialize, JsonSchema)]

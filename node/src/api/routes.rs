@@ -112,6 +112,7 @@ calls! {
     DELETE "/api/rooms/{room}/history" "forget" Admin rooms::forget: "Deletes a room's history. The room starts a new epoch.";
     POST "/api/history/remove" "remove" Admin edits::remove: "Removes one message from a room's history.";
     POST "/api/history/replace" "replace" Admin edits::replace: "Replaces the event and the arguments of one message in a room's history.";
+    POST "/api/history/erase" "erase" Admin rooms::erase: "Deletes the history of a room, or the stored broadcasts to a whole namespace.";
     GET "/api/history/slots" "slots" Admin backup::slots: "Lists the slots that may have history, for a backup.";
     POST "/api/history/scan" "scan" Admin backup::scan: "Reads a page of a slot's stored messages, for a backup.";
     POST "/api/history/restore" "restore" Admin backup::restore: "Adds messages from a backup to a slot.";

@@ -11,6 +11,7 @@
 //! | `claims` | Which of its Node.js processes are the application |
 //! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
 //! | `adapter` | Checks and reports how its rooms are shared |
+//! | `storage` | Chooses and reports where its history lies |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `deploy`, `replacement` | A restart or a reload, of all slots and of one |
 //! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |
@@ -46,6 +47,7 @@ mod signals;
 mod site;
 mod slot;
 mod stock;
+mod storage;
 mod stragglers;
 mod summary;
 mod vitals;
@@ -61,13 +63,8 @@ use self::{
     control::Control, environment::Environment, instance::Launcher, signals::Signals, slot::Slot,
     stragglers::Stragglers, vitals::Troubles,
 };
-pub(crate) use self::{ending::ApplicationExit, signals::pass_on_hangup};
-use crate::{
-    config::{Launch, NodeConfig, StoreKind},
-    files::git_ignore,
-    shard::context::Context,
-    state::shutdown::Urgency,
-};
+pub(crate) use self::{ending::ApplicationExit, signals::pass_on_hangup, storage::place_store};
+use crate::{config::Launch, shard::context::Context, state::shutdown::Urgency};
 
 /// What a supervisor shares with its task.
 #[derive(Default)]
@@ -122,7 +119,7 @@ impl Supervisor {
 }
 
 async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, troubles: &Troubles) -> anyhow::Result<()> {
-    hide_default_store(&context.settings().config);
+    storage::report(&context.settings().config);
     let (signals, environment, control) =
         (Signals::default(), Environment::new(launch)?, Control::bind(context.clone()).await?);
     let control = shared.control.get_or_init(|| control);
@@ -147,15 +144,5 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
         never = control.serve() => match never {},
         never = local_socket::serve(context, &environment) => match never {},
         never = deploy::serve(&launcher, &senders) => match never {},
-    }
-}
-
-/// The default `store.dir` lies in the application's folder, where `git add .` would take its sessions and messages.
-fn hide_default_store(config: &NodeConfig) {
-    if config.store.kind == StoreKind::Sled
-        && !config.origins.contains_key("store.dir")
-        && let Err(error) = git_ignore::add(&config.store.dir, "/*\n")
-    {
-        tracing::warn!(%error, "cannot hide the data directory from Git");
     }
 }

@@ -1,5 +1,5 @@
 //! `starling history`: backs up and restores a running cluster, and exports and imports the store of a stopped node.
-//! All four use one file format.
+//! All four use one file format. It also lists and erases what a running cluster stores.
 //!
 //! Invariants:
 //! - A store that is in use is not touched. A store that was closed cleanly is closed cleanly again, with each slot's
@@ -17,6 +17,7 @@ mod offline;
 mod output;
 mod progress;
 mod restore;
+pub(super) mod stored;
 mod verify;
 
 use std::path::{Path, PathBuf};
@@ -52,8 +53,10 @@ struct Summary {
 
 pub(super) fn run(command: &HistoryCommand) -> Exit {
     let (verb, to_stdout, dir, summary) = match command {
-        HistoryCommand::Backup(args) => return backup::run(args).unwrap_or_else(|error| report(args, &error)),
-        HistoryCommand::Restore(args) => return restore::run(args).unwrap_or_else(|error| report(args, &error)),
+        HistoryCommand::List(args) => return stored::list(args).unwrap_or_else(|error| report(&args.node, &error)),
+        HistoryCommand::Erase(args) => return stored::erase(args).unwrap_or_else(|error| report(&args.node, &error)),
+        HistoryCommand::Backup(args) => return backup::run(args).unwrap_or_else(|error| report(&args.node, &error)),
+        HistoryCommand::Restore(args) => return restore::run(args).unwrap_or_else(|error| report(&args.node, &error)),
         HistoryCommand::Export { file, dir } => {
             ("exported", file.is_none(), dir, export::run(&dir.data_dir, file.as_deref()))
         }
@@ -79,10 +82,10 @@ pub(super) fn run(command: &HistoryCommand) -> Exit {
     Exit::Ok
 }
 
-fn report(args: &FileArgs, error: &anyhow::Error) -> Exit {
+fn report(node: &AdminArgs, error: &anyhow::Error) -> Exit {
     print_error(format_args!("error: {error}"));
     if let Some(cause) = error.downcast_ref::<AdminError>() {
-        return report_error(&args.node, cause);
+        return report_error(node, cause);
     }
     error.chain().skip(1).for_each(|cause| print_error(format_args!("error: {cause}")));
     Exit::Failed

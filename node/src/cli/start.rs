@@ -6,21 +6,34 @@ use super::{
     launch::{LaunchArgs, free_addresses},
     sources,
 };
-use crate::config::{AdapterMode, Launch, NodeConfig, Problem, commands};
+use crate::{
+    app::place_store,
+    config::{AdapterMode, Flag, Launch, NodeConfig, Problem, Raw, commands},
+};
 
 #[derive(Debug, Args)]
 pub(super) struct StartArgs {
     /// What becomes of the application's adapter [default: keep if it has one, or else replace].
     #[arg(long, value_name = "MODE")]
     adapter: Option<AdapterMode>,
+    /// Store the broadcasts of this event, and send the last ones to a client that joins later. Repeat it for more
+    /// events [replay.events].
+    #[arg(long, value_name = "EVENT")]
+    replay: Vec<String>,
     #[command(flatten)]
     launch: LaunchArgs,
 }
 
 /// The configuration of a node that starts the application.
 pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
-    let (launch, serve, sources) = arguments.launch.gather(commands::START);
+    let (launch, serve, mut sources) = arguments.launch.gather(commands::START);
+    if !arguments.replay.is_empty() {
+        sources.flags.push(Flag { name: "--replay", path: "replay.events", raw: Raw::List(arguments.replay) });
+    }
     let launch = Launch { adapter: arguments.adapter, ..launch };
     let [client, admin] = free_addresses([0, 0]).map_err(|problem| vec![problem])?;
-    sources::warn_if_unread(&serve, commands::load_start(launch, [&client, &admin], &sources, overrides))
+    let loaded = commands::load_start(launch, [&client, &admin], &sources, overrides).and_then(|config| {
+        place_store(&config).map_or(Ok(config), |launch| NodeConfig::load_for(Some(launch), &sources, overrides))
+    });
+    sources::warn_if_unread(&serve, loaded)
 }

@@ -1,7 +1,7 @@
 //! The defaults that `starling start` gives to configuration keys, and those that it shares with `starling run`.
 //!
 //! Invariants:
-//! - Without a configuration file, the node writes no file unless it is given a data directory.
+//! - Without a configuration file, the node writes no file unless it has a data directory or a replay.
 //! - Under `start` the admin port needs a key, unless the operator has put it on loopback without one.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};

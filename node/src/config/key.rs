@@ -329,6 +329,13 @@ keys! {
         workers.client_buffer: "The most output that may wait for a worker's client.";
         workers.connect_rate: "The most new clients that this node passes to the workers in a second. The others wait. 0 means no limit.";
         workers.links: "How the processes of an instance reach the other nodes: quic or tcp. auto is quic under `starling start` without workers.route_by.";
+
+        replay.events: "Names of events whose broadcasts are stored, and sent to a worker's socket when it joins their room.\n\
+            Give every node the same setting.";
+        replay.last: "The most old events that a socket receives for one room.";
+        replay.ttl: "How long an event is replayed.";
+        replay.rooms: "Limits the replay to these rooms, as patterns such as \"chat:*\". Without any, it applies to all\n\
+            rooms, and to broadcasts to a whole namespace.";
     [[server.certificates in certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\
          All others get that of server.tls. Repeat the table for more.";
     [[admin.keys via KeyRow]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \

@@ -38,6 +38,8 @@ pub(crate) struct Launch {
     pub(crate) refuses_upgrades: bool,
     /// These apply only with `Keeps::options`.
     pub(crate) http_options: HttpOptions,
+    /// Why a single instance with `--replay` has no folder for its store.
+    pub(crate) store_problem: Option<String>,
 }
 
 /// What stays as it is without Starling. `start` keeps all of it, and `run` none.

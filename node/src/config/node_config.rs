@@ -11,7 +11,8 @@ use std::{
 };
 
 use super::{
-    Config, Launch, Loaded, Origin, Problem, Size, Sources, TlsFiles, Url, advertise::Advertise, workers::Workers,
+    Config, Launch, Loaded, Origin, Problem, Replay, Size, Sources, TlsFiles, Url, advertise::Advertise,
+    workers::Workers,
 };
 
 /// The cookies of Engine.IO, and of common analytics services and load balancers. They change without a sign-in.
@@ -54,6 +55,7 @@ pub struct NodeConfig {
     pub(crate) recovery_ignored_cookies: Vec<String>,
     pub(crate) compression: Compression,
     pub(crate) workers: Workers,
+    pub(crate) replay: Replay,
     /// The application, under `starling run`.
     pub(crate) launch: Option<Launch>,
     /// The origin of each value by key path. Keys that are absent have their default.
@@ -99,6 +101,7 @@ impl NodeConfig {
             recovery_ignored_cookies: IGNORED_COOKIES.split_whitespace().map(str::to_owned).collect(),
             compression: Compression { enabled: false, threshold: Size(1 << 10) },
             workers: Workers::default(),
+            replay: Replay::default(),
             launch: None,
             origins: BTreeMap::new(),
             warnings: Vec::new(),

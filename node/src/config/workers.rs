@@ -201,6 +201,7 @@ mod tests {
             ("workers.serve_http = true", "\"workers.serve_http\" has no effect"),
             ("workers = { enabled = true, serve_http = true }\nserver.upstream = 'http://a'", "cannot both"),
             ("workers.history = ['a']", "\"workers.history\" has no effect"),
+            ("replay.events = ['a']", "\"replay.events\" has no effect"),
             ("workers.enabled = true\nauth.anonymous = false", "\"auth.anonymous\" has no effect"),
             ("workers = { enabled = true, timeout = '1s' }", "\"workers.timeout\""),
         ] {

@@ -94,6 +94,9 @@ pub(crate) struct NodeWorkers {
     /// How its application shares its rooms, under `starling start`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) application: Option<SharingReport>,
+    /// Its `replay.events`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replay: Vec<String>,
 }
 
 impl NodeWorkers {
@@ -169,6 +172,7 @@ pub(super) fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         split_keys: node.metrics.worker_keys_split.get().unsigned_abs(),
         waiting: node.health.missing_workers(),
         application: node.application.sharing().report(clock::now()),
+        replay: settings.config.replay.events.clone(),
     };
     with_address(entry, reachable)
 }
@@ -271,6 +275,7 @@ impl KnownPeers {
         peers.retain(|peer| !known().contains_key(peer));
         let entries = request(node, peers.into_iter()).await;
         known().extend(entries);
+        node.workers.replay_names().note_peers(&node.settings().config.replay, &known().values().map(|it| &it.replay));
         known().values().map(|entry| Address::of(entry, port)).collect()
     }
 }

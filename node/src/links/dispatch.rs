@@ -11,8 +11,9 @@ use tokio::sync::{
     mpsc::{UnboundedSender, unbounded_channel},
 };
 
-use super::{batches::Batches, budget::Budget, exporting, faults, journaling, vetting::Vetting};
+use super::{batches::Batches, budget::Budget, exporting, faults, journaling, replayed, vetting::Vetting};
 use crate::{
+    config::Replay,
     runtime::clock,
     shard::{context::Context, online},
     worker::{
@@ -45,6 +46,8 @@ pub(super) struct Dispatcher<'a> {
     batches: Batches<'a>,
     /// Absent on a node without peers.
     tail: Option<Tail>,
+    /// Absent if no event is replayed.
+    replay: Option<Replay>,
     submitted: Budget,
     joins: Budget,
     reads: Budget,
@@ -71,6 +74,7 @@ impl<'a> Dispatcher<'a> {
         Dispatcher {
             context,
             tail: context.mesh.is_some().then(open_tail),
+            replay: Some(&context.settings().config.replay).filter(|replay| replay.is_on()).cloned(),
             batches: Batches::new(context, link.clone()),
             link,
             submitted: Budget::new(SUBMITTED_BYTES),
@@ -143,6 +147,9 @@ impl<'a> Dispatcher<'a> {
         journaling::record(context.workers.journal(), link.hello().source(), position, command);
         journaling::record_report(context, link.hello().source(), command);
         exporting::export(context, &link.hello().id, command);
+        if let Some(replay) = &self.replay {
+            replayed::explain(context, replay, command);
+        }
         if let Some(tail) = self.tail.as_ref().filter(|_| position > 0) {
             tail.push(position, command, bytes);
         }

@@ -212,6 +212,7 @@ fn welcome(context: &Context, hello: &Hello) -> Value {
             "reports": true,
             "carries": context.carries_links_of(hello),
             "history": settings.config.workers.history,
+            "replay": {"events": settings.config.replay.events, "rooms": settings.config.replay.rooms},
         },
     })
 }

@@ -49,7 +49,8 @@ pub(crate) use causes::CauseClass;
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
 pub use upstream::UpstreamResult;
 pub use workers::{
-    StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport, WorkerWait,
+    ReplayResult, StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport,
+    WorkerWait,
 };
 
 label! {

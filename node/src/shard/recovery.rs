@@ -29,7 +29,7 @@ pub(crate) use id::SessionId;
 pub(crate) use record::{Fence, Kind, Record, RecordedRoom};
 pub(crate) use schedule::{Operation, RecordSchedule, Timer};
 pub(crate) use session::{JoinedRoom, Phase, Session};
-pub(crate) use trail::{CHANGED, Checkpoint, Departure, RoomMark, Trail, unordered_key};
+pub(crate) use trail::{CHANGED, Checkpoint, Departure, RoomMark, Trail, unordered_key, withheld_key};
 
 pub(crate) use crate::formats::positions::{Positions, room_hash};
 pub(crate) use crate::policy::recovery::{MISSED_MAX, RECORDS_KEPT, is_record};

@@ -20,6 +20,8 @@
 //! | | `newcomers` | The members of rooms whose subscription is not complete |
 //! | | `acks` | The acks for a worker's broadcasts |
 //! | | `storage`, `subscription` | The requests to the owners of rooms |
+//! | Replays | `replay_waits` | The joins that wait for old events, and the live events that wait behind them |
+//! | | `returns` | Which sockets belong to a client that has reconnected |
 //! | Moves | `resume` | The connections that move between workers |
 //! | | `claims` | The connections that wait until their worker alone has their key |
 //! | Recovery | `recovery` | The sessions that the cluster holds for the workers' sockets |
@@ -45,6 +47,7 @@
 //! | `identity` | Names the user of a socket |
 //! | `membership` | Joins and leaves, with and without history |
 //! | `catch_up` | Sends a new member what was published before its subscription |
+//! | `replayer` | Sends a new member the old events of `replay.events` |
 //! | `tracker` | Keeps the session of a connected socket up to date |
 //!
 //! `journals` has the requests between nodes about the workers' journals, `reporting` those about their reports on
@@ -82,9 +85,12 @@ mod operation;
 mod order;
 mod peers;
 pub(crate) mod recovery;
+mod replay_waits;
+mod replayer;
 pub(crate) mod reporting;
 pub(crate) mod restorer;
 mod resume;
+mod returns;
 mod scheduler;
 mod selection;
 mod sequencer;

@@ -6,13 +6,16 @@
 use std::{sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
 use crate::{
     config::{Config, Namespace, NodeConfig, Recovery, pattern::Pattern},
+    formats::marked_pid,
     policy::{
         Policy,
         recovery::{RENEW_INTERVAL, WorkerRetention},
+        replay::ReplayRooms,
     },
     state::client_limits,
 };
@@ -67,6 +70,11 @@ impl Settings {
         DecoderLimits { bytes, json_depth: self.config.limits.json_depth, ..self.decoder }
     }
 
+    /// The event that has to follow these frames, so that a client with a marked pid can still reconnect.
+    pub(crate) fn offset_reset(&self, frames: &[u8]) -> Option<Bytes> {
+        self.config.replay.is_on().then(|| marked_pid::offset_reset(frames, self.session.max_payload))?
+    }
+
     /// The longest time that a node takes to notice an unreachable client.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.session.ping_interval + self.session.ping_timeout
@@ -97,7 +105,11 @@ impl Settings {
 }
 
 fn policy(config: &NodeConfig) -> Policy {
-    if config.workers.enabled { Policy::new(&with_any_namespace(config)) } else { Policy::new(config) }
+    if config.workers.enabled {
+        Policy::new(&with_any_namespace(config)).with_replay(ReplayRooms::new(config))
+    } else {
+        Policy::new(config)
+    }
 }
 
 /// Adds the pattern under which the workers' namespaces exist, unless the configuration has it.

@@ -16,6 +16,7 @@ use super::{
     packet::Packet,
     profile::Profile,
     reports::Report,
+    rooms,
     route::RouteKey,
     timings::Timings,
     user::User,
@@ -192,6 +193,8 @@ pub(crate) struct Hello {
     pub(crate) pongs: bool,
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
+    /// The worker applies `settings.replay` of `WELCOME`.
+    pub(crate) replay: bool,
     /// The last recoverable broadcast before this link.
     pub(crate) seq: u64,
     /// The last publish before this link.
@@ -316,6 +319,8 @@ pub(crate) enum Action {
     Membership { namespace: ByteString, change: Change },
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
     Replay { namespace: ByteString, packets: Vec<Packet> },
+    AwaitReplay { room: RoomKey, early: Vec<Packet> },
+    Settled,
     Close,
     Drain,
     Save { namespace: ByteString, state: Bytes },
@@ -337,6 +342,8 @@ impl Action {
             Action::Membership { change, .. } => matches!(change, Change::Join(_)),
             Action::Write { .. }
             | Action::Replay { .. }
+            | Action::AwaitReplay { .. }
+            | Action::Settled
             | Action::Close
             | Action::Drain
             | Action::Save { .. }
@@ -416,7 +423,7 @@ pub(crate) enum BulkAction {
     Disconnect { close: bool },
 }
 
-/// A broadcast to one history room.
+/// A broadcast that is stored: to one room or, if its target has none, to a whole namespace.
 #[derive(Debug)]
 pub(crate) struct Publish {
     pub(crate) number: u64,
@@ -425,7 +432,16 @@ pub(crate) struct Publish {
     pub(crate) submit: Option<u32>,
     /// The frame fixes the message's place in the worker's order.
     pub(crate) is_marker: bool,
+    /// A worker has selected it by its event's name. It is stored only if it excepts no room.
+    pub(crate) is_for_replay: bool,
     pub(crate) broadcast: Broadcast,
+}
+
+impl Publish {
+    pub(crate) fn room_key(&self) -> RoomKey {
+        let target = &self.broadcast.target;
+        rooms::room_or_namespace(&target.namespace, target.rooms.first().map(|room| &**room))
+    }
 }
 
 /// A part of a room's history.

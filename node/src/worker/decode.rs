@@ -24,6 +24,7 @@ use super::{
     journal::Park,
     packet::{Kind, Packet},
     reports::Report,
+    rooms::room_or_namespace,
     route::RouteKey,
     user::{self, User},
 };
@@ -41,6 +42,7 @@ const STATE_BYTES_MAX: usize = 1 << 20;
 const VOLATILE: u8 = 1;
 const REPLAY: u8 = 1;
 const SESSION: u8 = 2;
+pub(super) const FOR_REPLAY: u8 = 16;
 pub(super) const LOCAL: u8 = 2;
 const QUIET: u8 = 1;
 const WITH_STATE: u8 = 2;
@@ -97,7 +99,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 83 | 87..=89 | 92 | 99..=101 | 110 | 112 => {
+        68..=72 | 83 | 87..=89 | 92 | 99..=101 | 110 | 112 | 122 | 123 => {
             Command::Connection(fields.conn()?, action(kind, fields)?)
         }
         73 => {
@@ -188,6 +190,12 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         101 => Action::Decline { namespace: fields.namespace()? },
         110 => Action::Adopt { namespace: fields.namespace()?, pid: fields.str()? },
         112 => Action::Drain,
+        122 => {
+            let (namespace, name) = (fields.namespace()?, fields.str()?);
+            let room = room_or_namespace(&namespace, Some(&*name).filter(|name| !name.is_empty()));
+            Action::AwaitReplay { room, early: fields.list(event)? }
+        }
+        123 => Action::Settled,
         _ => Action::Close,
     })
 }
@@ -274,9 +282,11 @@ fn edit(fields: &mut Fields, replaces: bool) -> Result<Edit, FieldError> {
 
 fn publish(fields: &mut Fields) -> Result<Publish, FieldError> {
     let (request, number, namespace, room) = (fields.u32()?, fields.u64()?, fields.namespace()?, fields.str()?);
-    let target = Target { namespace, rooms: vec![room.clone()], except: fields.list(Fields::str)?, local: false };
-    let flags = fields.u8()?;
+    let (except, flags) = (fields.list(Fields::str)?, fields.u8()?);
+    let is_for_replay = flags & FOR_REPLAY != 0;
+    let rooms = if is_for_replay && room.is_empty() { Vec::new() } else { vec![room.clone()] };
+    let target = Target { namespace, rooms, except, local: false };
     let broadcast = Broadcast { target, volatile: false, position: 0, seq: fields.u64()?, packet: event(fields)? };
     let submit = (flags & (SUBMIT | RESUBMIT) != 0).then_some(request);
-    Ok(Publish { number, room, submit, is_marker: flags & RESUBMIT == 0, broadcast })
+    Ok(Publish { number, room, submit, is_marker: flags & RESUBMIT == 0, is_for_replay, broadcast })
 }

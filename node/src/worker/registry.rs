@@ -24,6 +24,7 @@ use super::{
     placement::Placement,
     profile::Facts,
     reconnects::Reconnects,
+    replay::ReplayNames,
     reports::Reports,
     room_index::RoomIndex,
     tails::Tails,
@@ -59,6 +60,7 @@ pub(crate) struct Registry {
     pacing: Pacing,
     admissions: Totals,
     external: External,
+    replay_names: ReplayNames,
     census_wanted: Notify,
 }
 
@@ -130,6 +132,10 @@ impl Registry {
 
     pub(crate) fn external(&self) -> &External {
         &self.external
+    }
+
+    pub(crate) fn replay_names(&self) -> &ReplayNames {
+        &self.replay_names
     }
 
     /// Is notified when a key waits for a new census.

@@ -2,7 +2,7 @@
 
 use super::{
     command::{Broadcast, Bulk, BulkAction, Change, Command, Publish, Target},
-    decode::LOCAL,
+    decode::{FOR_REPLAY, LOCAL},
     event::{Writer, narrow},
     packet::Packet,
 };
@@ -24,9 +24,16 @@ pub(super) fn encode(position: u64, command: &Command, out: &mut Vec<u8>) {
             put_target(frame.kind(BROADCAST), target, 0);
             put_packet(frame.u64(*seq), packet);
         }
-        Command::Publish(Publish { number, room, broadcast: Broadcast { target, seq, packet, .. }, .. }) => {
+        Command::Publish(Publish {
+            number,
+            room,
+            is_for_replay,
+            broadcast: Broadcast { target, seq, packet, .. },
+            ..
+        }) => {
             frame.kind(PUBLISH).u32(0).u64(*number).str(&target.namespace).str(room).names(&target.except);
-            put_packet(frame.flag(false).u64(*seq), packet);
+            frame.0.push(if *is_for_replay { FOR_REPLAY } else { 0 });
+            put_packet(frame.u64(*seq), packet);
         }
         Command::Bulk(Bulk { target, action: BulkAction::Membership(change), .. }) => {
             put_target(frame.kind(if matches!(change, Change::Join(_)) { BULK_JOIN } else { BULK_LEAVE }), target, 0);

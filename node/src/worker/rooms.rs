@@ -26,3 +26,8 @@ pub(crate) fn unescape(name: &str) -> &str {
 pub(crate) fn room_key(namespace: &str, name: &str) -> RoomKey {
     RoomKey::new(namespace, &escape(name))
 }
+
+/// The key of a room that a worker names or, without a name, of the room that has all sockets of the namespace.
+pub(crate) fn room_or_namespace(namespace: &str, name: Option<&str>) -> RoomKey {
+    name.map_or_else(|| RoomKey::new(namespace, ""), |name| room_key(namespace, name))
+}

@@ -37,7 +37,7 @@ test("events that a draining node refuses go through another in order, and fail 
   let position = 0;
   const cluster = { links, preferred: links, share: () => [], isLinked: true, backlog: { keep() {} }, positions: { nextShared: () => ++position } };
   const broadcaster = new Broadcaster(cluster, undefined, ({ code }) => warnings.push(code));
-  broadcaster.historyRooms = ["chat"];
+  broadcaster.rules.set("a", { history: ["chat"] });
   const target = { namespace: "/", rooms: ["chat"], except: [] };
   const publish = () => broadcaster.broadcast(target, 0, 0, { text: '2["event"]', attachments: [] });
 

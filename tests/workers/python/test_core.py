@@ -34,7 +34,7 @@ def submissions(link):
 def two_links():
     """Only the second link is ready."""
     links = Links(OPTIONS)
-    links.set_history(["chat"])
+    links.rules.add(0, {"history": ["chat"]})
     first, second = (links.add(Link(Address("127.0.0.1", port), OPTIONS)) for port in (1, 2))
     for link in (first, second):
         list(link.receive(UPGRADED))

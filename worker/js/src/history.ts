@@ -84,8 +84,8 @@ export class History {
       const [event, ...args] = this.#codec.decode(packet);
       return { offset, time, event: event as string, args };
     });
-    const { epoch, more, gap } = response.body;
-    return { epoch, more, gap, events };
+    const { epoch, more, gap, trimmed } = response.body;
+    return { epoch, more, gap, events, ...(trimmed && { trimmed }) };
   }
 
   /** Replaces the event at a position with `data`, its name and arguments, or removes it. */
@@ -118,8 +118,8 @@ export class History {
   }
 
   #requireHistory(room: string): void {
-    if (!this.#broadcaster.hasHistory(room)) {
-      const patterns = JSON.stringify(this.#broadcaster.historyRooms);
+    if (!this.#broadcaster.rules.hasHistory(room)) {
+      const patterns = JSON.stringify(this.#broadcaster.rules.history);
       throw invalid(`room ${JSON.stringify(room)} has no history: the node's workers.history is ${patterns}`);
     }
   }

@@ -87,8 +87,10 @@ export interface HistoryPosition {
 export interface JoinResult {
   /** The number of old events that were sent to the client. */
   count: number;
-  /** False if some of the requested events were not available. */
+  /** False if stored events could not be sent, or some after `since` are missing. */
   complete: boolean;
+  /** Present if the room has fewer events than `last`, and retention may have dropped older ones. */
+  trimmed?: true;
   /** The position after which live events follow. Absent if the history could not be read. */
   epoch?: string;
   offset?: number;
@@ -110,6 +112,8 @@ export interface HistoryPage {
   more: boolean;
   /** Whether events after `since` are missing, because they have expired or the epoch has changed. */
   gap: boolean;
+  /** Present if the room has fewer events than `last`, and retention may have dropped older ones. */
+  trimmed?: true;
 }
 
 export interface Starling {

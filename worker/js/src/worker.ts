@@ -104,7 +104,8 @@ export class Worker implements Starling {
       closed: () => (this.#servers.canPause ? soon(() => this.#profiler.update()) : void this.#closer.unlink()),
     }));
     const [recover, resume] = [(this.#recover = Boolean(options.recover)), Boolean(options.resume)];
-    const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, recover, resume, report }));
+    const { rules } = broadcaster;
+    const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, recover, resume, rules, report }));
     const releaser = (this.#releaser = resume ? new Releaser(engine, sessions.saver, flush) : undefined);
     this.#endings = new Endings(engine, sessions, recover);
     this.#history = new History(cluster, broadcaster, sessions, codec, report);
@@ -281,6 +282,7 @@ export class Worker implements Starling {
         const features = {
           pongs: true,
           interest: true,
+          replay: true,
           profile: this.#profiler.profile,
           resume: Boolean(this.#releaser),
           recover: this.#recover,
@@ -300,7 +302,7 @@ export class Worker implements Starling {
         if (settings.timings) link.startTimings();
         if (settings.reports) this.#sessions.held.addLink(link);
         this.#settings = settings;
-        this.#broadcaster.historyRooms = settings.history;
+        this.#broadcaster.rules.set(link.name, settings);
         this.#migration.active = Boolean(settings.redis);
         this.#compareSettings();
       },
@@ -311,6 +313,7 @@ export class Worker implements Starling {
       status: (link, frame) => this.#statuses.receive(link, frame),
       relayed: (sender, bytes) => this.#scopes.create().runInAsyncScope(() => this.#peers.receive(sender, bytes)),
       workersChanged: () => {
+        this.#broadcaster.rules.retain((node) => this.#cluster.has(node));
         this.#broadcaster.linksChanged();
         this.#recovery?.workersChanged();
         const added = this.#peers.refresh();

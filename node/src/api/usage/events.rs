@@ -29,6 +29,17 @@ pub(crate) struct EventsReport {
     pub(crate) events: Vec<EventReport>,
     /// The nodes whose events are not included.
     pub(crate) missing_nodes: Vec<String>,
+    /// The names in this node's `replay.events`, whether they were used or not.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replayed: Vec<ReplayedEvent>,
+}
+
+/// A name of `replay.events`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ReplayedEvent {
+    event: String,
+    /// False while another node lacks the name, so that nothing is stored or replayed.
+    active: bool,
 }
 
 /// The events of one name.
@@ -71,5 +82,7 @@ pub(in crate::api) async fn events(caller: Caller, request: EventsRequest) -> Re
         }
     }
     let events = sums.into_iter().map(|(event, totals)| EventReport { event, totals }).collect();
-    Ok(EventsReport { seconds, events, missing_nodes })
+    let names = node.settings().config.replay.events.clone().into_iter().enumerate();
+    let replayed = names.map(|(at, event)| ReplayedEvent { event, active: node.workers.replay_names().is_active(at) });
+    Ok(EventsReport { seconds, events, missing_nodes, replayed: replayed.collect() })
 }

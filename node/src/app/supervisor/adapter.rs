@@ -18,10 +18,12 @@ pub(super) fn check(config: &NodeConfig, adapter: Option<&AdapterUse>) -> Result
                     bridge.redis, or use --adapter replace";
         return Err(text.to_owned());
     }
-    if *mode == AdapterMode::Keep && !config.workers.history.is_empty() {
-        let text = "workers.history stores nothing while the application's adapter is kept: form a cluster, and then \
-                    use --adapter listen";
-        return Err(text.to_owned());
+    if *mode == AdapterMode::Keep && (config.replay.is_on() || !config.workers.history.is_empty()) {
+        let feature = if config.replay.is_on() { "--replay" } else { "workers.history" };
+        let first = if config.has_mesh() { "" } else { "form a cluster, and then " };
+        return Err(format!(
+            "{feature} stores nothing while the application's adapter is kept: {first}use --adapter listen"
+        ));
     }
     Ok(())
 }

@@ -64,6 +64,7 @@ fn feature_that_needs_a_worker(node: &NodeState) -> Option<&'static str> {
         (node.mesh.is_some(), "a cluster"),
         (config.server.tls.cert.is_some(), "server.tls"),
         (!config.workers.history.is_empty(), "workers.history"),
+        (config.replay.is_on(), "--replay"),
     ];
     features.into_iter().find_map(|(is_requested, feature)| is_requested.then_some(feature))
 }

@@ -1,9 +1,10 @@
-//! The requests that a backup and a restore send to a running cluster. They are repeated while it fails over, sorts or
+//! The requests that `starling history` sends to a running cluster. They are repeated while it fails over, sorts or
 //! applies backpressure.
 
 use std::{thread, time::Duration};
 
 use mesh::wire::message::Frame;
+use serde_json::{Value, json};
 
 use super::progress::Progress;
 use crate::{
@@ -103,6 +104,12 @@ impl<'a> Cluster<'a> {
             added += answer.added;
         }
         Ok(added)
+    }
+
+    /// Deletes the history of a room.
+    pub(super) fn erase(&self, namespace: &str, room: &str) -> Result<(), AdminError> {
+        let request = json!({ "namespace": namespace, "room": room });
+        retry(|| admin_client::post::<Value>(self.node, "/api/history/erase", &request)).map(drop)
     }
 
     /// Starts the slot's sort, and fails until that has ended.

@@ -1,14 +1,19 @@
-//! Rules of `[workers]`.
+//! Rules of `[workers]` and `[replay]`.
 //!
 //! Invariant: a setting that would have no effect is refused, above all one that looks like access control.
 
 use std::time::Duration;
 
-use super::{Checker, HOUR};
+use protocol::socketio::RESERVED_EVENTS;
+
+use super::{Checker, HISTORY_TTL_MAX, HISTORY_TTL_MIN, HOUR};
 use crate::config::{Code, Size};
 
 /// A worker pings every two seconds.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
+const REPLAYED_MAX: usize = 10_000;
+/// A node reads only the beginning of a packet to find its name.
+const EVENT_BYTES_MAX: usize = 100;
 
 pub(super) fn check(checker: &mut Checker<'_>) {
     let (config, workers) = (checker.config, &checker.config.workers);
@@ -18,17 +23,12 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     checker.within("workers.offline_after", &workers.offline_after, &Duration::ZERO, &HOUR);
     checker.within("workers.client_buffer", &workers.client_buffer, &Size(16 << 10), &Size(4 << 30));
     checker.within("workers.connect_rate", &workers.connect_rate, &0, &1_000_000);
-    let max = config.limits.name_bytes;
-    let is_valid = |pattern: &String| {
-        (1..=max).contains(&pattern.len()) && !pattern.contains(char::is_control) && !pattern.contains("{user}")
-    };
-    if !workers.history.iter().all(is_valid) {
-        let message = format!("each pattern of \"workers.history\" needs 1 to {max} bytes of text, without {{user}}");
-        checker.refuse(Code::Value, "workers.history", message, "for example [\"chat:*\"]");
-    }
+    check_patterns(checker, "workers.history", &workers.history);
+    check_replay(checker);
     if !workers.enabled {
         let needing = [
             ("workers.history", !workers.history.is_empty()),
+            ("replay.events", config.replay.is_on()),
             ("workers.route_by", workers.route_by.is_some()),
             ("workers.serve_http", workers.serve_http),
         ];
@@ -53,4 +53,36 @@ pub(super) fn check(checker: &mut Checker<'_>) {
             format!("\"{path}\" has no effect with \"workers.enabled\": the workers decide what clients may do");
         checker.refuse(Code::Conflict, "workers.enabled", message, "remove it, and check clients in a middleware");
     }
+}
+
+fn check_patterns(checker: &mut Checker<'_>, path: &str, patterns: &[String]) {
+    let max = checker.config.limits.name_bytes;
+    if !patterns.iter().all(|pattern| is_name(pattern, max) && !pattern.contains("{user}")) {
+        let message = format!("each pattern of \"{path}\" needs 1 to {max} bytes of text, without {{user}}");
+        checker.refuse(Code::Value, path, message, "for example [\"chat:*\"]");
+    }
+}
+
+fn check_replay(checker: &mut Checker<'_>) {
+    let replay = &checker.config.replay;
+    checker.within("replay.last", &replay.last, &1, &REPLAYED_MAX);
+    checker.within("replay.ttl", &replay.ttl, &HISTORY_TTL_MIN, &HISTORY_TTL_MAX);
+    check_patterns(checker, "replay.rooms", &replay.rooms);
+    for event in &replay.events {
+        let problem = if !is_name(event, EVENT_BYTES_MAX) {
+            format!("needs 1 to {EVENT_BYTES_MAX} bytes of text")
+        } else if event.contains('*') {
+            "is a pattern".to_owned()
+        } else if RESERVED_EVENTS.contains(&event.as_str()) {
+            "is reserved by Socket.IO".to_owned()
+        } else {
+            continue;
+        };
+        let hint = "name each event that the application broadcasts, as in --replay 'chat message'";
+        checker.refuse(Code::Value, "replay.events", format!("{event:?} in \"replay.events\" {problem}"), hint);
+    }
+}
+
+fn is_name(text: &str, bytes_max: usize) -> bool {
+    (1..=bytes_max).contains(&text.len()) && !text.contains(char::is_control)
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    links::dispatch::Dispatcher,
+    links::{dispatch::Dispatcher, replayed},
     shard::context::Context,
     worker::{
         command::{Broadcast, Command, Publish},
@@ -33,11 +33,11 @@ pub(super) struct Job {
     pub(super) outcomes: mpsc::UnboundedSender<Option<String>>,
 }
 
-/// The broadcast of a command, if a history room stores it.
+/// The broadcast of a command, if it is stored for a history room or a replay.
 pub(super) fn stored<'a>(context: &Context, command: &'a Command) -> Option<&'a Broadcast> {
     let Command::Broadcast(broadcast @ Broadcast { volatile: false, target, .. }) = command else { return None };
-    let [room] = &target.rooms[..] else { return None };
-    context.settings().config.workers.has_history(room).then_some(broadcast)
+    let has_history = matches!(&target.rooms[..], [room] if context.settings().config.workers.has_history(room));
+    (has_history || replayed::is_stored(context, broadcast)).then_some(broadcast)
 }
 
 /// Converts a broadcast to a history room into the marker of its message.
@@ -47,7 +47,7 @@ pub(super) fn marker(command: Command, position: u64) -> Command {
 
 fn publish(broadcast: Broadcast, number: u64, submit: Option<u32>) -> Command {
     let room = broadcast.target.rooms.first().cloned().unwrap_or_default();
-    Command::Publish(Publish { number, room, submit, is_marker: submit.is_none(), broadcast })
+    Command::Publish(Publish { number, room, submit, is_marker: submit.is_none(), is_for_replay: false, broadcast })
 }
 
 /// Runs the jobs until their queue closes.

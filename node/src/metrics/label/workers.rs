@@ -84,3 +84,16 @@ label! {
         Tcp = "tcp", "The worker has connected to the worker port or the admin port.";
     }
 }
+
+label! {
+    /// How the replay for one join ended. The socket receives the room's live events in every case.
+    #[non_exhaustive]
+    ReplayResult as "result" {
+        Sent = "sent", "The socket received the room's old events, if it had any.";
+        Returning = "returning", "The client had reconnected, and needed none.";
+        Left = "left", "The socket left the room or disconnected first.";
+        SlowHandler = "slow_handler", "The socket's handlers did not finish in time.";
+        Unavailable = "unavailable", "The room's history could not be read in time.";
+        Overflow = "overflow", "Too many joins or live events waited for replays.";
+    }
+}

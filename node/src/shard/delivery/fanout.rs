@@ -145,6 +145,9 @@ impl Fanout<'_> {
             tracing::warn!(%error, "skipped a message that cannot be encoded for msgpack members");
             self.tally.dropped.push(DropReason::Mesh);
         }
+        if let Some(reset) = self.env.settings.offset_reset(payload) {
+            self.append(id, &reset, DeliveryOptions { except: delivery.except, ..DeliveryOptions::default() });
+        }
     }
 
     /// Delivers pending room messages to as many members as `allowance` permits in this turn.

@@ -92,16 +92,17 @@ impl Host for Gateway {
             Ok(None) => self.pending.insert_ready(&requester, Ok(NO_POSITION)),
             Err(why) => self.pending.insert_ready(&requester, Err(why)),
         };
-        self.pending.set_then(token, reply_to(request));
+        self.pending.set_then(token, reply_to(request, Want::Nothing));
     }
 
     fn read(&mut self, request: Request, page: Result<(RoomKey, Want), Refused>) {
         let requester = Requester::Program.socket_ref();
+        let want = page.as_ref().map_or(Want::Nothing, |(_, want)| *want);
         let token = match page {
             Ok((room, want)) => self.reader().history(&requester, &room, want),
             Err(why) => self.pending.insert_ready(&requester, Err(why)),
         };
-        self.pending.set_then(token, reply_to(request));
+        self.pending.set_then(token, reply_to(request, want));
     }
 
     fn activate_session(&mut self, socket: &SocketRef, now: Instant) {
@@ -190,10 +191,10 @@ impl Gateway {
 }
 
 /// Sends the outcome of a request to its worker.
-fn reply_to(request: Request) -> Then {
+fn reply_to(request: Request, want: Want) -> Then {
     Then::Call(Box::new(move |_, outcome| match outcome {
         Ok(Outcome::Published(position)) => request.reply_position(position),
-        Ok(Outcome::History(history)) => request.reply_page(history),
+        Ok(Outcome::History(history)) => request.reply_page(&history, want),
         Ok(_) => request.fail(),
         Err(why) => request.refuse(&why),
     }))

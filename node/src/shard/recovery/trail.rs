@@ -36,6 +36,11 @@ pub(crate) fn unordered_key(room: &RoomKey, source: u64) -> u64 {
     room_hash(room, source)
 }
 
+/// The key in a token that counts how often a room's events have waited for a replay, and have then all been sent.
+pub(crate) fn withheld_key(room: &RoomKey) -> u64 {
+    room_hash(room, u64::MAX)
+}
+
 /// A moment in the life of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -69,6 +69,13 @@ impl<'a> Digests<'a> {
     }
 }
 
+/// The one name that excludes all of these rooms. Its first hash is a filler, because the mesh would take a digest that
+/// begins with certain letters for one of its tags, and replace it.
+pub(crate) fn digest(rooms: &[ByteString]) -> ByteString {
+    let hashes: String = rooms.iter().map(|room| hash(room)).collect();
+    format!("{DIGEST_PREFIX}{}{hashes}", "0".repeat(HASH_CHARS)).into()
+}
+
 /// Whether an excluded name is a digest (a packed list of room hashes) rather than a room or socket id.
 pub(crate) fn is_digest(name: &str) -> bool {
     name.starts_with(DIGEST_PREFIX)

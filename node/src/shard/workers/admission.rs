@@ -10,6 +10,7 @@ use protocol::engine::session::CloseReason;
 use super::{closing::close, delivery::Message, host::Host, membership::Membership, tracker::Tracker};
 use crate::{
     config::Recovery,
+    formats::marked_pid,
     logging::log_limit::warn_limited,
     metrics::RejectReason,
     policy::credentials::Credentials,
@@ -24,6 +25,7 @@ use crate::{
         command::{Admit, Change},
         event::Event,
         link::Link,
+        packet::Packet,
         rooms, user,
     },
 };
@@ -41,6 +43,7 @@ impl<'a, G: Host> Admission<'a, G> {
 
     /// Creates a socket without rooms, and writes its CONNECT packet. Returns false if the connection is closed instead.
     pub(super) fn create(&mut self, socket: &SocketRef, admit: &Admit) -> bool {
+        let marked = self.with_marked_pid(socket, &admit.packet);
         let (gateway, key) = (&mut *self.gateway, socket.key);
         let Some(owned) = gateway.workers_mut().connections.get_mut(key) else { return false };
         owned.recoverable |= !admit.session && admit.packet.body().contains(r#""pid""#);
@@ -60,8 +63,22 @@ impl<'a, G: Host> Admission<'a, G> {
             gateway.env().context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
         }
         gateway.report_connected(socket);
-        gateway.delivery().send_packet(key, &admit.packet, Message::of(admit.packet.frames()), self.now);
+        let connect = marked.as_ref().unwrap_or(&admit.packet);
+        gateway.delivery().send_packet(key, connect, Message::of(connect.frames()), self.now);
         true
+    }
+
+    /// The CONNECT packet for a client that must be recognized when it returns, and has no session to show for that.
+    fn with_marked_pid(&mut self, socket: &SocketRef, connect: &Packet) -> Option<Packet> {
+        if !self.gateway.env().settings.config.replay.is_on() {
+            return None;
+        }
+        let owned = self.gateway.workers_mut().connections.get_mut(socket.key)?;
+        if !owned.link.hello().replay {
+            warn_limited!("a worker neither stores nor replays events: upgrade its package starling-worker");
+        }
+        let needs_pid = owned.returns.admit(socket, self.now) && !connect.body().contains(r#""pid""#);
+        needs_pid.then(|| connect.with_pid(&marked_pid::generate()))
     }
 
     /// Gives a new socket its session and its rooms.

@@ -22,6 +22,7 @@ use super::{
     delivery::{Message, unordered_source},
     host::Host,
     newcomers::{Group, Newcomer},
+    replayer::Replayer,
     subscription::{ALL_RETAINED, LOOK_BACK, Purpose, Subscription},
     tracker::Tracker,
 };
@@ -103,7 +104,8 @@ impl<'a, G: Host> CatchUp<'a, G> {
     }
 
     fn subscribe(&mut self) {
-        if self.gateway.env().settings.config.workers.has_history(self.room.room()) {
+        let (settings, name) = (&self.gateway.env().settings, self.room.room());
+        if settings.config.workers.has_history(name) || settings.policy.has_replay(name) {
             self.read(Want::Last(LOOK_BACK));
         } else {
             self.read(if self.is_alone() { Want::Nothing } else { Want::Last(1) });
@@ -141,7 +143,10 @@ impl<'a, G: Host> CatchUp<'a, G> {
     fn send(&mut self, socket: &SocketRef, frame: &Frame) {
         if !frame.is_removed() && !self.gateway.members().is_excluded(socket, &frame.except) {
             let message = Message { source: unordered_source(frame), ..Message::of_frame(frame) };
-            self.gateway.delivery().multicast(std::iter::once(socket.key), &socket.namespace, message);
+            let mut replayer = Replayer::new(self.gateway, self.room, self.now);
+            if replayer.withhold(frame.id.clone(), message, |_, waiting| waiting.key == socket.key).is_empty() {
+                self.gateway.delivery().multicast(std::iter::once(socket.key), &socket.namespace, message);
+            }
         }
     }
 

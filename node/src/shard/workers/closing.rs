@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use protocol::engine::session::CloseReason;
 
-use super::{cancellation::cancel_all, connections::Ending, host::Host};
+use super::{cancellation::cancel_all, connections::Ending, host::Host, replayer};
 use crate::{formats::conn_key::ConnKey, shard::disconnect::DisconnectReason};
 
 /// How long a worker may take to park a session. It first lets the handlers of the client's last events finish.
@@ -18,7 +18,7 @@ pub(crate) fn detach(gateway: &mut impl Host, key: ConnKey, reason: CloseReason,
 
 /// Closes a connection's transport after all earlier output.
 pub(crate) fn close(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) {
-    queue_output(gateway, key);
+    queue_output(gateway, key, now);
     gateway.close(key, reason, now);
     // A polling session stays until its client has fetched the rest. Neither its rooms nor its worker wait for that.
     gateway.remove_sockets(key, DisconnectReason::Closed(reason), now);
@@ -35,7 +35,7 @@ pub(crate) fn close_gracefully(gateway: &mut impl Host, key: ConnKey, reason: Cl
     if !has_receiver || gateway.clients().get(key).is_none_or(|connection| connection.sockets.is_empty()) {
         return close(gateway, key, reason, now);
     }
-    queue_output(gateway, key);
+    queue_output(gateway, key, now);
     gateway.workers_mut().connections.get_mut(key).map(|owned| owned.ending.get_or_insert(Ending::Reading));
     if !gateway.workers().connections.is_moving(key) {
         gateway.workers_mut().connections.cancel_claims(key);
@@ -73,8 +73,9 @@ fn has_sessions(gateway: &impl Host, key: ConnKey) -> bool {
 }
 
 /// Moves everything that waits for the connection into its own output.
-fn queue_output(gateway: &mut impl Host, key: ConnKey) {
+fn queue_output(gateway: &mut impl Host, key: ConnKey, now: Instant) {
     let sockets = gateway.clients().sockets_of(key);
+    sockets.iter().for_each(|socket| replayer::cancel_all(gateway, socket, now));
     let mut delivery = gateway.delivery();
     sockets.iter().for_each(|socket| delivery.release(socket, std::iter::empty()));
     delivery.take_from_rooms(key);

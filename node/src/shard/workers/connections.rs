@@ -21,6 +21,7 @@ use super::{
         Moves, Origins, Phase, Saved,
         transitions::{Portable, Stage, Waiting},
     },
+    returns::Returns,
 };
 use crate::{
     formats::{conn_key::ConnKey, maps::OwnMap},
@@ -73,6 +74,7 @@ pub(super) struct Owned {
     /// The keys of the namespaces that it has claimed at its worker, which holds them until the connection leaves.
     pub(super) claimed: ThinVec<RouteKey>,
     pub(super) ending: Option<Ending>,
+    pub(super) returns: Returns,
 }
 
 impl Owned {
@@ -143,9 +145,11 @@ impl Connections {
         route: Option<RouteKey>,
     ) {
         self.keys.insert(id, key);
-        let (reserved, outside_own_room, recoverable, claimed, ending) = Default::default();
-        self.owned
-            .insert(key, Owned { id, link, reserved, outside_own_room, recoverable, saved, route, claimed, ending });
+        let (reserved, outside_own_room, recoverable, claimed, ending, returns) = Default::default();
+        self.owned.insert(
+            key,
+            Owned { id, link, reserved, outside_own_room, recoverable, saved, route, claimed, ending, returns },
+        );
     }
 
     /// Whether no connection waits for a worker.

@@ -178,6 +178,9 @@ impl<'a> Delivery<'a> {
             self.take_from_rooms(key);
             let with_token = self.with_token(key, namespace, message);
             write(self, key, with_token.as_ref().unwrap_or(frames));
+            if let Some(reset) = self.fanout.env.settings.offset_reset(frames).filter(|_| with_token.is_none()) {
+                self.write(key, &reset);
+            }
         }
     }
 

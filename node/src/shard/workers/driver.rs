@@ -21,6 +21,7 @@ use super::{
     order::Pick,
     peers::Unlinked,
     recovery::Missing,
+    replayer,
     restorer::Restorer,
     selection::room_key,
     state::Workers,
@@ -169,7 +170,7 @@ impl<'a, G: Host> Driver<'a, G> {
                     self.gateway.workers_mut().sessions.received.advance(source, position);
                 }
                 if let Shared::Marker(publish) = &shared {
-                    let room = room_key(&publish.broadcast.target.namespace, &publish.room);
+                    let room = publish.room_key();
                     if !self.gateway.workers_mut().order.sequencer_mut().open_marker(
                         link.id(),
                         publish.number,
@@ -302,6 +303,7 @@ impl<'a, G: Host> Driver<'a, G> {
         mover.handle_timeout();
         Balancer::new(self.gateway, now).handle_timeout();
         Membership::new(self.gateway, now).retry();
+        replayer::handle_tick(self.gateway, now);
     }
 
     fn forget_links(&mut self) {

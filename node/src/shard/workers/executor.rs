@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use mesh::{room::RoomKey, wire::message::Frame};
 use protocol::{
     engine::session::CloseReason,
@@ -23,6 +24,7 @@ use super::{
     membership::Membership,
     mover::Mover,
     operation::Step,
+    replayer::{self, Replayer},
     restorer::Restorer,
     resume::{Departures, Phase},
     selection::{audience, room_key},
@@ -45,6 +47,7 @@ use crate::{
         command::{Action, Broadcast, Bulk, BulkAction, Change, Publish},
         link::Link,
         packet::{Kind, Packet},
+        publish_id,
     },
 };
 
@@ -61,7 +64,7 @@ impl<G: Host> Executor<'_, G> {
             Step::Connection(key, action, share) => self.act(key, action, share),
             Step::Shared(Shared::Broadcast(broadcast)) => {
                 self.notify_listeners(&broadcast, None);
-                self.broadcast(&broadcast, None, &[]);
+                self.broadcast(&broadcast, None, None, &[]);
             }
             Step::Shared(Shared::BroadcastAck { broadcast, timeout, reply }) => {
                 self.notify_listeners(&broadcast, None);
@@ -96,13 +99,7 @@ impl<G: Host> Executor<'_, G> {
                     self.gateway.delivery().send_packet(key, &packet, message, self.now);
                 }
             }
-            Action::Save { namespace, state } => {
-                let Some(socket) = socket_in(&namespace) else { return };
-                if let Some(saved) = self.gateway.workers_mut().connections.saved_mut(key) {
-                    saved.save(&socket.socket, state.clone());
-                }
-                Tracker::new(self.gateway, self.now).note_state(&socket, state);
-            }
+            Action::Save { namespace, state } => self.save(key, &namespace, state),
             Action::Adopt { namespace, pid } => {
                 if let Some(socket) = socket_in(&namespace) {
                     Admission::new(self.gateway, self.now).adopt(&socket, self.link, &pid);
@@ -117,6 +114,8 @@ impl<G: Host> Executor<'_, G> {
                 Restorer::new(self.gateway, self.now).handle_verified(&SocketRef { key, namespace, socket }, user);
             }
             Action::Decline { namespace } => Restorer::new(self.gateway, self.now).decline(key, &namespace),
+            Action::AwaitReplay { room, early } => Replayer::new(self.gateway, &room, self.now).announce(key, &early),
+            Action::Settled => self.gateway.workers_mut().replays.note_settled(key, self.now),
             Action::Drain => self.gateway.delivery().await_drain(key),
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
@@ -147,6 +146,14 @@ impl<G: Host> Executor<'_, G> {
         }
     }
 
+    fn save(&mut self, key: ConnKey, namespace: &str, state: Bytes) {
+        let Some(socket) = self.gateway.clients().socket_in(key, namespace) else { return };
+        if let Some(saved) = self.gateway.workers_mut().connections.saved_mut(key) {
+            saved.save(&socket.socket, state.clone());
+        }
+        Tracker::new(self.gateway, self.now).note_state(&socket, state);
+    }
+
     fn write(&mut self, key: ConnKey, packet: &Packet, volatile: bool) {
         let (gateway, namespace) = (&mut *self.gateway, packet.namespace());
         let Some(connection) = gateway.clients_mut().get_mut(key) else { return };
@@ -165,6 +172,9 @@ impl<G: Host> Executor<'_, G> {
         if packet.kind() == Kind::ConnectError && Restorer::new(gateway, self.now).abandon_verified(key, namespace) {
             return;
         }
+        let leaving =
+            (packet.kind() == Kind::Disconnect).then(|| gateway.clients().socket_in(key, namespace)).flatten();
+        leaving.iter().for_each(|socket| replayer::cancel_all(gateway, socket, self.now));
         let translated = packet.requested_ack().and_then(|id| {
             let socket = gateway.clients().get(key)?.socket(namespace)?.id.clone();
             let acks = gateway.workers_mut().connections.saved_mut(key)?.acks(&socket)?;
@@ -184,15 +194,20 @@ impl<G: Host> Executor<'_, G> {
             self.link.admissions().note_refused(gateway.env().context.workers.admissions(), route, self.now);
             gateway.workers_mut().connections.forget_socket(&socket);
             cancel(gateway, &socket, self.now);
-        } else if packet.kind() == Kind::Disconnect
-            && let Some(socket) = gateway.clients().socket_in(key, namespace)
-        {
+        } else if let Some(socket) = leaving {
             gateway.delivery().release(&socket, std::iter::empty());
             gateway.remove_socket(&socket, DisconnectReason::Dismissed, self.now);
         }
     }
 
-    fn broadcast(&mut self, broadcast: &Broadcast, stored: Option<&Frame>, skip: &[ConnKey]) {
+    /// `marker` has the room and the number of a publish, and `stored` its message if that has arrived.
+    fn broadcast(
+        &mut self,
+        broadcast: &Broadcast,
+        marker: Option<(&RoomKey, u64)>,
+        stored: Option<&Frame>,
+        skip: &[ConnKey],
+    ) {
         let Broadcast { target, volatile, position, seq, packet } = broadcast;
         let (peers, link) = (&mut self.gateway.workers_mut().peers, self.link.id());
         let mut with_token = None;
@@ -212,6 +227,12 @@ impl<G: Host> Executor<'_, G> {
             let selector = self.gateway.selector();
             let recovered = audience(target).into_iter().flat_map(|room| selector.recovered_past(&room, at));
             skip.extend(recovered.filter_map(|id| selector.clients.connection_of_socket(&id)));
+        }
+        if let Some((room, number)) = marker.filter(|(room, _)| self.gateway.workers().replays.has_room(room)) {
+            let (id, excluded) = (publish_id(&self.link.hello().id, number), self.gateway.selector().excluded(target));
+            let selects = |_: &G, socket: &SocketRef| !excluded.contains(&socket.key) && !skip.contains(&socket.key);
+            let waiting = Replayer::new(self.gateway, room, self.now).withhold(id.into(), message, selects);
+            skip.extend(waiting);
         }
         self.gateway.delivery().broadcast(target, link, message, &skip);
     }
@@ -245,7 +266,7 @@ impl<G: Host> Executor<'_, G> {
 
     fn deliver_marker(&mut self, publish: &Publish) {
         let (gateway, link) = (&mut *self.gateway, self.link.id());
-        let room = room_key(&publish.broadcast.target.namespace, &publish.room);
+        let room = publish.room_key();
         let (order, recipients) = gateway.scheduling();
         let timed_out =
             !order.sequencer().is_due(link, publish.number, &room) && recipients.awaits_frame(&room, publish);
@@ -259,7 +280,7 @@ impl<G: Host> Executor<'_, G> {
             gateway.fanout().notify_listeners(frame);
         }
         self.notify_listeners(&publish.broadcast, Some(&room));
-        self.broadcast(&publish.broadcast, frame.as_deref(), &skip.unwrap_or_default());
+        self.broadcast(&publish.broadcast, Some((&room, publish.number)), frame.as_deref(), &skip.unwrap_or_default());
         release_frames(self.gateway, &room, self.now);
         self.gateway.workers_mut().order.note_marker_delivered(&room);
     }
@@ -292,6 +313,7 @@ impl<G: Host> Executor<'_, G> {
 
     /// Disconnects another worker's socket.
     fn disconnect(&mut self, socket: &SocketRef) {
+        replayer::cancel_all(self.gateway, socket, self.now);
         let mut delivery = self.gateway.delivery();
         delivery.release(socket, std::iter::empty());
         delivery.take_from_rooms(socket.key);
@@ -330,12 +352,17 @@ pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Insta
                 Arc::make_mut(&mut frame).except.extend(gateway.selector().recovered_past(room, at));
             }
             gateway.workers_mut().newcomers.withhold(&mut frame);
+            Replayer::new(gateway, room, now).withhold_frame(&mut frame);
             gateway.fanout().append_frame(&frame, unordered_source(&frame));
             continue;
         };
         gateway.fanout().notify_listeners(&frame);
         let Some(id) = gateway.rooms().find(room) else { continue };
-        keys.retain(|key| gateway.rooms().get(id).is_some_and(|room| room.contains(key)));
+        let members = gateway.members();
+        let is_selected = |it: SocketRef| members.is_in(&it, room.room()) && !members.is_excluded(&it, &frame.except);
+        keys.retain(|key| gateway.clients().socket_in(*key, room.namespace()).is_some_and(is_selected));
+        // A replay that is still to be read will have the message.
+        keys.retain(|key| gateway.workers().replays.get(room, *key).is_none());
         gateway.delivery().multicast(keys.iter().copied(), room.namespace(), Message::of_frame(&frame));
         for key in keys {
             if let Some(socket) = gateway.clients().socket_in(key, room.namespace()) {

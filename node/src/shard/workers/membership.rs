@@ -5,10 +5,12 @@
 //! with the reply to its subscription, so that the history and the live messages meet without a gap or a repeat.
 
 use std::{
+    slice::from_ref,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
     slot::{History, Position, Want},
@@ -23,14 +25,16 @@ use super::{
     continuity,
     delivery::Message,
     host::Host,
+    replayer::Replayer,
     selection::room_key,
+    storage,
     subscription::{ALL_RETAINED, HistoryJoin, LOOK_BACK, Purpose, Subscription},
     tracker::Tracker,
 };
 use crate::{
     formats::envelope,
     logging::log_limit::warn_limited,
-    metrics::WorkerGap,
+    metrics::{ReplayResult, WorkerGap},
     policy::{recovery::MISSED_MAX, refusal::Refused},
     shard::{
         audience::EVERYONE,
@@ -142,6 +146,7 @@ impl<'a, G: Host> Membership<'a, G> {
         let is_subscribed = known.is_some_and(|room| !room.is_empty() || room.joining > 0);
         let is_newcomer = known.is_none_or(|room| room.head.position().is_none() && !room.contains(&socket.key));
         self.add_member(socket, room, false);
+        Replayer::new(self.gateway, room, self.now).note_join(socket);
         if (is_subscribed && !is_newcomer) || self.check_name(room).is_err() {
             return;
         }
@@ -164,6 +169,7 @@ impl<'a, G: Host> Membership<'a, G> {
         let Some(id) = self.gateway.rooms().find(room) else { return };
         let Some(rooms) = self.gateway.clients().socket(socket).map(|socket| &socket.rooms) else { return };
         let Some(at) = rooms.iter().position(|room| *room == id) else { return };
+        Replayer::new(self.gateway, room, self.now).cancel(socket.key, ReplayResult::Left);
         self.gateway.delivery().take_from_rooms(socket.key);
         if let Some(socket) = self.gateway.clients_mut().socket_mut(socket) {
             socket.rooms.swap_remove(at);
@@ -230,6 +236,9 @@ impl<'a, G: Host> Membership<'a, G> {
         if matches!(purpose, Purpose::Probe(_) | Purpose::Join(_)) {
             self.gateway.workers_mut().order.unsettle(&room);
         }
+        if matches!(purpose, Purpose::Replay(_)) {
+            self.gateway.workers_mut().replays.set_reading(&room, false);
+        }
         let history = match outcome {
             Ok(history) => history,
             Err(why) => {
@@ -253,6 +262,7 @@ impl<'a, G: Host> Membership<'a, G> {
         CatchUp::new(self.gateway, &room, self.now).clear_fences();
         match purpose {
             Purpose::Members => {}
+            Purpose::Replay(count) => Replayer::new(self.gateway, &room, self.now).complete(count, &history, past),
             Purpose::Newcomers(want) => CatchUp::new(self.gateway, &room, self.now).complete(want, &history, past),
             Purpose::OwnRoom(socket) => self.complete_own_room(&socket, &room, history),
             Purpose::Recovery(socket, to) => {
@@ -261,7 +271,10 @@ impl<'a, G: Host> Membership<'a, G> {
                 let _ = to.send(history);
             }
             Purpose::Probe(join) => self.complete_probe(room, join, &history),
-            Purpose::Join(join) if join.needs_older(history.frames.len(), past) => {
+            Purpose::Join(join)
+                if join
+                    .needs_older(history.frames.len(), self.visible(&join.socket, &history.frames[..past]).len()) =>
+            {
                 self.join_with_history(room, HistoryJoin { look_back: join.look_back.saturating_mul(4), ..join });
             }
             Purpose::Join(join) => self.replay(&room, &join, &history, past),
@@ -281,6 +294,13 @@ impl<'a, G: Host> Membership<'a, G> {
         }
         frames.retain(|it| !it.is_removed() && !members.is_excluded(socket, &it.except));
         self.send_history(socket, room, &frames, false);
+    }
+
+    /// The messages that are neither removed nor except a room of the socket. A sender that joins again gets its own.
+    fn visible(&self, socket: &SocketRef, frames: &[Arc<Frame>]) -> Vec<Arc<Frame>> {
+        let members = self.gateway.members();
+        let hides = |name: &ByteString| *name != socket.socket && members.is_excluded(socket, from_ref(name));
+        frames.iter().filter(|it| !it.is_removed() && !it.except.iter().any(hides)).cloned().collect()
     }
 
     fn complete_probe(&mut self, room: RoomKey, join: HistoryJoin, history: &History) {
@@ -325,7 +345,7 @@ impl<'a, G: Host> Membership<'a, G> {
             return link.send_error(*request, "not_found", "the socket has disconnected");
         }
         let wanted = if range.since.is_some() { usize::MAX } else { range.last.unwrap_or(0) as usize };
-        let messages: Vec<_> = history.frames[..past].iter().filter(|frame| !frame.is_removed()).cloned().collect();
+        let messages = self.visible(socket, &history.frames[..past]);
         let frames = &messages[messages.len().saturating_sub(wanted)..];
         // A member that requests no history already receives every message.
         if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
@@ -337,10 +357,12 @@ impl<'a, G: Host> Membership<'a, G> {
         Tracker::new(self.gateway, self.now).count_change(socket);
         let head =
             epochs::public_position(self.gateway.env(), room, Position { lineage: history.lineage, n: history.head });
+        let is_trimmed = range.since.is_none() && frames.len() < wanted && storage::may_have_dropped(history);
+        // Applications repeat a join that is not complete, which would not bring back what retention has dropped.
         let complete = (history.complete || frames.len() == wanted) && history.recovered != Some(false);
         let (epoch, count) = (envelope::epoch(head.lineage), frames.len());
         let offset = history.frames.get(past).map_or(history.head, |first_live| first_live.n - 1);
         let reply = json!({"epoch": epoch, "offset": offset, "count": count, "complete": complete});
-        link.queue(Event::Reply(*request, &reply));
+        link.queue(Event::Reply(*request, &storage::with_trimmed(reply, is_trimmed)));
     }
 }

@@ -88,7 +88,7 @@ pub(super) struct Snapshot<'a> {
 
 impl Snapshot<'_> {
     fn is_marker_ready(&self, publish: &Publish) -> bool {
-        let room = room_key(&publish.broadcast.target.namespace, &publish.room);
+        let room = publish.room_key();
         self.sequencer.is_due(self.link, publish.number, &room)
             || !self.recipients.awaits_frame(&room, publish)
             || self.sequencer.is_overdue(self.link, publish.number, self.now)
@@ -160,6 +160,8 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
         Action::Write { .. }
         | Action::Replay { .. }
+        | Action::AwaitReplay { .. }
+        | Action::Settled
         | Action::Close
         | Action::Drain
         | Action::Save { .. }

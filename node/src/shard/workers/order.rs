@@ -156,10 +156,10 @@ impl Order {
     pub(super) fn take_frame(
         &mut self,
         frame: &Arc<Frame>,
-        has_newcomers: bool,
+        may_be_withheld: bool,
         now: impl FnOnce() -> Instant,
     ) -> bool {
-        let is_taken = self.sequencer.concerns(frame) || (has_newcomers && frame.n > 0);
+        let is_taken = self.sequencer.concerns(frame) || (may_be_withheld && frame.n > 0);
         if is_taken {
             self.sequencer.push(frame.clone(), now());
             self.unsettle(&frame.room);

@@ -256,6 +256,17 @@ impl Sequencer {
         self.marker_of(frame) != Marker::None
     }
 
+    /// Whether a frame's message has yet to be delivered by its marker.
+    fn awaits_marker(&self, frame: &Frame) -> bool {
+        match self.marker_of(frame) {
+            Marker::Expected(link, number) => {
+                self.publishers.get(&link).is_some_and(|it| !it.early.contains_key(&number))
+            }
+            Marker::Open(..) => true,
+            Marker::None | Marker::Delivered(..) => false,
+        }
+    }
+
     fn marker_of(&self, frame: &Frame) -> Marker {
         let Some((worker, number)) = parse_publish_id(&frame.id) else { return Marker::None };
         let mut links = self.publishers.iter().filter(|(_, it)| it.worker == worker && number > it.before);
@@ -345,7 +356,7 @@ impl Sequencer {
         let queued = queued.map(|(oldest, newest)| (oldest.frame.n, newest.frame.n));
         let past = history.iter().position(|frame| match queued {
             Some((oldest, _)) => frame.n >= oldest,
-            None => matches!(self.marker_of(frame), Marker::Expected(..) | Marker::Open(..)),
+            None => self.awaits_marker(frame),
         });
         let past = past.unwrap_or(history.len());
         history[..past].iter().for_each(|frame| self.note_passed(frame));

@@ -18,6 +18,7 @@ use super::{
     order::Order,
     peers::Peers,
     recovery::Sessions,
+    replay_waits::ReplayWaits,
     resume::{Balance, Evacuations, Stickiness},
     subscription::Retries,
 };
@@ -49,6 +50,7 @@ pub(crate) struct Workers {
     pub(super) sessions: Sessions,
     pub(super) doubts: Doubts,
     pub(super) newcomers: Newcomers,
+    pub(super) replays: ReplayWaits,
     enabled: bool,
     has_had_listeners: bool,
     /// This shard's part of the gauge of held connections.
@@ -86,7 +88,8 @@ impl Workers {
                 room.head.handle_message(Position { lineage: frame.lineage, n: frame.n });
             }
         }
-        self.enabled && self.order.take_frame(frame, self.newcomers.of(&frame.room).is_some(), clock::now)
+        let may_be_withheld = self.newcomers.of(&frame.room).is_some() || self.replays.has_room(&frame.room);
+        self.enabled && self.order.take_frame(frame, may_be_withheld, clock::now)
     }
 
     /// Registers a room's new member with the order of every worker, and with the links.
@@ -157,6 +160,7 @@ impl Workers {
             && self.acks.is_empty()
             && self.retries.is_idle()
             && self.evacuations.is_empty()
+            && self.replays.is_empty()
             && self.doubts.is_empty()
             && self.balance.is_idle()
             && !self.sessions.has_unwritten()

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
     slot::{self, History, Position, Want},
@@ -13,24 +14,25 @@ use protocol::{
     engine::{Message, frame},
     socketio::Encoded,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     formats::envelope,
     logging::log_limit::warn_limited,
     policy::refusal::{Code, Refused},
-    shard::env::Env,
+    shard::{audience::Audience, env::Env, room::overlap},
     worker::{
         batch::Share,
         command::{Publish, Range},
         event::{Event, Item},
         link::Link,
-        publish_id,
+        publish_id, rooms,
     },
 };
 
-/// The most exceptions that a stored frame can carry.
-const EXCEPT_MAX: usize = 250;
+/// The most exceptions that a stored frame carries by name. It has room for five digests of further ones, and for tags.
+const NAMED_MAX: usize = 245;
+const EXCEPT_MAX: usize = 5 * Audience::ROOMS_MAX;
 /// The size of a page whose request states none.
 const PAGE_DEFAULT: u32 = 100;
 
@@ -43,12 +45,23 @@ pub(crate) struct Request {
 
 /// Whether a message is submitted to its room's owner. If not, its markers deliver it without waiting.
 pub(super) fn is_stored(env: &Env, publish: &Publish) -> bool {
-    env.context.locate_socket(&publish.room).is_none() && check(env, publish).is_ok()
+    !is_only_delivered(env, publish) && check(env, publish).is_ok()
+}
+
+/// The room of a socket id has no history: the gateway would deliver the message in addition to its marker. A replay
+/// cannot apply an excepted room, which the joiner may enter later.
+fn is_only_delivered(env: &Env, publish: &Publish) -> bool {
+    let is_socket = |name: &ByteString| env.context.locate_socket(name).is_some();
+    is_socket(&publish.room) || (publish.is_for_replay && !publish.broadcast.target.except.iter().all(is_socket))
 }
 
 /// Fails if the cluster cannot store a message.
 fn check(env: &Env, publish: &Publish) -> Result<(), Refused> {
-    env.context.names.room(&publish.room).map_err(Refused::bad_request)?;
+    let target = &publish.broadcast.target;
+    target.rooms.iter().try_for_each(|room| env.context.names.room(room)).map_err(Refused::bad_request)?;
+    if target.except.len() > EXCEPT_MAX {
+        return Err(Refused::bad_request(format!("a message that excepts more than {EXCEPT_MAX} rooms is not stored")));
+    }
     if publish.broadcast.packet.frames().len() > env.settings.session.max_payload {
         return Err(Refused::new(Code::TooLarge, "a message larger than socketio.max_payload is not stored"));
     }
@@ -57,20 +70,22 @@ fn check(env: &Env, publish: &Publish) -> Result<(), Refused> {
 
 /// The message to publish through its room's owner, or `None` if there is nothing to store.
 pub(super) fn message(env: &Env, link: &Link, publish: &Publish) -> Result<Option<slot::Publish>, Refused> {
-    // The room of a socket id has no history. The gateway would deliver the message in addition to its marker.
-    if env.context.locate_socket(&publish.room).is_some() {
+    if is_only_delivered(env, publish) {
         return Ok(None);
     }
     check(env, publish)?;
     let target = &publish.broadcast.target;
-    let except = target.except.iter().filter(|name| env.context.names.room(name).is_ok()).take(EXCEPT_MAX);
+    // Copies, because the stored frame must not keep the link's read buffer alive.
+    let names = target.except.iter().map(|name| ByteString::from(&*rooms::escape(name)));
+    let (mut except, mut packed): (Vec<_>, Vec<_>) = names.partition(|name| env.context.names.room(name).is_ok());
+    packed.extend(except.drain(except.len().min(NAMED_MAX)..));
+    except.extend(packed.chunks(Audience::ROOMS_MAX).map(overlap::digest));
     Ok(Some(slot::Publish {
         room: RoomKey::new(&target.namespace, &publish.room),
         flags: 0,
         id: publish_id(&link.hello().id, publish.number).into(),
         from: Default::default(),
-        // Copies, because the stored frame must not keep the link's read buffer alive.
-        except: except.map(|name| (&**name).into()).collect(),
+        except,
         payload: publish.broadcast.packet.frames().clone(),
     }))
 }
@@ -87,6 +102,19 @@ pub(super) fn page(env: &Env, namespace: &str, room: &str, range: &Range) -> Res
     Ok((RoomKey::new(namespace, room), want))
 }
 
+/// Whether retention may have dropped messages before those of a read that has reached the room's oldest one.
+pub(super) fn may_have_dropped(history: &History) -> bool {
+    history.complete && history.frames.iter().map(|frame| frame.prev).min().unwrap_or(history.head) > 0
+}
+
+/// Adds the key `trimmed` to a reply, if it is true.
+pub(super) fn with_trimmed(mut reply: Value, is_trimmed: bool) -> Value {
+    if is_trimmed {
+        reply["trimmed"] = Value::Bool(true);
+    }
+    reply
+}
+
 impl Request {
     /// Replies with the position of a stored message.
     pub(crate) fn reply_position(self, position: Position) {
@@ -95,9 +123,12 @@ impl Request {
     }
 
     /// Replies with a page of history.
-    pub(crate) fn reply_page(self, History { lineage, frames, complete, gap, .. }: History) {
-        let page = json!({"epoch": envelope::epoch(lineage), "more": !complete, "gap": gap});
+    pub(crate) fn reply_page(self, history: &History, want: Want) {
+        let History { lineage, frames, complete, gap, .. } = history;
+        let page = json!({"epoch": envelope::epoch(*lineage), "more": !complete, "gap": gap});
         let mut items: Vec<Item> = frames.iter().filter_map(|frame| item(frame)).collect();
+        let is_short = matches!(want, Want::Page { limit, since: None, .. } if items.len() < limit as usize);
+        let page = with_trimmed(page, is_short && may_have_dropped(history));
         items.sort_unstable_by_key(|item| item.offset);
         self.link.queue(Event::History { request: self.id, page: &page, items: &items });
     }

@@ -45,6 +45,8 @@ pub(super) enum Purpose {
     /// A join with history has to know whether its worker's last publish to the room is committed.
     Probe(HistoryJoin),
     Join(HistoryJoin),
+    /// Members wait for their replay. The subscription reads this many messages.
+    Replay(usize),
     /// The room of a new session's id. What it has stored was sent to the socket before the subscription.
     OwnRoom(SocketRef),
     /// A recovery reads what its session has missed.
@@ -68,7 +70,7 @@ impl HistoryJoin {
         HistoryJoin { socket, link, request, range, look_back: LOOK_BACK, _share: share }
     }
 
-    /// Whether so many of the `read` messages will follow live that the `past` ones are fewer than requested.
+    /// Whether so many of the `read` messages follow live or are hidden that the `past` ones are fewer than requested.
     pub(super) fn needs_older(&self, read: usize, past: usize) -> bool {
         let last = self.range.last.unwrap_or(0);
         self.range.since.is_none() && past < last as usize && read >= last.saturating_add(self.look_back) as usize

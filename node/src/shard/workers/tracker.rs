@@ -21,7 +21,7 @@ use crate::{
     runtime::clock,
     shard::{
         disconnect::DisconnectScope,
-        recovery::{Checkpoint, Fence, Session, Trail},
+        recovery::{Checkpoint, Fence, Session, Trail, withheld_key},
         room::RoomId,
         socket_ref::SocketRef,
     },
@@ -97,6 +97,23 @@ impl<'a, G: Host> Tracker<'a, G> {
 
     pub(crate) fn note_history(&mut self, socket: &SocketRef, id: RoomId, count: usize, positions: bool) {
         self.change(socket, id, |session, room| session.note_history(room, count, positions));
+    }
+
+    /// Records that later events overtake some of a room. Only a client that has received those too can recover.
+    pub(super) fn note_withheld(&mut self, socket: &SocketRef, room: &RoomKey) {
+        if let Some(session) = self.session(socket) {
+            let required = [(withheld_key(room), session.positions.of(withheld_key(room)) + 1)].into_iter().collect();
+            self.outdate_records(socket);
+            self.checkpoint(socket, Checkpoint { required, ..Checkpoint::default() });
+        }
+    }
+
+    /// Makes the token of the socket's next event show that the client has all withheld events of a room.
+    pub(super) fn note_released(&mut self, socket: &SocketRef, room: &RoomKey) {
+        self.gateway.delivery().take_from_rooms(socket.key);
+        if let Some(Session { positions, .. }) = self.session(socket) {
+            positions.advance(withheld_key(room), positions.of(withheld_key(room)) + 1);
+        }
     }
 
     pub(crate) fn note_end(&mut self, socket: &SocketRef) {

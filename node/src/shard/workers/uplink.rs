@@ -16,7 +16,7 @@ use super::{
     mover::Mover,
 };
 use crate::{
-    formats::conn_key::ConnKey,
+    formats::{conn_key::ConnKey, marked_pid::Presented},
     logging::log_limit::warn_limited,
     metrics::{PacketType, RejectReason, WorkerDrop},
     policy::refusal::{Code, Refused},
@@ -77,7 +77,12 @@ impl<'a, G: Host> Uplink<'a, G> {
         match &packet {
             Packet::Connect { nsp, auth } => {
                 received.of(PacketType::Connect).inc();
-                return self.enter(nsp, auth.as_deref(), &packet);
+                // Also without `replay.events`, because the client may come from a node that had the setting.
+                let pid = Presented::of(auth.as_deref());
+                let auth =
+                    if let Presented::Marked(rest) = &pid { rest.as_deref().map(Into::into) } else { auth.clone() };
+                let packet = Packet::Connect { nsp: nsp.clone(), auth: auth.clone() };
+                return self.enter(nsp, auth.as_deref(), &pid, &packet);
             }
             Packet::Disconnect { nsp } => {
                 received.of(PacketType::Disconnect).inc();
@@ -126,7 +131,7 @@ impl<'a, G: Host> Uplink<'a, G> {
     }
 
     /// Reserves a socket id for a CONNECT. Passes both to the worker, after an attempt to recover the client's session.
-    fn enter(&mut self, namespace: &str, auth: Option<&str>, packet: &Packet) {
+    fn enter(&mut self, namespace: &str, auth: Option<&str>, pid: &Presented, packet: &Packet) {
         let (gateway, key, namespace) = (&mut *self.gateway, self.key, socket_id::detach(namespace));
         if gateway.workers().sessions.attempts.of_connection(key).any(|socket| socket.namespace == namespace) {
             return close(gateway, key, CloseReason::ParseError, self.now);
@@ -158,9 +163,13 @@ impl<'a, G: Host> Uplink<'a, G> {
             return gateway.close(key, CloseReason::ServerClose, self.now);
         };
         let socket = SocketRef { key, namespace, socket };
+        let has_replay = env.settings.config.replay.is_on();
         let may_recover = !owned.has_reserved(&socket.namespace) && connection.socket(&socket.namespace).is_none();
         let Some(owned) = gateway.workers_mut().connections.get_mut(key) else { return };
         owned.reserved.push(socket.clone());
+        if has_replay {
+            owned.returns.note_connect(&owned.reserved, pid, auth, self.now);
+        }
         if let Some(saved) = &mut owned.saved {
             saved.insert(socket.socket.clone(), auth);
         }

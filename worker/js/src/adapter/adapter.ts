@@ -9,6 +9,7 @@ import { Adapter, type BroadcastOptions, type Room, type Session } from "socket.
 import type { Packet as SocketPacket } from "socket.io-parser";
 import { admittedConnection, Connection, connectionOf } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
+import { announceJoin } from "../engine/late_joins.js";
 import { type Report, StarlingError } from "../errors.js";
 import { notifyOutgoing, peerReceiverOf, writePacket } from "../hosts/socket_io.js";
 import type { Cluster } from "../link/cluster.js";
@@ -76,6 +77,7 @@ export class StarlingAdapter extends Adapter {
   }
 
   override addAll(id: string, rooms: Set<Room>): Promise<void> | void {
+    if (this.#services.broadcaster.rules.hasReplay) this.#announceJoins(id, rooms);
     this.#sendChange(id, "join", rooms);
     this.joined(id, rooms);
     return this.#applied(id);
@@ -123,7 +125,7 @@ export class StarlingAdapter extends Adapter {
     const encoded = codec.encode(packet);
     this.#notifyOutgoing(packet, options);
     const seq = recovery && !(flags & VOLATILE) ? recovery.record(target, flags === LOCAL, encoded) : 0;
-    broadcaster.broadcast(target, flags, seq, encoded);
+    broadcaster.broadcast(target, flags, seq, encoded, (packet.data as unknown[] | undefined)?.[0]);
   }
 
   /**
@@ -260,6 +262,14 @@ export class StarlingAdapter extends Adapter {
       connectionOf(socket).noteOutput();
       notifyOutgoing(socket, packet);
     }
+  }
+
+  /** The node ignores the announcement for a room that the socket is in already. */
+  #announceJoins(id: string, rooms: Set<Room>): void {
+    const connection = admittedConnection(this.nsp.sockets.get(id));
+    if (!connection) return;
+    for (const room of namesOf(rooms))
+      if (room !== id && this.#services.broadcaster.rules.replays(room)) announceJoin(connection, this.nsp.name, room);
   }
 
   #sendChange(id: string, change: "join" | "leave", rooms: Iterable<Room>): void {

@@ -21,11 +21,10 @@ import {
 import type { Packet } from "../wire/packet.js";
 import { type AckListener, Acks } from "./acks.js";
 import { Omissions } from "./omissions.js";
-import { matches } from "./rooms.js";
+import { StorageRules } from "./storage_rules.js";
 
 export class Broadcaster {
-  /** The patterns of `workers.history`. */
-  historyRooms: readonly string[] = [];
+  readonly rules = new StorageRules();
   /** Whether the other workers are another generation of a single process, whose clients this one must not reach. */
   isIsolated = false;
   readonly #cluster: Cluster;
@@ -53,17 +52,15 @@ export class Broadcaster {
     return this.#number;
   }
 
-  hasHistory(room: string): boolean {
-    return this.historyRooms.some((pattern) => matches(pattern, room));
-  }
-
-  broadcast(target: Target, flags: number, seq: number, packet: Packet): void {
+  broadcast(target: Target, flags: number, seq: number, packet: Packet, event?: unknown): void {
     const { namespace, rooms, except } = target;
-    const isStored = flags === 0 && rooms.length === 1 && this.hasHistory(rooms[0]!);
+    const isForReplay = this.rules.isForReplay(event, target);
+    const isStored = flags === 0 && (isForReplay || (rooms.length === 1 && this.rules.hasHistory(rooms[0]!)));
     if (this.isIsolated) flags |= LOCAL;
     this.checkLinked();
     if (isStored) {
-      this.#publish({ number: this.#cluster.positions.nextShared(), namespace, room: rooms[0]!, except, seq, packet });
+      const number = this.#cluster.positions.nextShared();
+      this.#publish({ number, namespace, room: rooms[0] ?? "", except, seq, packet, isForReplay });
     } else if (flags & VOLATILE) {
       this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), true, rooms);
     } else {

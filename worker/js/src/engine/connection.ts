@@ -29,6 +29,8 @@ export interface Entry {
   from: Restoration | undefined;
   /** Whether the node only requests the user that the middleware finds. The entry then never has a socket. */
   readonly isVerification: boolean;
+  /** Runs before the ADMIT of a new socket, with the rooms that its middleware has joined. */
+  beforeAdmit?: (socket: Socket, rooms: string[]) => void;
 }
 
 /** The node decides whether a volatile event can be written, so a transport is always writable here. */
@@ -309,6 +311,7 @@ export class Connection extends CompactEmitter {
     if (!entry?.socket) return this.close();
     entry.admitted = true;
     const rooms = Array.from(entry.socket.rooms, String).filter((room) => room !== entry.id);
+    entry.beforeAdmit?.(entry.socket, rooms);
     this.link.sendChange(frames.admit(this.conn, entry.namespace, entry.flags, rooms, packet));
   }
 }

@@ -59,9 +59,9 @@ export class Work {
   }
 
   /** Resolves when there is no such work, or after `ms`. It does not keep the process alive. */
-  async idle(ages: Ages, ms = AGE_MS_MAX): Promise<void> {
+  async idle(ages: Ages, ms = AGE_MS_MAX, begunBy = Infinity): Promise<void> {
     const deadline = performance.now() + ms;
-    for (let left; (left = Math.min(this.#remaining(ages), deadline - performance.now())) > 0;) {
+    for (let left; (left = Math.min(this.#remaining(ages, begunBy), deadline - performance.now())) > 0;) {
       await new Promise<void>((resolve) => {
         const wake = () => {
           clearTimeout(timer);

@@ -176,6 +176,11 @@ export class Cluster {
     return this.#discovery.absent.filter(({ node }) => this.backlog.lacks(node, "visible")).map(({ name }) => name);
   }
 
+  /** Whether a node of this name is linked, or may be running. */
+  has(node: string): boolean {
+    return [...this.links, ...this.#discovery.absent].some(({ name }) => name === node);
+  }
+
   reaches(link: Link, worker: string): boolean {
     return this.#views.get(link)?.workers.includes(worker) ?? false;
   }

@@ -2,7 +2,7 @@
 //
 // Invariant: every dropped operation after the position `after` shows here, if another worker's client could miss it.
 
-import { frames, LOCAL, markResent, type Notices } from "../wire/outbound.js";
+import { FOR_REPLAY, frames, LOCAL, markResent, type Notices } from "../wire/outbound.js";
 import { type Reader, Splitter } from "../wire/reader.js";
 
 const KIND = { broadcast: 73, broadcastAck: 74, publish: 78 };
@@ -81,5 +81,7 @@ function targetOf(frame: Reader): { namespace: string; rooms: string[] } | undef
   if (kind === KIND.publish || kind === KIND.broadcastAck) frame.u64();
   const target = { namespace: frame.str(), rooms: kind === KIND.publish ? [frame.str()] : frame.strings() };
   frame.strings();
-  return frame.u8() & LOCAL ? undefined : target;
+  const flags = frame.u8();
+  if (flags & FOR_REPLAY && target.rooms[0] === "") target.rooms = [];
+  return flags & LOCAL ? undefined : target;
 }

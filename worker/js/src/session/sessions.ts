@@ -6,6 +6,7 @@
 import type { Namespace, Socket } from "socket.io";
 import { admittedConnection, Connection, connectionOf, type Entry } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
+import { announceJoin } from "../engine/late_joins.js";
 import { BEFORE_MOVE, type Group } from "../engine/work.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import {
@@ -57,6 +58,8 @@ export interface SessionOptions {
   recovery: LegacyRecovery | undefined;
   recover: boolean;
   resume: boolean;
+  /** `replays` is whether a room has a replay or, without a room, the namespace. */
+  rules: { readonly hasReplay: boolean; replays(room: string | undefined): boolean };
   report: Report;
 }
 
@@ -221,6 +224,7 @@ export class Sessions {
       if (recovery) entry.flags = REPLAY;
     } else {
       setId(socket, entry.id);
+      if (this.#options.rules.hasReplay) entry.beforeAdmit = this.#announceRooms;
       if (recovery && cluster.revised) {
         claim = 0;
         setPrivateId(socket, newPid());
@@ -329,6 +333,11 @@ export class Sessions {
       if (resumed) void work.idle(BEFORE_MOVE, CONNECTION_HANDLERS_MS).then(report);
     }
   }
+
+  readonly #announceRooms = (socket: Socket, rooms: string[]): void => {
+    for (const room of [undefined, ...rooms])
+      if (this.#options.rules.replays(room)) announceJoin(connectionOf(socket), socket.nsp.name, room);
+  };
 
   readonly #emit = (socket: Socket, args: [string, ...unknown[]], proceed: () => boolean): boolean => {
     // A handler that outlasts the move still reaches the client.

@@ -13,6 +13,8 @@ export interface NodeSettings {
   /** Whether the Redis bridge passes broadcasts to other servers. */
   redis?: boolean;
   history: string[];
+  /** Absent if the node does not take AWAIT_REPLAY. */
+  replay?: { events: string[]; rooms: string[] };
   recovery_window_ms?: number;
   /** Whether the node takes TIMINGS. */
   timings?: boolean;
@@ -141,7 +143,12 @@ export type ConnectionFrame =
 export type ResponseFrame =
   | { kind: "reply"; request: number; body: { error?: { code: string; message: string }; pages?: number } }
   | { kind: "ack"; request: number; packet: Packet }
-  | { kind: "history"; request: number; body: { epoch: string; more: boolean; gap: boolean }; events: StoredEvent[] };
+  | {
+      kind: "history";
+      request: number;
+      body: { epoch: string; more: boolean; gap: boolean; trimmed?: true };
+      events: StoredEvent[];
+    };
 
 /** A request that a node has refused by the rules of Engine.IO. */
 export interface ConnectionError {

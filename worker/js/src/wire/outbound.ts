@@ -7,6 +7,7 @@ export const VOLATILE = 1;
 export const LOCAL = 2;
 export const SUBMIT = 4;
 export const RESUBMIT = 8;
+export const FOR_REPLAY = 16;
 /** The flags of `admit`, for a session that the workers have restored and for one that the cluster holds. */
 export const REPLAY = 1;
 export const SESSION = 2;
@@ -33,6 +34,7 @@ export interface Hello {
   standby: boolean;
   pongs: boolean;
   interest: boolean;
+  replay: boolean;
   seq: number;
   number: number;
   resume: boolean;
@@ -95,6 +97,8 @@ export interface Publication {
   except: readonly string[];
   seq: number;
   packet: Packet;
+  /** With this, an empty room stands for the whole namespace. */
+  isForReplay: boolean;
 }
 
 export type Headers = [string, string][];
@@ -131,12 +135,16 @@ export const frames = {
   bulkLeave: (target: Target, flags: number, rooms: readonly string[]) =>
     targeted(w.begin(76), target).u8(flags).strings(rooms).finish(),
   bulkDisconnect: (target: Target, close: boolean) => targeted(w.begin(77), target).u8(Number(close)).finish(),
-  publish(request: number, flags: number, { number, namespace, room, except, seq, packet }: Publication) {
+  publish(request: number, flags: number, { number, namespace, room, except, seq, packet, isForReplay }: Publication) {
     w.begin(78).u32(request).u64(number).str(namespace).str(room).strings(except);
+    if (isForReplay) flags |= FOR_REPLAY;
     return w.u8(flags).u64(seq).packet(packet).finish();
   },
   joinHistory: (request: number, conn: number, namespace: string, room: string, range: object) =>
     w.begin(79).u32(request).u64(conn).str(namespace).str(room).json(range).finish(),
+  awaitReplay: (conn: number, namespace: string, room: string) =>
+    w.begin(122).u64(conn).str(namespace).str(room).u32(0).finish(),
+  settled: (conn: number) => w.begin(123).u64(conn).finish(),
   read: (request: number, namespace: string, room: string, range: object) =>
     w.begin(80).u32(request).str(namespace).str(room).json(range).finish(),
   /** `REPLACE`, or without a packet `REMOVE`. */

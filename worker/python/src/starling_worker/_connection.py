@@ -81,6 +81,8 @@ class Socket:
     connection: "Connection"
     admission: Admission = Admission.PENDING
     early_rooms: list[Hashable] = field(default_factory=list)
+    early_events: Sequence[tuple[str | None, Packet]] = ()
+    """The stored events from before its admission, each with its room. They follow that room's replay."""
     restored_rooms: set[str] = field(default_factory=set)
     """The rooms that the socket was restored with and has not left since."""
     state: bytes | None = None
@@ -129,6 +131,10 @@ class Connection:
     """The number of event handlers that run outside the job."""
     last_start: float = 0
     """When the newest of those was started."""
+    handler_starts: list[float] = field(default_factory=list)
+    """When each running handler was started, inside the job or outside."""
+    last_join: float | None = None
+    """When a join was last announced for a replay, until `SETTLED` is sent."""
     restoring: Restore | None = None
     """Set while the connect handler of a resumed or recovered socket runs."""
     saved_identity: Identity | None = None

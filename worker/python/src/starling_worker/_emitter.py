@@ -8,6 +8,7 @@ from socketio.packet import EVENT
 from . import _outgoing
 from ._connection import Socket
 from ._convert import arguments, as_list, encode, is_socket_id, payload_of, room_name
+from ._late_joins import defer_event
 from ._links import Links
 from ._sockets import Sockets
 from ._wire import Packet, Target
@@ -99,19 +100,23 @@ class Emitter:
             if to_own_socket or (callback and is_local):
                 self._write(self._members(namespace, room, skipped), payload, packet, callback)
                 return
+            names = [] if room is None else [room_name(each) for each in rooms]
+            for_replay = not (callback or is_local) and self._links.rules.is_for_replay(event, names, skipped)
             if self._sockets.pending():
                 skipped += self._former_members(namespace, rooms)
                 pending = self._pending_members(namespace, rooms, skipped)
-                self._write(pending, payload, packet, callback)
+                name = names[0] if names else None
+                direct = [each for each in pending if not (for_replay and defer_event(each, name, packet))]
+                self._write(direct, payload, packet, callback)
                 # A history event can reach the node after the admission of a socket that has just received it.
                 skipped += [socket.sid for socket in pending]
-            target = Target(namespace, [] if room is None else [room_name(each) for each in rooms], skipped)
+            target = Target(namespace, names, skipped)
             if callback:
                 self._broadcast_with_ack(target, packet, callback)
             elif is_local:
                 self._links.send_all(_outgoing.broadcast(target, _outgoing.OWN_SOCKETS, packet), target.rooms)
             else:
-                self._links.broadcast(target, packet)
+                self._links.broadcast(target, packet, for_replay)
 
     def _members(self, namespace: str, room: object, skipped: list[str]) -> list[Socket]:
         sids = (sid for sid, _ in self._server.manager.get_participants(namespace, room) if sid not in skipped)

@@ -1,12 +1,12 @@
 """Counts each connection's running event handlers. With `resume` it starts them in order, also after a move."""
 
 import threading
-import time
 from collections.abc import Callable
 from typing import Any
 
 from ._connection import Connection
 from ._endings import Endings
+from ._late_joins import begin_handler, end_handler
 from ._loop import wait_for
 from ._sockets import Sockets
 
@@ -31,20 +31,20 @@ class Handlers:
             return self._start(target, *args, **kwargs)
         _server, _sid, eio_sid, *_ = args
         connection = self._sockets.connections[eio_sid]
-        connection.last_start = time.monotonic()
+        start = connection.last_start = begin_handler(connection)
         if self._server.is_asyncio_based():
             task = self._start(self._run_task, connection, lambda: target(*args, **kwargs))
             self._count(connection, 1)
-            task.add_done_callback(lambda _: self._count(connection, -1))
+            task.add_done_callback(lambda _: self._finish(connection, start))
             return task
-        return self._start_thread(connection, lambda: target(*args, **kwargs))
+        return self._start_thread(connection, start, lambda: target(*args, **kwargs))
 
     async def _run_task(self, connection: Connection, handler: Callable[[], Any]) -> None:
         for hold in self._sockets.gate.before_handler(connection.scope):
             await wait_for(hold)
         await handler()
 
-    def _start_thread(self, connection: Connection, handler: Callable[[], object]) -> Any:
+    def _start_thread(self, connection: Connection, start: float, handler: Callable[[], object]) -> Any:
         # Tasks and greenlets start in the order of their creation. Threads that are created in a burst do not.
         patient = connection.resumed and connection.extra_turns < _EXTRA_TURNS
         for turn in range(_RESUMED_TURNS if patient else _TURNS):
@@ -65,12 +65,17 @@ class Handlers:
                 handler()
             finally:
                 finished.set()
-                self._count(connection, -1)
+                self._finish(connection, start)
 
         thread = self._start(run)
         # The connection's job, which is the caller, reads the count only after this call.
         self._count(connection, 1)
         return thread
+
+    def _finish(self, connection: Connection, start: float) -> None:
+        with self._sockets.lock:
+            end_handler(connection, start)
+            self._count(connection, -1)
 
     def _count(self, connection: Connection, change: int) -> None:
         with self._sockets.lock:

@@ -16,7 +16,7 @@ from ._wire import Json, Packet
 class Joined:
     """The room's position at the join, and the number of old events that the client received.
 
-    `complete` is false if the room no longer has all events that were requested. It is also false, and
+    `complete` is false if stored events could not be sent, or some after `since` are missing. It is also false, and
     `epoch` is empty, if the client's node did not reply.
     """
 
@@ -24,6 +24,8 @@ class Joined:
     offset: int
     count: int
     complete: bool
+    trimmed: bool = False
+    """The room has fewer events than `last`, and retention may have dropped older ones."""
 
 
 @dataclass(frozen=True)
@@ -48,6 +50,8 @@ class History:
     events: tuple[StoredEvent, ...]
     more: bool
     gap: bool
+    trimmed: bool = False
+    """The room has fewer events than `last`, and retention may have dropped older ones."""
 
 
 UNCONFIRMED_JOIN = Joined("", 0, 0, complete=False)
@@ -86,7 +90,8 @@ def replacement(packet_class: Any, namespace: str, event: str, data: object) -> 
 
 
 def parse_joined(reply: Reply) -> Joined:
-    return Joined(reply.result["epoch"], reply.result["offset"], reply.result["count"], reply.result["complete"])
+    result = reply.result
+    return Joined(result["epoch"], result["offset"], result["count"], result["complete"], "trimmed" in result)
 
 
 def position_of(page: "Future[Reply]") -> Joined:
@@ -102,4 +107,5 @@ def parse_history(reply: Reply, packet_class: Any) -> History:
     for offset, time_ms, packet in reply.events:
         event, *args = arguments(packet_class, packet)
         events.append(StoredEvent(offset, time_ms / 1000, event, tuple(args)))
-    return History(reply.result["epoch"], tuple(events), reply.result["more"], bool(reply.result.get("gap")))
+    result = reply.result
+    return History(result["epoch"], tuple(events), result["more"], bool(result.get("gap")), "trimmed" in result)

@@ -7,7 +7,6 @@ link they wait, for as long as the backlog keeps their markers.
 
 import logging
 import math
-import re
 import secrets
 import string
 import time
@@ -27,6 +26,7 @@ from ._machine import BOOT_ID
 from ._options import Options
 from ._receipts import issue_receipt
 from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
+from ._storage_rules import StorageRules
 from ._wire import Json, Packet, Target
 
 log = logging.getLogger("starling_worker")
@@ -47,7 +47,7 @@ class Links:
         self.id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
         self._links: list[Link] = []
         self._fanout = Fanout([])
-        self._history: list[re.Pattern[str]] = []
+        self.rules = StorageRules()
         self._position = 0
         # The positions of the last frame for all nodes, and of the last such frame that a connected client could miss.
         self._shared = 0
@@ -61,7 +61,7 @@ class Links:
         self._members: set[object] = set()
         self._was_intact = False
         self._is_dialing = True
-        self._unsubmitted: list[tuple[int, Target, Packet]] = []
+        self._unsubmitted: list[tuple[int, Target, int, Packet]] = []
         self._was_unlinked = False
         self._submitter: Link | None = None
         # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
@@ -90,6 +90,7 @@ class Links:
             "standby": self._options.standby or closing,
             "pongs": self._options.recover,
             "interest": True,
+            "replay": True,
             "seq": 0,
             "number": self._published,
             "revision": 6,
@@ -117,11 +118,13 @@ class Links:
             self._backlog.unlinked(link.reached)
         if link.draining:
             self._members.discard(link.node)
+        self._forget_rules()
         self._abandon(link, Until.LINK_END)
 
     def on_cluster(self, link: Link, cluster: Json) -> None:
         link.draining = bool(cluster.get("draining"))
         self._members = {each["node"] for each in cluster["nodes"]}
+        self._forget_rules()
         for node in self._members:
             self._backlog.listed(node)
         # Before this, the node's confirmation would drop what the others need.
@@ -192,12 +195,6 @@ class Links:
         self._send_due_requests()
         return flushed
 
-    def set_history(self, patterns: list[str]) -> None:
-        self._history = [re.compile(".*".join(map(re.escape, each.split("*"))), re.DOTALL) for each in patterns]
-
-    def has_history(self, room: str) -> bool:
-        return any(pattern.fullmatch(room) for pattern in self._history)
-
     def share(self, frames: bytes, skipped: Link | None = None) -> Sequence[Link]:
         """Sends one copy of whole frames for as many links as possible. The caller sends them on the returned ones."""
         return self._fanout.share(frames, skipped)
@@ -232,9 +229,9 @@ class Links:
         for link in self.share(numbered):
             link.send_revised(numbered)
 
-    def broadcast(self, to: Target, packet: Packet) -> None:
-        if len(to.rooms) == 1 and self.has_history(*to.rooms):
-            self._publish(to, packet)
+    def broadcast(self, to: Target, packet: Packet, for_replay: bool = False) -> None:
+        if for_replay or (len(to.rooms) == 1 and self.rules.has_history(*to.rooms)):
+            self._publish(to, _outgoing.FOR_REPLAY if for_replay else 0, packet)
         else:
             self.send_all(_outgoing.broadcast(to, 0, packet), to.rooms)
 
@@ -294,6 +291,11 @@ class Links:
         self._send_due_requests()
         return reply
 
+    def _forget_rules(self) -> None:
+        # Without any node, the last rules apply to the events that wait for a link.
+        if self._members:
+            self.rules.retain(self._members | {link.node for link in self._links})
+
     def _abandon(self, link: Link, reached: Until) -> None:
         if link is self._submitter and reached >= Until.FAILOVER:
             self._submitter = None
@@ -323,8 +325,8 @@ class Links:
 
     def _submit_waiting(self) -> None:
         waiting, self._unsubmitted = self._unsubmitted, []
-        for number, to, packet in waiting:
-            self._submit(number, to, _outgoing.SUBMIT | _outgoing.RESUBMIT, packet)
+        for number, to, flags, packet in waiting:
+            self._submit(number, to, flags | _outgoing.RESUBMIT, packet)
 
     def _next_position(self, frame: bytes) -> bytes:
         """Keeps an operation, and returns the frame that numbers it. Every link must get both."""
@@ -348,10 +350,10 @@ class Links:
             receipt.set_exception(StarlingError("publish_failed", f"the history may lack an event: {failure}"))
         self._send_due_requests()
 
-    def _publish(self, to: Target, packet: Packet) -> None:
+    def _publish(self, to: Target, flags: int, packet: Packet) -> None:
         """One node submits the event to the room's owner. The others get a marker for its place in the order."""
         number = self._position + 1
-        marker = _outgoing.publish(0, number, to, 0, packet)
+        marker = _outgoing.publish(0, number, to, flags, packet)
         # They must be stored first, and no frame may come between a position and its operation.
         if self._unsubmitted and self.preferred():
             self._submit_waiting()
@@ -360,7 +362,7 @@ class Links:
             submitter.send_revised(position)
         self._published = number
         self._unconfirmed[number] = issue_receipt()
-        self._submit(number, to, _outgoing.SUBMIT, packet)
+        self._submit(number, to, flags | _outgoing.SUBMIT, packet)
         for link in self.share(position + marker, submitter):
             link.send_revised(position)
             link.send(marker)
@@ -373,16 +375,16 @@ class Links:
         def on_reply(outcome: Reply | StarlingError) -> None:
             if isinstance(outcome, StarlingError):
                 if outcome.code == LINK_LOST:
-                    self._submit(number, to, _outgoing.SUBMIT | _outgoing.RESUBMIT, packet)
+                    self._submit(number, to, flags | _outgoing.RESUBMIT, packet)
                     return
-                log.warning("An event for room %r was not stored: %s", *to.rooms, outcome)
+                log.warning("An event for room %r was not stored: %s", "".join(to.rooms), outcome)
             self._settle(number, outcome.message if isinstance(outcome, StarlingError) else None)
 
         link = self._choose_submitter()
         if link is None and self._is_keeping():
-            self._unsubmitted.append((number, to, packet))
+            self._unsubmitted.append((number, to, flags, packet))
         elif link is None:
-            log.warning("An event for room %r may not have been stored: no node is linked", *to.rooms)
+            log.warning("An event for room %r may not have been stored: no node is linked", "".join(to.rooms))
             self._settle(number, "no node is linked")
         else:
             request = self.requests.next_id()

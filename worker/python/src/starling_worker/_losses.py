@@ -55,6 +55,9 @@ def _targets(frame: Reader) -> list[Target]:
     namespace = frame.text()
     rooms = (frame.text(),) if kind == _PUBLISH else frame.items(frame.text)
     frame.items(frame.blob)
-    if frame.u8() & _outgoing.OWN_SOCKETS:
+    flags = frame.u8()
+    if flags & _outgoing.OWN_SOCKETS:
         return []
+    if flags & _outgoing.FOR_REPLAY and rooms == ("",):
+        rooms = ()
     return [Target(namespace, (room,)) for room in rooms] or [Target(namespace)]

@@ -26,6 +26,7 @@ OWN_SOCKETS = 2
 RECOVERABLE = 2
 SUBMIT = 4
 RESUBMIT = 8
+FOR_REPLAY = 16
 _WITH_HOME = 2
 _ABORT = 1
 _QUIET = 1
@@ -118,13 +119,21 @@ def bulk_disconnect(to: Target) -> bytes:
 
 
 def publish(request: int, number: int, to: Target, flags: int, message: Packet) -> bytes:
-    (room,) = to.rooms
+    (room,) = to.rooms or [""]
     place = text(to.namespace) + text(room) + texts(to.skipped)
     return frame(78, u32(request), u64(number), place, u8(flags), u64(0), packet(message))
 
 
 def join_history(request: int, conn: int, namespace: str, room: str, query: Json) -> bytes:
     return frame(79, u32(request), u64(conn), text(namespace), text(room), document(query))
+
+
+def await_replay(conn: int, namespace: str, room: str, early: Collection[Packet]) -> bytes:
+    return frame(122, u64(conn), text(namespace), text(room), u32(len(early)), *map(packet, early))
+
+
+def settled(conn: int) -> bytes:
+    return frame(123, u64(conn))
 
 
 def read(request: int, namespace: str, room: str, query: Json) -> bytes:

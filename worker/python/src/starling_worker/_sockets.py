@@ -23,6 +23,7 @@ from ._errors import StarlingError
 from ._gate import Gate
 from ._history import UNCONFIRMED_JOIN, Joined, parse_joined, position_of, unsupported
 from ._incoming import Membership, Reply
+from ._late_joins import announce_join
 from ._links import Links
 from ._lock import Lock
 from ._recovery import Recovery
@@ -171,6 +172,7 @@ class Sockets:
             if socket.admission is Admission.PENDING:
                 socket.early_rooms.append(room)
             elif room is not None:
+                announce_join(self._links.rules, socket, room_name(room))
                 self.recovery.change_room(socket, room_name(room), joins=True)
 
     def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
@@ -250,7 +252,7 @@ class Sockets:
             socket = self.find_own(sid, namespace)
             if socket is None or socket.declined:
                 raise StarlingError("not_connected", f"{sid!r} is not connected to {namespace} on this worker")
-            if not self._links.has_history(room):
+            if not self._links.rules.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             link = socket.connection.link
             if positions and link.revision == 1:
@@ -354,6 +356,9 @@ class Sockets:
         ids = {"sid": socket.sid} | ({"pid": session.pid} if session and session.pid else {})
         connect = encode(self._server.packet_class(CONNECT, ids, namespace=socket.namespace))
         flags = _outgoing.RECOVERABLE if session else 0
+        if not socket.restoring:
+            for name in (None, *rooms):
+                announce_join(self._links.rules, socket, name)
         connection.link.send_change(_outgoing.admit(connection.conn, socket.namespace, flags, rooms, connect))
         if socket.restoring and socket.identity is None:
             socket.identity = connection.saved_identity
@@ -361,3 +366,7 @@ class Sockets:
         socket.early_rooms.clear()
         self._pending.discard(socket)
         self.recovery.admitted(socket)
+        early, socket.early_events = socket.early_events, ()
+        for name, packet in early:
+            if name is not None and name not in rooms:
+                self.recovery.write(socket, packet)

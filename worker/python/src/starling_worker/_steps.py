@@ -26,6 +26,7 @@ from ._faults import report_exception
 from ._guards import Accepted, Guards
 from ._identity import Declined
 from ._incoming import Data
+from ._late_joins import begin_handler, end_handler
 from ._private_id import new_private_id, split_private_id
 from ._replay import Response
 from ._sessions import is_saved
@@ -137,7 +138,7 @@ class Steps:
         return partial(self._server._handle_eio_connect, connection.eio_sid, environ)
 
     def deliver(self, connection: Connection, frame: Data) -> Calls:
-        server, eio_sid = self._server, connection.eio_sid
+        server, eio_sid, start = self._server, connection.eio_sid, begin_handler(connection)
         if connection.closing:
             pass
         elif frame.reserved_sid and not (yield from self.open_moved(connection)):
@@ -154,6 +155,7 @@ class Steps:
                 if eio_sid in server._binary_packet:
                     yield partial(server._handle_eio_message, eio_sid, attachment)
         with self._lock:
+            end_handler(connection, start)
             connection.link.consume(frame.cost)
 
     def connect(

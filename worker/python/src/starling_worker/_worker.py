@@ -284,7 +284,7 @@ class Worker:
         with self.lock:
             if self._links.preferred() is None:
                 raise StarlingError("unreachable", "no node is linked")
-            if not self._links.has_history(room):
+            if not self._links.rules.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             return self._links.call_history(frame, feature)
 
@@ -471,7 +471,7 @@ class Worker:
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.
             self._start_syncs.append(self._links.requests.call(link, _outgoing.sync))
-        self._links.set_history(details["settings"]["history"])
+        self._links.rules.add(link.node, details["settings"])
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
         if details["settings"].get("carries"):

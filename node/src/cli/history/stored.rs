@@ -1,0 +1,126 @@
+//! `starling history list` and `erase`: the rooms for which a running cluster has stored events.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use clap::{ArgGroup, Args};
+use mesh::{room::RoomKey, wire::message::Frame};
+use serde::Serialize;
+use serde_json::json;
+
+use super::{cluster::Cluster, progress::Progress};
+use crate::{
+    cli::{Exit, admin_client::AdminArgs, print_error, print_line},
+    logging::terminal::printable,
+    shard::audience::EVERYONE,
+};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ListArgs {
+    /// List only this namespace.
+    #[arg(long, value_name = "NAME", value_parser = namespace)]
+    namespace: Option<String>,
+    #[command(flatten)]
+    pub(super) node: AdminArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("scope").required(true)))]
+pub(in crate::cli) struct EraseArgs {
+    /// The room to erase.
+    #[arg(group = "scope", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    room: Option<String>,
+    /// Erase the events that were sent to all sockets of the namespace.
+    #[arg(long, group = "scope")]
+    everyone: bool,
+    /// Erase those events, and all rooms of the namespace.
+    #[arg(long, group = "scope")]
+    all: bool,
+    /// The namespace.
+    #[arg(long, value_name = "NAME", default_value = "/", value_parser = namespace)]
+    namespace: String,
+    #[command(flatten)]
+    pub(super) node: AdminArgs,
+}
+
+/// What one room has stored.
+#[derive(Default, Serialize)]
+struct Stored {
+    namespace: String,
+    room: String,
+    events: u32,
+    newest_ms: u64,
+}
+
+fn namespace(name: &str) -> Result<String, &'static str> {
+    name.starts_with('/').then(|| name.to_owned()).ok_or("a namespace begins with /")
+}
+
+pub(super) fn list(ListArgs { namespace, node }: &ListArgs) -> anyhow::Result<Exit> {
+    let cluster = Cluster::connect(node)?;
+    let mut rooms = scan(&cluster, &cluster.slots()?.slots)?;
+    rooms.retain(|stored| namespace.as_ref().is_none_or(|name| *name == stored.namespace));
+    if node.json {
+        print_line(json!({ "rooms": rooms }));
+    } else if rooms.is_empty() {
+        print_line("no events are stored");
+    } else {
+        print_line(format_args!("{:>7}  {:20}  {:12}  ROOM", "EVENTS", "NEWEST", "NAMESPACE"));
+        for Stored { namespace, room, events, newest_ms } in &rooms {
+            let newest = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*newest_ms));
+            let room = if room == EVERYONE { "(everyone)" } else { room };
+            print_line(printable(format!("{events:>7}  {newest}  {namespace:12}  {room}")));
+        }
+    }
+    check_presence(&cluster)
+}
+
+pub(super) fn erase(EraseArgs { room, all, namespace, node, .. }: &EraseArgs) -> anyhow::Result<Exit> {
+    let (cluster, room) = (Cluster::connect(node)?, room.as_deref().unwrap_or(EVERYONE));
+    let slots = if *all { cluster.slots()?.slots } else { vec![RoomKey::new(namespace, room).slot()] };
+    let (mut rooms, mut progress) = (scan(&cluster, &slots)?, Progress::new());
+    rooms.retain(|stored| stored.namespace == *namespace && (*all || stored.room == room));
+    for (done, stored) in rooms.iter().enumerate() {
+        progress.report(format_args!("erased {done} of {} rooms", rooms.len()));
+        cluster.erase(namespace, &stored.room)?;
+    }
+    let (events, rooms) = (rooms.iter().map(|stored| u64::from(stored.events)).sum::<u64>(), rooms.len());
+    if node.json {
+        print_line(json!({ "rooms": rooms, "events": events }));
+    } else {
+        print_line(format_args!("erased {events} events of {rooms} rooms"));
+    }
+    check_presence(&cluster)
+}
+
+/// The rooms of these slots that have events, by namespace and name.
+fn scan(cluster: &Cluster<'_>, slots: &[u16]) -> anyhow::Result<Vec<Stored>> {
+    let add = |rooms: &mut BTreeMap<(String, String), Stored>, frame: &Frame, size: u32| {
+        let stored = rooms.entry((frame.room.namespace().to_owned(), frame.room.room().to_owned())).or_default();
+        if !frame.is_deletion() && !frame.is_removed() {
+            (stored.events, stored.newest_ms) = (size.min(stored.events + 1), stored.newest_ms.max(frame.time_ms));
+        }
+    };
+    let (mut rooms, mut progress) = (BTreeMap::new(), Progress::new());
+    for (done, slot) in slots.iter().enumerate() {
+        progress.report(format_args!("read {done} of {} slots", slots.len()));
+        rooms.extend(cluster.headers(*slot, add)?);
+    }
+    let rooms = rooms.into_iter().filter(|(_, stored)| stored.events > 0);
+    Ok(rooms.map(|((namespace, room), stored)| Stored { namespace, room, ..stored }).collect())
+}
+
+/// Warns if so many nodes are absent that they may hold both copies of a room.
+fn check_presence(cluster: &Cluster<'_>) -> anyhow::Result<Exit> {
+    let found = cluster.slots()?;
+    if found.nodes + usize::from(mesh::slot::COPIES) > found.expected_nodes {
+        return Ok(Exit::Ok);
+    }
+    let (present, expected) = (found.nodes, found.expected_nodes);
+    print_error(format_args!(
+        "warning: only {present} of {expected} nodes are present; the others may have more rooms"
+    ));
+    Ok(Exit::Unhealthy)
+}

@@ -1,0 +1,229 @@
+//! Sends a new member the old events of `replay.events`, and then the live events that have waited for them.
+//!
+//! The socket joins at once, as without a replay. From then on the room's stored events are withheld from it. When its
+//! handlers have finished, the shard reads the room's history, and replays the part that is not withheld.
+//!
+//! Invariants:
+//! - No other event, socket or operation waits for a replay.
+//! - However a wait ends, a connected socket receives its withheld events.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytestring::ByteString;
+use mesh::{
+    room::RoomKey,
+    slot::{History, Want},
+    wire::message::Frame,
+};
+
+use super::{
+    delivery::{Message, unordered_source},
+    host::Host,
+    replay_waits::Wait,
+    subscription::{LOOK_BACK, Purpose, Subscription},
+    tracker::Tracker,
+};
+use crate::{
+    formats::conn_key::ConnKey,
+    logging::log_limit::warn_limited,
+    metrics::{Label as _, ReplayResult},
+    runtime::clock,
+    shard::socket_ref::SocketRef,
+    worker::{PUBLISH_ID_PREFIX, packet::Packet},
+};
+
+const SOCKET_ID_CHARS: usize = 20;
+
+/// A view for the replays of one room.
+pub(super) struct Replayer<'a, G> {
+    gateway: &'a mut G,
+    room: &'a RoomKey,
+    now: Instant,
+}
+
+/// Ends the waits that have timed out, and reads the rooms of those that are due.
+pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
+    for (room, key, why) in gateway.workers().replays.overdue(now) {
+        Replayer::new(gateway, &room, now).cancel(key, why);
+    }
+    for room in gateway.workers().replays.unread(now) {
+        // A newcomer has yet to receive some messages since its join, which would count as old ones.
+        if gateway.workers().newcomers.of(&room).is_none() {
+            let mut replayer = Replayer::new(gateway, &room, now);
+            replayer.read(replayer.needed() + LOOK_BACK as usize);
+        }
+    }
+}
+
+/// Ends the waits of a socket that is about to be disconnected.
+pub(super) fn cancel_all(gateway: &mut impl Host, socket: &SocketRef, now: Instant) {
+    for room in gateway.workers().replays.rooms_of(socket.key) {
+        if room.namespace() == &*socket.namespace {
+            Replayer::new(gateway, &room, now).cancel(socket.key, ReplayResult::Left);
+        }
+    }
+}
+
+impl<'a, G: Host> Replayer<'a, G> {
+    pub(super) fn new(gateway: &'a mut G, room: &'a RoomKey, now: Instant) -> Replayer<'a, G> {
+        Replayer { gateway, room, now }
+    }
+
+    /// Handles the announcement of a join. `early` are the room's events from while the socket awaited its admission.
+    pub(super) fn announce(&mut self, key: ConnKey, early: &[Packet]) {
+        let socket = self.gateway.clients().socket_in(key, self.room.namespace());
+        if socket.is_some_and(|socket| self.gateway.members().is_in(&socket, self.room.room())) {
+            return;
+        }
+        let replays = &mut self.gateway.workers_mut().replays;
+        replays.begin(self.room, key, self.now);
+        for packet in early {
+            replays.withhold(self.room, &[key], ByteString::new(), Message::of(packet.frames()), self.now);
+        }
+    }
+
+    /// Must follow each plain join.
+    pub(super) fn note_join(&mut self, socket: &SocketRef) {
+        let Some(wait) = self.gateway.workers_mut().replays.note_join(self.room, socket) else { return };
+        if !wait.withheld().is_empty() {
+            Tracker::new(self.gateway, self.now).note_withheld(socket, self.room);
+        }
+        let (env, workers, name) = (self.gateway.env(), self.gateway.workers(), self.room.room());
+        let is_storable = name.is_empty() || (env.context.names.room(name).is_ok() && !env.context.is_socket_id(name));
+        // The sessions that workers hold themselves need a token on each event.
+        let owned = workers.connections.get(socket.key).filter(|owned| !owned.recoverable);
+        match owned.filter(|_| is_storable && env.settings.policy.has_replay(name)) {
+            None => _ = self.end(socket.key, &[]),
+            Some(owned) if owned.returns.is_rejoining(socket, self.now) => {
+                self.skip(socket.key, ReplayResult::Returning)
+            }
+            Some(_) if workers.replays.is_full() => self.skip(socket.key, ReplayResult::Overflow),
+            Some(_) => self.gateway.workers_mut().order.sequencer_mut().add_joiner(self.room, socket.key, 0, self.now),
+        }
+    }
+
+    /// Keeps a live event for the waiting members that `selects` accepts, and returns those. `id` is its stored message's.
+    pub(super) fn withhold(
+        &mut self,
+        id: ByteString,
+        message: Message<'_>,
+        selects: impl Fn(&G, &SocketRef) -> bool,
+    ) -> Vec<ConnKey> {
+        let gateway = &*self.gateway;
+        let sockets = gateway.workers().replays.sockets(self.room);
+        let sockets = sockets.filter(|it| gateway.members().is_in(it, self.room.room()) && selects(gateway, it));
+        let keys = Vec::from_iter(sockets.map(|socket| socket.key));
+        if keys.is_empty() || gateway.workers().replays.is_full() {
+            keys.into_iter().for_each(|key| self.cancel(key, ReplayResult::Overflow));
+            return Vec::new();
+        }
+        for socket in self.gateway.workers_mut().replays.withhold(self.room, &keys, id, message, self.now) {
+            Tracker::new(self.gateway, self.now).note_withheld(&socket, self.room);
+        }
+        keys
+    }
+
+    /// As `withhold`, for a message that no marker delivers. Adds the waiting members to its exceptions.
+    pub(super) fn withhold_frame(&mut self, frame: &mut Arc<Frame>) {
+        let message = Message { source: unordered_source(frame), ..Message::of_frame(frame) };
+        let selects = |gateway: &G, socket: &SocketRef| !gateway.members().is_excluded(socket, &frame.except);
+        for key in self.withhold(frame.id.clone(), message, selects) {
+            let socket = self.gateway.clients().socket_in(key, self.room.namespace());
+            Arc::make_mut(frame).except.extend(socket.map(|socket| socket.socket));
+        }
+    }
+
+    /// Ends a connection's wait, if it has one, without a replay.
+    pub(super) fn cancel(&mut self, key: ConnKey, why: ReplayResult) {
+        if self.gateway.workers().replays.get(self.room, key).is_some() {
+            self.gateway.workers_mut().order.sequencer_mut().remove_joiner(self.room, key);
+            self.skip(key, why);
+        }
+    }
+
+    /// Handles the reply to a read of `count` messages. Its frames from the index `past` on will be delivered live.
+    pub(super) fn complete(&mut self, count: usize, history: &History, past: usize) {
+        let old = Vec::from_iter(history.frames[..past].iter().map(Arc::as_ref).filter(|it| self.is_replayed(it)));
+        if old.len() < self.needed() && history.frames.len() >= count {
+            return self.read(count.saturating_mul(4));
+        }
+        for key in Vec::from_iter(self.gateway.workers().replays.due(self.room, self.now).map(|(key, _)| *key)) {
+            let result = if self.end(key, &old) { ReplayResult::Sent } else { ReplayResult::Left };
+            self.gateway.env().context.metrics.worker_replays.of(result).inc();
+        }
+    }
+
+    /// How many of the room's last events the due waits need.
+    fn needed(&self) -> usize {
+        let withheld = self.gateway.workers().replays.due(self.room, self.now).map(|(_, wait)| wait.withheld().len());
+        withheld.max().map_or(0, |most| most + self.gateway.env().settings.config.replay.last)
+    }
+
+    fn read(&mut self, count: usize) {
+        self.gateway.workers_mut().replays.set_reading(self.room, true);
+        let subscription = Subscription { room: self.room.clone(), purpose: Purpose::Replay(count) };
+        self.gateway.subscribe(subscription, Want::Last(u32::try_from(count).unwrap_or(u32::MAX)), self.now);
+    }
+
+    /// A room also stores what the HTTP API and the Redis bridge send, whatever its name and its exceptions.
+    fn is_replayed(&self, frame: &Frame) -> bool {
+        let (context, config) = (&self.gateway.env().context, &self.gateway.env().settings.config.replay);
+        context.workers.replay_names().selects(config, &frame.payload)
+            && Duration::from_millis(clock::wall_ms().saturating_sub(frame.time_ms)) <= config.ttl
+            && is_for_whole_room(frame)
+    }
+
+    fn skip(&mut self, key: ConnKey, why: ReplayResult) {
+        let why = if self.end(key, &[]) { why } else { ReplayResult::Left };
+        self.gateway.env().context.metrics.worker_replays.of(why).inc();
+        if !matches!(why, ReplayResult::Left | ReplayResult::Returning) {
+            warn_limited!(reason = why.as_str(), "a socket has joined a room without its replay");
+        }
+    }
+
+    /// Ends a wait: sends its part of `old`, and then its withheld events. Returns whether the socket is still a member.
+    fn end(&mut self, key: ConnKey, old: &[&Frame]) -> bool {
+        let Some(wait) = self.gateway.workers_mut().replays.take(self.room, key) else { return false };
+        let Some(socket) = wait.socket().filter(|it| self.gateway.members().is_in(it, self.room.room())) else {
+            return false;
+        };
+        let old = self.select(socket, &wait, old);
+        let mut unsent = old.iter().rev().peekable();
+        for (sent, event) in (1..).zip(wait.withheld()) {
+            // Another worker's event from before the join can follow a live one in the room's order.
+            while let Some(frame) = unsent.next_if(|frame| !event.precedes(frame)) {
+                self.send(socket, Message::of_frame(frame));
+            }
+            if sent == wait.withheld().len() {
+                Tracker::new(self.gateway, self.now).note_released(socket, self.room);
+            }
+            self.send(socket, event.message(self.room));
+        }
+        unsent.for_each(|frame| self.send(socket, Message::of_frame(frame)));
+        if let Some(id) = self.gateway.rooms().find(self.room) {
+            Tracker::new(self.gateway, self.now).note_history(socket, id, old.len(), false);
+        }
+        true
+    }
+
+    /// The messages of a socket's replay, newest first.
+    fn select<'f>(&self, socket: &SocketRef, wait: &Wait, old: &[&'f Frame]) -> Vec<&'f Frame> {
+        let (is_withheld, members) = (wait.withholds(), self.gateway.members());
+        let newest = old.iter().rev().filter(|it| !is_withheld(it) && !members.is_excluded(socket, &it.except));
+        newest.take(self.gateway.env().settings.config.replay.last).copied().collect()
+    }
+
+    fn send(&mut self, socket: &SocketRef, message: Message<'_>) {
+        self.gateway.delivery().multicast(std::iter::once(socket.key), &socket.namespace, message);
+    }
+}
+
+/// Whether a stored message excepts nothing but its sender. A restart or a restore can change the key of socket ids, so
+/// only the node that stored a worker's message could verify them.
+fn is_for_whole_room(frame: &Frame) -> bool {
+    let may_be_verified = frame.id.starts_with(PUBLISH_ID_PREFIX) || frame.identity() != frame.origin;
+    frame.exceptions().all(|name| may_be_verified && name.len() == SOCKET_ID_CHARS)
+}

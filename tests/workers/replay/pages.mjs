@@ -1,0 +1,63 @@
+// Services of server.mjs or server.py, and clients that show the event `text`.
+
+import { fileURLToPath } from "node:url";
+import { freshFolder } from "../../support/scratch.mjs";
+import { script, Service, WAIT_MS } from "../../support/service/service.mjs";
+import { until } from "../../support/wait.mjs";
+
+export const REPLAY = ["--replay", "text"];
+export const range = (count, first = 0) => Array.from({ length: count }, (_, index) => first + index);
+export const beside = (path) => fileURLToPath(new URL(path, import.meta.url));
+
+/** The step that broadcasts `text`. Without a room it goes to the whole namespace. */
+export const text = (value, room = null, except = null) => ["emit", "text", value, room, except];
+
+export function serviceOf(language, release, options) {
+  const env = { XDG_STATE_HOME: freshFolder(), ...release.env };
+  return new Service({ command: script(language, beside("server")), flags: REPLAY, ...release, env }, options);
+}
+
+let sentinels = 0;
+
+export class Page {
+  /** The name and the arguments of every event. */
+  events = [];
+
+  /** `steps` run in the connection handler, also after a reconnect. */
+  static async open(instance, steps, options = {}) {
+    const page = new Page();
+    const record = (socket) => socket.onAny((...event) => page.events.push(event));
+    page.socket = await instance.connect({ ...(steps && { auth: { steps } }), ...options }, record);
+    return page;
+  }
+
+  get texts() {
+    return this.events.filter(([name, value]) => name === "text" && !value.sentinel).map(([, value]) => value);
+  }
+
+  do(...steps) {
+    return this.socket.timeout(WAIT_MS).emitWithAck("do", steps);
+  }
+
+  until(holds) {
+    return until(holds, WAIT_MS, () => `${holds} after ${JSON.stringify(this.events).slice(-500)}`);
+  }
+
+  /** Returns `texts` once no replay of the room can follow, which a live event proves. That event is stored too. */
+  async shown(room) {
+    const sentinel = ++sentinels;
+    await this.do(text({ sentinel }, room));
+    await this.until(() => this.events.some(([, value]) => value?.sentinel === sentinel));
+    return this.texts;
+  }
+
+  /** Closes the transport, and connects the same socket to an instance. */
+  async reconnect(instance, meanwhile = () => {}) {
+    this.socket.io.engine.close();
+    await this.until(() => !this.socket.connected);
+    await meanwhile();
+    this.socket.io.uri = instance.url;
+    this.socket.connect();
+    await this.until(() => this.socket.connected);
+  }
+}

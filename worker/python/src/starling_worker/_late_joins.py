@@ -1,0 +1,54 @@
+"""Announces the joins that get a replay, and reports when the handlers that could still undo them have finished.
+
+The caller holds the worker's lock, except for `begin_handler`.
+"""
+
+import time
+
+from . import _outgoing
+from ._connection import Connection, Socket
+from ._storage_rules import StorageRules
+from ._wire import Packet
+
+# A handler may run for as long as its socket is connected, so one that is older than this is not waited for.
+_HANDLER_SECONDS = 10
+# The most events and bytes that wait for one socket's admission.
+_EARLY_EVENTS = 1000
+_EARLY_BYTES = 4 << 20
+
+
+def announce_join(rules: StorageRules, socket: Socket, room: str | None) -> None:
+    """Must precede the frame that makes the socket a member. The room None stands for the namespace."""
+    connection, early = socket.connection, [packet for name, packet in socket.early_events if name == room]
+    if early or (room != socket.sid and rules.replays(room)):
+        connection.link.send(_outgoing.await_replay(connection.conn, socket.namespace, room or "", early))
+        connection.last_join = time.monotonic()
+        _settle(connection)
+
+
+def defer_event(socket: Socket, room: str | None, packet: Packet) -> bool:
+    """Keeps a stored event for a socket in its connect handler, so that it follows the replay. Returns whether it did."""
+    if socket.restoring or len(socket.early_events) >= _EARLY_EVENTS:
+        return False
+    fits = sum(each.size for _, each in socket.early_events) < _EARLY_BYTES
+    if fits:
+        socket.early_events = [*socket.early_events, (room, packet)]
+    return fits
+
+
+def begin_handler(connection: Connection) -> float:
+    """Returns the argument for `end_handler`."""
+    connection.handler_starts.append(start := time.monotonic())
+    return start
+
+
+def end_handler(connection: Connection, start: float) -> None:
+    connection.handler_starts.remove(start)
+    _settle(connection)
+
+
+def _settle(connection: Connection) -> None:
+    joined = connection.last_join
+    if joined is not None and not any(0 <= joined - start < _HANDLER_SECONDS for start in connection.handler_starts):
+        connection.last_join = None
+        connection.link.send(_outgoing.settled(connection.conn))
