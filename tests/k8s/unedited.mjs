@@ -16,6 +16,7 @@ import { TIMEOUT_MS, waitFor } from "../support/report.mjs";
  * @property {"node" | "musl" | "python"} runtime The tag of an image of xtask/src/k8s/application.rs.
  * @property {string} [version] See tests/instances/server.mjs.
  * @property {number} [replicas]
+ * @property {string[]} [replay] The chart's value `application.replay`.
  */
 
 /** Six pods must fit on one small machine. */
@@ -45,7 +46,7 @@ export class Unedited extends Installation {
   /** @param {Partial<Release>} changes */
   update(changes) {
     this.#release = { ...this.#release, ...changes };
-    const { workload, runtime, version = "1", replicas = 3 } = this.#release;
+    const { workload, runtime, version = "1", replicas = 3, replay = [] } = this.#release;
     this.replicas = replicas;
     const application = {
       image: `chat:${runtime}`,
@@ -53,7 +54,7 @@ export class Unedited extends Installation {
       env: [{ name: "VERSION", value: version }],
       resources: RESOURCES,
     };
-    return workload === "statefulset" ? this.#applyChart(application) : this.#applyDeployment(application);
+    return workload === "statefulset" ? this.#applyChart({ ...application, replay }) : this.#applyDeployment(application);
   }
 
   /** @param {object} application The chart's values of that name. */

@@ -80,6 +80,8 @@ pub(crate) enum Trial {
     ExpiredRooms(scripts::ExpiredRooms),
     /// Measure the rate and the latency of publishes with and without a sync before the acknowledgement.
     SyncCost,
+    /// Measure what `--replay` costs, and check that 10,000 joins with 100 old events each lose nothing.
+    Replay(scripts::Replay),
     /// Measure small differences in CPU time and memory between this build and a baseline, with a Node.js worker.
     Overhead(scripts::Overhead),
 }
@@ -106,6 +108,11 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
             install::machines()?;
             install::worker_js()?;
             scripts::run("tests/workers/traffic/memory_cap.mjs", options)
+        }
+        Trial::Replay(options) => {
+            install::machines()?;
+            install::worker_js()?;
+            scripts::run("bench/replay.mjs", options)
         }
         Trial::Storm(options) => install::worker_js().and_then(|_| scripts::run("bench/storm.mjs", options)),
         Trial::Routing(options) => scripts::routing(options),

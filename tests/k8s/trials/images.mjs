@@ -1,5 +1,6 @@
 // Trials with an application's unedited image, in the chart's StatefulSet and in a Deployment of its own.
 
+import { io } from "socket.io-client";
 import { STORED_ROOM } from "../../support/load/recovering.mjs";
 import { check, seconds, waitFor } from "../../support/report.mjs";
 import { checkVersions, withUsers } from "./workers.mjs";
@@ -32,11 +33,32 @@ async function scaleAndRoll(installation, load) {
   await deploy(installation, { replicas: 3 });
 }
 
-/** Stops all pods, and reads the stored room from their successors. @param {Unedited} installation @param {Load} load */
-async function checkHistory(installation, load) {
+/** @param {Unedited} installation */
+async function stopAndStart(installation) {
   await installation.update({ replicas: 0 });
   await installation.healthy();
   await deploy(installation, { replicas: 3 });
+}
+
+/**
+ * Sends one more event to each of twenty rooms from a new client, which must first receive the earlier ones.
+ * @param {Unedited} installation @param {number} earlier @param {string} when
+ */
+async function checkReplay(installation, earlier, when) {
+  const visits = Array.from({ length: 20 }, async (_, index) => {
+    const [room, shown] = [`replayed-${index}`, []];
+    const socket = io(`http://${installation.addresses.service.client}`, { forceNew: true, auth: { rooms: [room] } });
+    socket.on("event", (_kind, id) => shown.push(id)).emit("request", room, "visit", earlier, () => {});
+    await waitFor(`the live event of ${room}`, () => shown.includes(earlier)).finally(() => socket.disconnect());
+    return shown.length === earlier + 1 && shown.every((id, place) => id === place);
+  });
+  const whole = (await Promise.all(visits)).filter(Boolean).length;
+  check(whole === visits.length, `${when}, ${whole} of ${visits.length} late clients received ${earlier} old events`);
+}
+
+/** Stops all pods, and reads the stored room from their successors. @param {Unedited} installation @param {Load} load */
+async function checkHistory(installation, load) {
+  await stopAndStart(installation);
   const backup = await installation.cli("history", "backup", "-");
   const stored = [...backup.matchAll(/"page\\?",(\d+)/g)].map(([, n]) => Number(n)).sort((one, other) => one - other);
   const sent = load.checker.sentTo(STORED_ROOM);
@@ -82,6 +104,20 @@ export const trials = [
     async run(installation) {
       await checkHistory(installation, await withUsers(scaleAndRoll)(installation));
       await installation.source.helm("test", "chat");
+    },
+  },
+  {
+    name: "image-replay",
+    summary: "an unedited image replays old events after the chart has scaled it to five pods and back, and has stopped all",
+    install: { workload: "statefulset", runtime: "node", replay: ["event"] },
+    async run(installation) {
+      await checkReplay(installation, 0, "at first");
+      await deploy(installation, { replicas: 5 });
+      await checkReplay(installation, 1, "with five pods");
+      await deploy(installation, { replicas: 3 });
+      await checkReplay(installation, 2, "with three pods");
+      await stopAndStart(installation);
+      await checkReplay(installation, 3, "after a stop of all pods");
     },
   },
   {

@@ -125,6 +125,26 @@ pub(crate) struct Storm {
     rounds: u32,
 }
 
+/// Options of `cargo xtask trial replay`.
+#[derive(Args, Serialize)]
+pub(crate) struct Replay {
+    /// Instances of each service. One stores on disk, and a cluster in memory.
+    #[arg(long, default_value_t = 1)]
+    instances: u32,
+    /// Rounds of the comparison of costs, each with new processes.
+    #[arg(long, default_value_t = 5)]
+    rounds: u32,
+    /// Slices of ten broadcasts in each measurement.
+    #[arg(long, default_value_t = 1_500)]
+    slices: u32,
+    /// Clients that join at once.
+    #[arg(long, default_value_t = 10_000)]
+    joins: u32,
+    /// The rooms that they join.
+    #[arg(long, default_value_t = 100)]
+    rooms: u32,
+}
+
 /// Options of `cargo xtask trial kill-store`.
 #[derive(Args, Serialize)]
 pub(crate) struct KillStore {

@@ -1,0 +1,10 @@
+// The unedited application of replay.mjs.
+
+import { Server } from "socket.io";
+
+const io = new Server(Number(process.env.PORT));
+
+io.on("connection", (socket) => {
+  socket.on("join", (room, ack) => ack(void socket.join(room)));
+  socket.on("send", (room, event, ...args) => io.to(room).emit(event, ...args));
+});
