@@ -26,7 +26,7 @@ class Cluster:
 
     def __init__(self, monkeypatch, size):
         self.now = time.monotonic()
-        monkeypatch.setattr("starling_worker._worker.time", SimpleNamespace(monotonic=lambda: self.now))
+        monkeypatch.setattr("starling_worker._dialing.time", SimpleNamespace(monotonic=lambda: self.now))
         self.server = socketio.Server(async_mode="threading")
         self.worker = Worker(Application.inspect(self.server), replace(OPTIONS, max_buffer=4 << 20), None)
         self.received = {node: [] for node in range(1, size + 1)}

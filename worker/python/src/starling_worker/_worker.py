@@ -16,9 +16,9 @@ from . import _outgoing, _seams, _users
 from ._adapter import Adapter
 from ._application import Application
 from ._closing import Closing
-from ._connector import Connector
 from ._dialer import Dialer
-from ._discovery import WRONG_NODE, Discovery
+from ._dialing import Dialing
+from ._discovery import WRONG_NODE
 from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
@@ -50,7 +50,6 @@ from ._lock import Lock
 from ._managers import Parts
 from ._notices import Notices
 from ._options import Options
-from ._outages import Outages
 from ._presence import Query
 from ._profile import Profiler
 from ._queries import Queries
@@ -96,10 +95,8 @@ class Worker:
         self.site = Site(application, options)
         self.on_update: Callable[[], None] = lambda: None
         self.on_abandon: Callable[[], None] = lambda: None
-        self._discovery = Discovery(options.seeds)
-        self._connector = Connector(options)
-        # Whether a tick, a list of nodes or the end of a link has come since the last search for nodes to dial.
-        self._may_dial = True
+        self._dialing = Dialing(options, self._links, self._greet, self._report)
+        self._discovery, self._connector = self._dialing.discovery, self._dialing.connector
         self.dialer = Dialer(_CONNECT_SECONDS)
         self.sockets = Sockets(application.server, self._links, self.lock)
         guards = Guards(application, options, self.site)
@@ -116,7 +113,6 @@ class Worker:
         self._discovered = False
         self._options = options
         self.profiler = Profiler(application, options, self.site, self.statuses.has_handlers)
-        self._outages = Outages()
         self._notices = Notices()
         self.timings = Timings(application.server, self.sockets)
         emitter = Emitter(application.server, self._links, self.sockets, self.adapter.acks_from_all)
@@ -156,12 +152,9 @@ class Worker:
             if self._closing.is_unlinking:
                 self._connector.stop()
                 return []
-            if not (self._may_dial or self._connector.is_busy) or not self._outages.settle(self._discovery.unlinked()):
-                return []
-            links, self._may_dial = self._dial(), not self.started.done()
+            links = self._dialing.new_links()
             if not self.started.done() and self._discovered:
-                dialing = [link.address for link in self._links if not link.ready and not link.silent]
-                dialed = all(map(self._discovery.is_failing, dialing + self._connector.awaited()))
+                dialed = self._dialing.has_tried_all()
                 if dialed and self._links.preferred() and all(sync.done() for sync in self._start_syncs):
                     self.started.set_result(None)
             return links
@@ -228,9 +221,8 @@ class Worker:
     def tick(self) -> list[Job]:
         with self.lock:
             now = time.monotonic()
-            self._may_dial = True
             self._links.tick()
-            self._connector.tick()
+            self._dialing.tick()
             self.sockets.gate.tick()
             if self._options.resume or self._options.recover:
                 self.sockets.sessions.tick(self.sockets.connections.values())
@@ -318,39 +310,20 @@ class Worker:
                 self.started.set_result(None)
         self.on_abandon()
 
-    def _dial(self) -> list[Link]:
-        """Returns the links that need a socket."""
-        due = self._discovery.due([*self._links], time.monotonic())
-        direct = [address for address in due if not self._connector.attempt(address, self._discovery.node_at(address))]
-        links = [self._add(Link(address, self._options)) for address in direct]
-        for link in self._connector.take_outcomes():
-            if link.failure:
-                self._note_failure(link)
-            else:
-                self._add(link)
-        return links + self._connector.take_unopened()
-
-    def _add(self, link: Link) -> Link:
-        linked = self.started.done() and self._links.preferred() is not None
-        is_partial = linked and self._outages.is_partial(self._discovery.node_at(link.address))
+    def _greet(self, link: Link, is_partial: bool) -> None:
+        is_partial &= self.started.done()
         profile = self.profiler.profile()
-        self._discovery.dialing(link)
         self._links.add(link, self._discovery.peers(), is_partial, profile, self._closing.has_begun)
         self.profiler.note_hello(link, profile)
         if self._closing.has_begun:
             link.send(_outgoing.stop(0))
         self._send_ready([link])
-        return link
 
     def _remove(self, link: Link) -> list[Job]:
         """Takes a link that has ended. The connector evaluates those that have not been greeted."""
         if link not in self._links:
             return []
-        self._may_dial = True
-        self._note_failure(link)
-        self._links.remove(link)
-        if link.node is not None and not self._closing.is_unlinking:
-            self._outages.link_ended(self._links.sync())
+        self._dialing.remove(link, will_redial=not self._closing.is_unlinking)
         jobs = self._dispatcher.link_ended(link)
         if self._closing.is_unlinking:
             self._closing.advance()
@@ -358,11 +331,6 @@ class Worker:
 
     def _remove_carried(self) -> list[Job]:
         return [job for link in self._connector.take_ended() for job in self._remove(link)]
-
-    def _note_failure(self, link: Link) -> None:
-        if link.failure and not self._closing.has_begun:
-            self._report(link, link.failure)
-        self._discovery.link_ended(link, time.monotonic())
 
     def _takes_clients(self) -> bool:
         return self.serving.done() and not self._is_held and not self._closing.has_begun
@@ -399,6 +367,8 @@ class Worker:
             self.started.set_exception(failure)
 
     def _report(self, link: Link, failure: StarlingError) -> None:
+        if self._closing.has_begun:
+            return
         if not self._discovered and not self.started.done():
             self._seed_failures.note(link.address, failure)
             if self._seed_failures.are_final():
@@ -427,8 +397,8 @@ class Worker:
                 self._welcome(link, frame.details)
             case Cluster():
                 self._links.on_cluster(link, frame.details)
-                self._discovery.update(link, frame.details)
-                self._discovered = self._may_dial = True
+                self._dialing.on_cluster(link, frame.details)
+                self._discovered = True
                 self.profiler.note_cluster(frame.details)
             case Reply():
                 self._links.on_reply(link, frame)
@@ -459,8 +429,7 @@ class Worker:
 
     def _welcome(self, link: Link, details: Json) -> None:
         link.node = details["node"]
-        self._discovery.welcomed(link)
-        self._outages.linked(link.node)
+        self._dialing.on_welcome(link, details["settings"])
         for option, is_set in (("resume", self._options.resume), ("recover", self._options.recover)):
             if is_set and link.revision == 1:
                 self._notices.once(
@@ -474,8 +443,6 @@ class Worker:
         self._links.rules.add(link.node, details["settings"])
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
-        if details["settings"].get("carries"):
-            self._connector.start_carrying(link)
         if details["settings"].get("timings"):
             self.timings.add_link(link)
         if link.recovers and details["settings"].get("reports"):
