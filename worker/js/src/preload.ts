@@ -8,15 +8,18 @@ import cluster from "node:cluster";
 import { createRequire } from "node:module";
 import type { Server as NetServer } from "node:net";
 import { dirname, join } from "node:path";
-import type { Server } from "socket.io";
+import type { Namespace, Server } from "socket.io";
+import { modeOf } from "./adapter/mode.js";
 import { exitWith, StarlingError, warningPrinter } from "./errors.js";
 import { observeModules } from "./hosts/node.js";
-import { ENTRY_POINT } from "./hosts/socket_io.js";
+import { ENTRY_POINT, isBuiltIn } from "./hosts/socket_io.js";
 import { pathOf } from "./preload/attachments.js";
+import { EarlyOperations, type Treatment } from "./preload/early_operations.js";
 import { acceptReadyMessage, keepPreload } from "./preload/launchers.js";
 import { isTooOld, MICRO_WEBSOCKETS, OWN_ENGINE } from "./preload/obstacles.js";
 import type { OwnSite } from "./preload/own_site.js";
 import { currentRun, type Run } from "./preload/run.js";
+import { ADAPTER, HAS_PEERS } from "./preload/settings.js";
 import type { Site } from "./preload/site.js";
 import { setTimeout, soon } from "./timers.js";
 import { until } from "./wait.js";
@@ -32,6 +35,7 @@ const SIDE_SERVER =
   "a second Socket.IO server stays a stock server, whose rooms exist in this process only: make it a namespace";
 
 type Methods = Record<string, ((...args: unknown[]) => unknown) | undefined>;
+type Observer<This> = (target: This, first: unknown, result: unknown) => void;
 interface Manifest {
   version: string;
 }
@@ -50,12 +54,12 @@ function watchModules(run: Run): void {
 }
 
 /** Calls `observer` after each call of a method. */
-function observe<This>(owner: object, name: string, observer: (target: This, first: unknown) => void): void {
+function observe<This>(owner: object, name: string, observer: Observer<This>): void {
   const original = (owner as Methods)[name];
   if (!original) return;
   (owner as Methods)[name] = function (this: This, ...args) {
     const result = original.apply(this, args);
-    observer(this, args[0]);
+    observer(this, args[0], result);
     return result;
   };
 }
@@ -96,6 +100,11 @@ function watchAtOwnPorts(run: Run, site: OwnSite, prototype: object, version: ()
     await dismissPredecessor(run, io);
     await takeOver(run, io, () => true);
   };
+  if ((HAS_PEERS || cluster.isWorker) && !isTooOld(version())) {
+    const early = (run.early ??= new EarlyOperations((io) => treatmentOf(run, site, io)));
+    // The constructor calls `of`, while `attach` may come after the first emit.
+    observe(prototype, "of", (_io, _name, namespace) => early.watch(namespace as Namespace));
+  }
   // The servers become workers in the order in which they were attached.
   let takeovers = Promise.resolve();
   observe(prototype, "attach", (io: Server) => {
@@ -107,6 +116,17 @@ function watchAtOwnPorts(run: Run, site: OwnSite, prototype: object, version: ()
   observe(prototype, "bind", (io: Server) => {
     soon(() => io.httpServer ?? run.takeover ?? site.placeUnattached(OWN_ENGINE));
   });
+}
+
+/** What becomes of an operation of a server that has no linked worker. */
+function treatmentOf({ takeover }: Run, site: OwnSite, io: Server): Treatment {
+  if (takeover && (takeover.io !== io || !takeover.reportsLink)) return "run";
+  if (takeover) return takeover.worker.adapters.use.mode === "keep" ? "run" : "wait";
+  const mode = modeOf(ADAPTER, !isBuiltIn(io.sockets.adapter));
+  if (mode === "keep") return "run";
+  if (site.expects(io.httpServer as NetServer)) return "wait";
+  // With `listen`, the other processes receive what goes through the application's adapter.
+  return mode === "listen" || io.httpServer?.listening ? "run" : "repeat";
 }
 
 /** Ends the worker whose place `io` has taken, as when a development server loads its configuration again. */
@@ -128,7 +148,7 @@ async function takeOver(run: Run, io: Server, isCertain: () => boolean): Promise
   if (run.takeover?.io === io) return;
   if (isSideServer(run, io, isCertain())) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
   run.isPlain = !cluster.isWorker;
-  // As on a stock server, what the application emits before it serves reaches no client, and is no fault.
+  // As on a stock server, what a single process emits before it serves reaches no client, and is no fault.
   const [warn, quiet] = [warningPrinter(), new Set(["node_unreachable"])];
   await createWorker(io, { onWarning: (warning) => quiet.has(warning.code) || warn(warning) }).start();
   quiet.clear();

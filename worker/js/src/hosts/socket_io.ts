@@ -113,6 +113,36 @@ export function overrideAdmission(namespace: Namespace, override: (stock: Admiss
   internals.emitReserved = steps.announce;
 }
 
+// Broadcast operators
+
+interface OperatorInternals {
+  adapter: Adapter;
+}
+
+const OPERATOR_CALLS = ["emit", "allSockets", "fetchSockets", "socketsJoin", "socketsLeave", "disconnectSockets"];
+const intercepted = new WeakSet<object>();
+
+/**
+ * Makes the operations of this copy of socket.io use the result of `standInFor`, if any, in the place of their adapter.
+ * Unlike a wrapper on an adapter, that also covers later namespaces and adapters. Only the first call has an effect.
+ */
+export function interceptOperations(main: Namespace, standInFor: (adapter: Adapter) => object | undefined): void {
+  const intercept = (instance: object, names: string[]) => {
+    const prototype = Object.getPrototypeOf(instance) as Record<string, (...args: unknown[]) => unknown>;
+    if (intercepted.has(prototype)) return;
+    intercepted.add(prototype);
+    for (const name of names.filter((name) => name in prototype)) {
+      const original = prototype[name]!;
+      prototype[name] = function (this: OperatorInternals, ...args) {
+        const value = this.adapter && standInFor(this.adapter);
+        return original.apply(value ? Object.create(this, { adapter: { value } }) : this, args);
+      };
+    }
+  };
+  intercept(main.local, OPERATOR_CALLS);
+  intercept(main, ["serverSideEmit"]);
+}
+
 // Socket
 
 /** The steps in which a socket handles its client's events, and ends. */
@@ -326,6 +356,7 @@ export function missingInServer(io: Server | undefined): string[] {
       _remove: "function",
       _onServerSideEmit: "function",
     }),
+    ...missingIn<OperatorInternals>("BroadcastOperator", io?.sockets?.local, { adapter: "object" }),
     ...missingInAdapter(io?.sockets?.adapter ?? {}),
   ];
 }

@@ -46,6 +46,8 @@ export class OwnSite {
   readonly #placements = new WeakMap<NetServer, { promise: Promise<void>; resolve(): void }>();
   /** The servers of Socket.IO that have been decided on since they last began to listen. */
   readonly #decided = new WeakSet<NetServer>();
+  /** The servers of Socket.IO that have kept their own listeners. */
+  readonly #passedOver = new WeakSet<NetServer>();
   #main: Main | undefined;
   #pages: Binding | undefined;
   /** Why a Socket.IO server that has no HTTP server is a stock server. */
@@ -78,6 +80,12 @@ export class OwnSite {
   /** Whether the application has closed that server, which may listen again. */
   get isClosed(): boolean {
     return this.#main !== undefined && this.#main.port() === undefined;
+  }
+
+  /** Whether the node listens for a server of Socket.IO, or that server has called `listen` and awaits the decision. */
+  expects(server: NetServer): boolean {
+    if (this.#main) return this.#main.server === server;
+    return this.#ports.isOpen(server) && !this.#passedOver.has(server);
   }
 
   /** A visitor's address as the server of the handshakes would report it. */
@@ -151,6 +159,12 @@ export class OwnSite {
   async #consider(server: NetServer): Promise<void> {
     if (!server.listening || this.#decided.has(server)) return;
     this.#decided.add(server);
+    await this.#assignListener(server);
+    if (this.server !== server) this.#passedOver.add(server);
+  }
+
+  /** Makes the node listen for a server of Socket.IO, or leaves that its own listener. */
+  async #assignListener(server: NetServer): Promise<void> {
     const binding = this.#bindingOf(server);
     if (!this.#isVacantFor(server)) return this.#standBy(server);
     const isReopened = this.#main !== undefined && this.#attachments.first(server) === this.#worker()?.io;
@@ -233,6 +247,7 @@ export class OwnSite {
       const obstacle = this.#worker() ? undefined : await this.#attachments.obstacle(server);
       if (!obstacle) return this.#placements.get(server)!.resolve();
       this.#main = undefined;
+      this.#passedOver.add(server);
       await this.#serveAsStock(obstacle, server);
     };
     // The application's own listeners run first, and may change its servers.

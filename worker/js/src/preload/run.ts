@@ -8,6 +8,7 @@ import { nextTurn } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
 import type { Worker } from "../worker.js";
 import { Claim } from "./claim.js";
+import type { EarlyOperations } from "./early_operations.js";
 import { obstacleInNode } from "./obstacles.js";
 import { OwnSite } from "./own_site.js";
 import { Requests } from "./requests.js";
@@ -30,8 +31,13 @@ export interface Run {
   isPackageLoaded: boolean;
   /** Whether the application has set no adapter, has not called `useStarling`, and is no child of `cluster`. */
   isPlain: boolean;
-  /** The one server that is a worker. `dismiss` ends its control connection. */
-  takeover?: { io: Server; worker: Worker; options: StarlingOptions; dismiss?(): void };
+  /** Present if other processes have clients that this one's first operations concern. */
+  early?: EarlyOperations;
+  /**
+   * The one server that is a worker. `dismiss` ends its control connection. A worker of version 0.5.0 or earlier, which
+   * an application may have bundled, lacks `reportsLink` and never calls `early.linked`.
+   */
+  takeover?: { io: Server; worker: Worker; options: StarlingOptions; reportsLink?: boolean; dismiss?(): void };
 }
 
 /** Undefined unless this is the main thread of a process that `starling run` has started. */

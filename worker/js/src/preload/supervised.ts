@@ -2,7 +2,7 @@
 
 import type { Server as NetServer } from "node:net";
 import type { Server } from "socket.io";
-import type { AdapterOptions, AdapterSetting, AdapterUse } from "../adapter/mode.js";
+import type { AdapterOptions, AdapterUse } from "../adapter/mode.js";
 import { exitWith, type Report, StarlingError, warningPrinter } from "../errors.js";
 import type { WorkerOptions } from "../hosting.js";
 import { setImmediate } from "../timers.js";
@@ -11,11 +11,9 @@ import type { Worker } from "../worker.js";
 import { Control } from "./control.js";
 import { ADOPTED, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
-import { hasSetting } from "./settings.js";
+import { ADAPTER, hasSetting } from "./settings.js";
 import { Stopper } from "./stop.js";
 import { describeServer } from "./version.js";
-
-const ADAPTER = (process.env.STARLING_RUN_ADAPTER || undefined) as AdapterSetting | undefined;
 
 const run = currentRun();
 if (run) run.isPackageLoaded = true;
@@ -47,7 +45,7 @@ export function supervised(
     },
   };
   const worker = build(io, options);
-  const takeover = { io, worker, options, dismiss: () => control.close() };
+  const takeover = { io, worker, options, reportsLink: true, dismiss: () => control.close() };
   run.takeover = takeover;
   // The processes that the application starts from now on are its jobs.
   delete process.env.STARLING_RUN;
@@ -128,7 +126,7 @@ function follow(run: Run, io: Server, worker: Worker): Control {
       let setUp = () => {};
       // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.
       const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(() => listening);
-      await start(timeout, Promise.all([ready, admitting]));
+      await start(timeout, Promise.all([ready, admitting])).finally(() => run.early?.linked(io));
       setImmediate(setUp);
     })());
   return control;

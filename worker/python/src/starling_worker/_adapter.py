@@ -72,6 +72,11 @@ class Adapter:
         """Whether a callback runs for each recipient, as it does without a message queue."""
         return bool(self._requested) and not issubclass(self._class, (socketio.PubSubManager, AsyncPubSubManager))
 
+    @property
+    def is_kept(self) -> bool:
+        """Whether the application's operations go through its own manager."""
+        return self._mode == "keep"
+
     def describe(self) -> Json:
         return {"mode": self._mode, "name": self._name}
 

@@ -15,6 +15,7 @@ import socketio
 from ._convert import is_socket_id, room_name
 from ._emitter import Emitter
 from ._jobs import Operations
+from ._launch.early import EarlyOperations
 from ._loop import wait_for
 from ._sockets import Sockets
 
@@ -28,6 +29,18 @@ class Parts(NamedTuple):
     sockets: Sockets
     emitter: Emitter
     in_child: Callable[[], Operations]
+    early: EarlyOperations
+
+    def issue(self, method: str, *args: object, **named: object) -> Any:
+        """Runs a method of a client manager through the nodes, or keeps the call until the worker has linked."""
+        if self.early.is_open:
+            with self.sockets.lock:
+                if self.early.is_open:
+                    return self.early.keep(method, args, named)
+        return self.method_named(method)(*args, **named)
+
+    def method_named(self, name: str) -> Any:
+        return getattr(self.emitter if name == "emit" else self.sockets, name)
 
 
 class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
@@ -69,7 +82,7 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
         self, event: str, data: object, namespace: str | None = None, room: Any = None, *more: Any, **options: Any
     ) -> None:
         if not self._parts.sockets.lock.inherited:
-            self._parts.emitter.emit(event, data, namespace, room, *more, **options)
+            self._parts.issue("emit", event, data, namespace, room, *more, **options)
             return
         options.pop("ignore_queue", None)
         options.update(zip(("skip_sid", "callback", "to"), more, strict=False))
@@ -77,13 +90,13 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
 
     def _enter_room(self, sid: str, namespace: str, room: Hashable) -> None:
         if not self._parts.sockets.lock.inherited:
-            self._parts.sockets.enter_room(sid, namespace, room)
+            self._parts.issue("enter_room", sid, namespace, room)
         elif is_socket_id(sid):
             self._parts.in_child().enter_room(sid, room, namespace)
 
     def _leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
         if not self._parts.sockets.lock.inherited:
-            self._parts.sockets.leave_room(sid, namespace, room)
+            self._parts.issue("leave_room", sid, namespace, room)
         elif is_socket_id(sid):
             self._parts.in_child().leave_room(sid, room, namespace)
 
@@ -91,13 +104,14 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
         return nullcontext() if self._parts.sockets.lock.inherited else self._parts.sockets.applying(sid, namespace)
 
     def _close_room(self, room: Hashable, namespace: str | None) -> None:
-        (self._parts.in_child() if self._parts.sockets.lock.inherited else self._parts.sockets).close_room(
-            room, namespace or "/"
-        )
+        if self._parts.sockets.lock.inherited:
+            self._parts.in_child().close_room(room, namespace or "/")
+        else:
+            self._parts.issue("close_room", room, namespace or "/")
 
     def _can_disconnect(self, sid: str, namespace: str) -> bool:
         if not self._parts.sockets.lock.inherited:
-            return self._parts.sockets.can_disconnect(sid, namespace)
+            return bool(self._parts.issue("can_disconnect", sid, namespace))
         if is_socket_id(sid):
             self._parts.in_child().disconnect(sid, namespace)
         return False

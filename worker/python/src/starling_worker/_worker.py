@@ -16,6 +16,7 @@ from . import _outgoing, _seams, _users
 from ._adapter import Adapter
 from ._application import Application
 from ._closing import Closing
+from ._convert import room_name
 from ._dialer import Dialer
 from ._dialing import Dialing
 from ._discovery import WRONG_NODE
@@ -44,6 +45,7 @@ from ._incoming import (
     Welcome,
 )
 from ._jobs import Operations
+from ._launch import early
 from ._link import Link
 from ._links import Links
 from ._lock import Lock
@@ -125,10 +127,12 @@ class Worker:
             return Operations(child_sender(), application.server.packet_class)
 
         self.child_sender = child_sender
+        parts = Parts(self.sockets, emitter, in_child, early.operations_of(application.server))
+        self.started.add_done_callback(lambda _: self._send_early_operations(parts))
         self._restore_server = _seams.install(
             application,
             self.adapter,
-            Parts(self.sockets, emitter, in_child),
+            parts,
             self._dispatcher,
             guards.arrivals,
             self.timings,
@@ -260,7 +264,7 @@ class Worker:
             return self._queries.submit(query)
 
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
-        frame = partial(_outgoing.read, namespace=namespace, room=room, query=query)
+        frame = partial(_outgoing.read, namespace=namespace, room=room_name(room), query=query)
         return self._call_history(room, frame, "before" if "before" in query else None)
 
     def edit_history(
@@ -269,14 +273,16 @@ class Worker:
         """Replaces a stored event with this name and data, or removes it."""
         check_position(namespace, epoch, offset)
         message = replacement(self.application.server.packet_class, namespace, *event) if event else None
-        frame = partial(_outgoing.edit, namespace=namespace, room=room, epoch=epoch, offset=offset, message=message)
+        frame = partial(
+            _outgoing.edit, namespace=namespace, room=room_name(room), epoch=epoch, offset=offset, message=message
+        )
         return self._call_history(room, frame, "replace" if event else "remove")
 
     def _call_history(self, room: str, frame: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
         with self.lock:
             if self._links.preferred() is None:
                 raise StarlingError("unreachable", "no node is linked")
-            if not self._links.rules.has_history(room):
+            if not self._links.rules.has_history(room_name(room)):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             return self._links.call_history(frame, feature)
 
@@ -331,6 +337,13 @@ class Worker:
 
     def _remove_carried(self) -> list[Job]:
         return [job for link in self._connector.take_ended() for job in self._remove(link)]
+
+    def _send_early_operations(self, parts: Parts) -> None:
+        with self.lock:
+            if self.is_attached and not self.adapter.is_kept:
+                parts.early.release(parts.method_named)
+            else:
+                parts.early.close()
 
     def _takes_clients(self) -> bool:
         return self.serving.done() and not self._is_held and not self._closing.has_begun

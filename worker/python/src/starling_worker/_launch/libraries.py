@@ -1,11 +1,12 @@
 """The hooks in python-socketio and Flask-SocketIO, and those that name an unsupported server."""
 
+import contextlib
 import os
 import traceback
 from importlib import import_module
 from typing import Any
 
-from . import records
+from . import early, records
 from .placement import UNKNOWN_SERVER, placement
 from .wrapping import around
 
@@ -30,6 +31,10 @@ def patch_socketio(socketio: Any) -> None:
         def connect(original: Any, /, *args: object, **named: object) -> object:
             placement.decline(UNKNOWN_SERVER)
             return original(*args, **named)
+
+    # A release without these classes or methods is too old for a worker.
+    with contextlib.suppress(AttributeError):
+        early.patch_managers(socketio)
 
 
 def patch_granian(granian: Any) -> None:
