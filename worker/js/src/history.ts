@@ -15,6 +15,7 @@ import type { HistoryPage, HistoryPosition, HistoryQuery, HistoryRange, JoinOpti
 import type { ResponseFrame } from "./wire/inbound.js";
 import { frames } from "./wire/outbound.js";
 import { copyOf } from "./wire/packet.js";
+import { nameOf } from "./wire/room_names.js";
 
 const NOTHING: JoinResult = Object.freeze({ count: 0, complete: false });
 /** How long a request is repeated while nodes fail over. */
@@ -39,13 +40,13 @@ export class History {
 
   /** A failure in the cluster does not reject: in a `connection` handler that would end the process. */
   async join(socket: Socket, room: string, range: JoinOptions): Promise<JoinResult> {
-    const wanted = this.#validate(String(room), range);
-    const isRestored = this.#sessions.isRestoredIn(socket, String(room));
+    const wanted = this.#validate(nameOf(room), range);
+    const isRestored = this.#sessions.isRestoredIn(socket, nameOf(room));
     const fields = { ...(isRestored ? { last: 0 } : wanted), positions: Boolean(range.positions) };
     if (isRestored && this.#sessions.mayEndAnyTime(socket)) {
       // The socket gets the room's events already, so the request can wait until the node has the socket.
       await admittedConnection(socket)?.link.sync();
-      if (!this.#sessions.isRestoredIn(socket, String(room))) return NOTHING;
+      if (!this.#sessions.isRestoredIn(socket, nameOf(room))) return NOTHING;
     }
     const connection = admittedConnection(socket);
     if (!connection) {
@@ -57,7 +58,7 @@ export class History {
     this.#sessions.held.countChange(socket);
     link.noteChange();
     const request = nextRequest();
-    const reply = link.request(frames.joinHistory(request, conn, socket.nsp.name, String(room), fields), request);
+    const reply = link.request(frames.joinHistory(request, conn, socket.nsp.name, nameOf(room), fields), request);
     adapterOf(socket.nsp).joined(socket.id, new Set([room]));
     const response = await reply;
     if (!(response instanceof StarlingError)) return (response as { body: unknown }).body as JoinResult;

@@ -50,6 +50,7 @@ import { LegacyRecovery } from "./upgrade/legacy_recovery.js";
 import { atMost } from "./wait.js";
 import type { ConnectionFrame, Handshake, NodeSettings } from "./wire/inbound.js";
 import { frames, milliseconds } from "./wire/outbound.js";
+import { nameOf, roomsNamed } from "./wire/room_names.js";
 
 const ID_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 const BUFFER_BYTES = 256 * 1024 * 1024;
@@ -182,15 +183,15 @@ export class Worker implements Starling {
   }
 
   history(room: string | number, query: HistoryQuery): Promise<HistoryPage> {
-    return this.#history.read(String(room), query);
+    return this.#history.read(nameOf(room), query);
   }
 
   remove(room: string | number, position: HistoryPosition): Promise<boolean> {
-    return this.#history.edit(String(room), position);
+    return this.#history.edit(nameOf(room), position);
   }
 
   replace(room: string | number, position: HistoryPosition, event: string, ...args: unknown[]): Promise<boolean> {
-    return this.#history.edit(String(room), position, [event, ...args]);
+    return this.#history.edit(nameOf(room), position, [event, ...args]);
   }
 
   handover(socket: Socket): number | undefined {
@@ -399,9 +400,9 @@ export class Worker implements Starling {
       connection.exit(frame.namespace);
       closeSocket(socket, "server namespace disconnect");
     } else if (frame.kind === "joined") {
-      adapterOf(socket.nsp).joined(socket.id, new Set(frame.rooms));
+      adapterOf(socket.nsp).joined(socket.id, new Set(roomsNamed(frame.rooms)));
     } else {
-      adapterOf(socket.nsp).left(socket.id, frame.rooms);
+      adapterOf(socket.nsp).left(socket.id, roomsNamed(frame.rooms));
     }
   }
 }

@@ -18,12 +18,13 @@ import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
 import type { Codec } from "../parser.js";
 import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
+import { isProcessOnly, namesOf, roomsNamed } from "../wire/room_names.js";
 import type { Broadcaster } from "./broadcaster.js";
 import { LazyPromise } from "./lazy.js";
 import type { Migration } from "./migration.js";
 import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
 import type { Peers } from "./peers.js";
-import { flagsOf, namesOf, spellingsOf, targetOf } from "./rooms.js";
+import { flagsOf, spellingsOf, targetOf } from "./rooms.js";
 
 type Query = Target & { roomsOnly?: boolean };
 
@@ -121,7 +122,7 @@ export class StarlingAdapter extends Adapter {
       return sessions.held.emit(direct, encoded);
     }
     const target = targetOf(packet.nsp, options);
-    const flags = flagsOf(options);
+    const flags = flagsOf(options) | (isProcessOnly(target.rooms) ? LOCAL : 0);
     const encoded = codec.encode(packet);
     this.#notifyOutgoing(packet, options);
     const seq = recovery && !(flags & VOLATILE) ? recovery.record(target, flags === LOCAL, encoded) : 0;
@@ -322,7 +323,8 @@ export function servePeers(peers: Peers, namespaces: Map<string, Namespace>): vo
     const namespace = namespaces.get(target.namespace);
     if (!namespace) return respond?.([]);
     const adapter = adapterOf(namespace);
-    respond?.(target.roomsOnly ? [{ rooms: [...adapter.rooms.keys()] }] : adapter.select(target).map(detailsOf));
+    if (target.roomsOnly) return respond?.([{ rooms: [...adapter.rooms.keys()] }]);
+    respond?.(adapter.select({ rooms: roomsNamed(target.rooms), except: roomsNamed(target.except) }).map(detailsOf));
   });
   peers.on<{ namespace: string; args: unknown[] }>("serverSideEmit", ({ namespace: name, args }, respond) => {
     const namespace = namespaces.get(name);

@@ -1,20 +1,16 @@
-// Room names. Applications may use numbers, but a node knows only strings: 7 and "7" are the same room.
+// Converts the rooms and flags of socket.io's operations for the nodes, and matches names against patterns.
 
 import type { BroadcastOptions, Room } from "socket.io-adapter";
 import { LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
-
-export function namesOf(rooms: Iterable<Room> | undefined): string[] {
-  const names = [];
-  for (const room of rooms ?? []) names.push(String(room));
-  return names;
-}
+import { nameOf, namesOf, roomsNamed } from "../wire/room_names.js";
 
 /** Every key under which the worker's tables may hold these rooms. */
 export function spellingsOf(rooms: Iterable<Room> | undefined): Set<Room> {
   const spellings = new Set<unknown>();
   for (const room of rooms ?? []) {
-    const name = String(room);
-    spellings.add(room).add(name);
+    const name = nameOf(room);
+    spellings.add(room).add(roomsNamed([name])[0]);
+    if (name === "true" || name === "false") spellings.add(name === "true");
     if (String(Number(name)) === name) spellings.add(Number(name));
   }
   return spellings as Set<Room>;

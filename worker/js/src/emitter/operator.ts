@@ -4,6 +4,7 @@ import { PacketType } from "socket.io-parser";
 import { StarlingError } from "../errors.js";
 import { frames, type Target, VOLATILE } from "../wire/outbound.js";
 import { encodePacket } from "../wire/packet.js";
+import { isProcessOnly, nameOf } from "../wire/room_names.js";
 import type { Queue } from "./queue.js";
 
 type Rooms = string | number | readonly (string | number)[];
@@ -19,7 +20,9 @@ const RESERVED: unknown[] = [
   "removeListener",
 ];
 
-const namesOf = (...rooms: Rooms[]) => [...new Set(rooms.flat().map(String))];
+function namesOf(rooms: Rooms, known: readonly string[] = []): string[] {
+  return [...new Set([...known, ...[rooms].flat().map(nameOf)])];
+}
 
 export function refuseCallback(args: unknown[]): void {
   if (typeof args.at(-1) !== "function") return;
@@ -38,7 +41,7 @@ export class BroadcastOperator<Events extends EventMap<Events> = DefaultEvents> 
   }
 
   to(rooms: Rooms): BroadcastOperator<Events> {
-    return this.#with({ rooms: namesOf(this.#target.rooms, rooms) });
+    return this.#with({ rooms: namesOf(rooms, this.#target.rooms) });
   }
 
   in(rooms: Rooms): BroadcastOperator<Events> {
@@ -46,7 +49,7 @@ export class BroadcastOperator<Events extends EventMap<Events> = DefaultEvents> 
   }
 
   except(rooms: Rooms): BroadcastOperator<Events> {
-    return this.#with({ except: namesOf(this.#target.except, rooms) });
+    return this.#with({ except: namesOf(rooms, this.#target.except) });
   }
 
   /** The event is not stored, and is dropped for a client that is behind. */
@@ -68,7 +71,7 @@ export class BroadcastOperator<Events extends EventMap<Events> = DefaultEvents> 
     }
     refuseCallback(args);
     const packet = encodePacket({ type: PacketType.EVENT, nsp: this.#target.namespace, data: [event, ...args] });
-    this.#queue.push(frames.broadcast(this.#target, this.#flags, 0, packet));
+    if (!isProcessOnly(this.#target.rooms)) this.#queue.push(frames.broadcast(this.#target, this.#flags, 0, packet));
     return true;
   }
 

@@ -14,6 +14,7 @@ import { frames, VOLATILE } from "../wire/outbound.js";
 import * as packets from "../wire/packet.js";
 import { type EngineRequest, RequestHead, withQuery } from "./request.js";
 import { Work } from "./work.js";
+import { namesOf } from "../wire/room_names.js";
 
 /** The connection's membership of one namespace. */
 export interface Entry {
@@ -310,7 +311,7 @@ export class Connection extends CompactEmitter {
     // The client left or entered the namespace again while its middleware ran, which the protocol does not allow.
     if (!entry?.socket) return this.close();
     entry.admitted = true;
-    const rooms = Array.from(entry.socket.rooms, String).filter((room) => room !== entry.id);
+    const rooms = namesOf(entry.socket.rooms).filter((room) => room !== entry.id);
     entry.beforeAdmit?.(entry.socket, rooms);
     this.link.sendChange(frames.admit(this.conn, entry.namespace, entry.flags, rooms, packet));
   }

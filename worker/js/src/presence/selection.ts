@@ -1,6 +1,7 @@
 // Checks the arguments of `count` and `presence`, for workers and emitters alike.
 
 import { StarlingError } from "../errors.js";
+import { nameOf } from "../wire/room_names.js";
 import type { CountOptions, PresenceOptions } from "./types.js";
 
 const LIMIT = { default: 100, max: 1000 };
@@ -26,7 +27,7 @@ export function selectSockets(room: unknown, options: CountOptions | undefined, 
     throw invalid("a room must be a string or a number, or undefined for the whole namespace");
   return {
     namespace: wellFormed(namespace.startsWith("/") ? namespace : `/${namespace}`),
-    room: isWhole ? undefined : wellFormed(String(room)),
+    room: isWhole ? undefined : wellFormed(nameOf(room)),
   };
 }
 

@@ -33,6 +33,7 @@ import { Properties } from "./properties.js";
 import { Saver } from "./saver.js";
 import { decodeState, type State } from "./state.js";
 import { runTrial } from "./trial.js";
+import { namesOf, roomsNamed } from "../wire/room_names.js";
 
 /** How long a resumed socket's input waits for `connection` handlers that add their listeners after an `await`. */
 const CONNECTION_HANDLERS_MS = 5000;
@@ -230,7 +231,7 @@ export class Sessions {
         setPrivateId(socket, newPid());
       }
     }
-    if (from || socket.recovered) this.#restoredRooms.set(socket, new Set(Array.from(socket.rooms, String)));
+    if (from || socket.recovered) this.#restoredRooms.set(socket, new Set(namesOf(socket.rooms)));
     if (claim !== undefined) entry.flags = SESSION;
     else recovery?.track(socket);
     if (claim === undefined && !((resume || recovery) && connection.link.revised)) return this.#hookPlain(socket);
@@ -390,7 +391,7 @@ function applyState(socket: Socket, nodeId: string, from: Restoration, state: St
   setRecovered(socket, recovered);
   socket.data = data;
   if (!recovered) Object.assign(socket.handshake, { issued, time: String(new Date(issued)) });
-  const rooms = [id, ...from.rooms].map((room) => numbers.find((number) => String(number) === room) ?? room);
+  const rooms = roomsNamed([id, ...from.rooms]).map((room) => numbers.find((number) => String(number) === room) ?? room);
   void socket.join(rooms as string[]);
 }
 

@@ -7,7 +7,6 @@
 import type { Socket } from "socket.io";
 import type { Session } from "socket.io-adapter";
 import type { Peers } from "../adapter/peers.js";
-import { namesOf } from "../adapter/rooms.js";
 import type { Connection } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
@@ -15,6 +14,7 @@ import { clearInterval, performance, setInterval } from "../timers.js";
 import { frames, type Target } from "../wire/outbound.js";
 import { copyOf, type Packet, withLastArgument } from "../wire/packet.js";
 import { formatToken, Log, type LogEntry, parseToken, type Token } from "./log.js";
+import { namesOf } from "../wire/room_names.js";
 
 const SWEEP_MS = 10_000;
 /** Longer than a node holds a broadcast while a room's owner fails over. */

@@ -1,15 +1,28 @@
 """Converts python-socketio's room names and packets to and from those of the worker protocol."""
 
 import ast
+import os
 import re
+import secrets
 from collections.abc import Hashable
 from typing import Any
+from uuid import UUID
 
 from ._wire import Packet
 
 # Any hashable value can name a room in Python, and the rooms 5 and "5" differ. A node only has strings.
 _PREFIX = "python:"
 _SOCKET_ID = re.compile(r"[A-Za-z0-9_-]{20}")
+# The beginnings of the usual results of `repr`. A string such as "python:help" resembles none, and is its own name.
+_LIKE_VALUE = re.compile(_PREFIX + r"""([-\d<]|b?['"]|[\w.]*\(|(True|False|None|inf|nan)\Z)""")
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
+_INTERPRETER = secrets.token_hex(16)
+
+
+class _Name(str):
+    """Stands for a room of which only the name on the nodes is known, such as a UUID of another process."""
+
+    __slots__ = ()
 
 
 def is_socket_id(sid: object) -> bool:
@@ -31,20 +44,30 @@ def payload_of(event: str, data: object) -> list[object]:
 
 
 def room_name(room: object) -> str:
-    return room if isinstance(room, str) else f"{_PREFIX}{room!r}"
+    if isinstance(room, str):
+        is_ambiguous = _LIKE_VALUE.match(room) or (not room.isascii() and _SURROGATE.search(room))
+        return _PREFIX + str.__repr__(room) if is_ambiguous and not isinstance(room, _Name) else room
+    if type(room).__repr__ is object.__repr__:
+        # Another process can have another object at the same address.
+        return f"{_PREFIX}{room!r} {_INTERPRETER} {os.getpid()}"
+    return f"{_PREFIX}{room!r}"
+
+
+def has_one_name(room: object) -> bool:
+    """False if an equal room may have another name, as 1 has for `True`, 1.0 and a member of an `IntEnum`."""
+    return room is None or isinstance(room, str) or type(room) in (int, UUID)
 
 
 def room_from_name(name: str) -> Hashable:
     """Reverses `room_name` for strings and literals. Any other room keeps its string name."""
-    if name.startswith(_PREFIX):
-        try:
-            room: Hashable = ast.literal_eval(name.removeprefix(_PREFIX))
-            hash(room)
-        except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
-            return name
-        if room is not None and room_name(room) == name:
-            return room
-    return name
+    if not _LIKE_VALUE.match(name):
+        return name
+    try:
+        room: Hashable = ast.literal_eval(name.removeprefix(_PREFIX))
+        hash(room)
+    except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
+        return _Name(name)
+    return room if room is not None and room_name(room) == name else _Name(name)
 
 
 def encode(packet: Any) -> Packet:

@@ -97,7 +97,7 @@ class Emitter:
             if follows_moves and len(rooms) == 1 and self._sockets.was_released(rooms[0]):
                 is_local = False
             to_own_socket = len(rooms) == 1 and self._sockets.find(rooms[0], namespace) is not None
-            if to_own_socket or (callback and is_local):
+            if to_own_socket or (is_local and (callback or not all(map(self._sockets.nodes_know, rooms)))):
                 self._write(self._members(namespace, room, skipped), payload, packet, callback)
                 return
             names = [] if room is None else [room_name(each) for each in rooms]

@@ -18,7 +18,7 @@ from socketio.packet import CONNECT, CONNECT_ERROR, DISCONNECT
 
 from . import _outgoing
 from ._connection import Admission, Connection, Socket, current_stand_in, released_sids
-from ._convert import encode, is_socket_id, room_from_name, room_name
+from ._convert import encode, has_one_name, is_socket_id, room_from_name, room_name
 from ._errors import StarlingError
 from ._gate import Gate
 from ._history import UNCONFIRMED_JOIN, Joined, parse_joined, position_of, unsupported
@@ -50,6 +50,7 @@ class Sockets:
         self._pending: set[Socket] = set()
         self._leaving: dict[tuple[Hashable, str], Connection] = {}
         self._released: OrderedDict[Hashable, None] = OrderedDict()
+        self._has_aliases = False
 
     def find(self, sid: Hashable, namespace: str) -> Socket | None:
         socket = self._by_sid.get(sid)
@@ -78,6 +79,10 @@ class Sockets:
 
     def is_member(self, socket: Socket, room: Hashable) -> bool:
         return socket.sid in self._server.manager.rooms.get(socket.namespace, {}).get(room, ())
+
+    def nodes_know(self, room: Hashable) -> bool:
+        """Whether the room's name selects the same sockets of this worker as python-socketio's tables do."""
+        return room is None or isinstance(room, str) or (has_one_name(room) and not self._has_aliases)
 
     def add(self, sid: str, namespace: str, eio_sid: str) -> None:
         connection = self.connections[eio_sid]
@@ -164,6 +169,7 @@ class Sockets:
 
     def enter_room(self, sid: str, namespace: str, room: Hashable) -> None:
         with self.lock:
+            self._has_aliases |= not has_one_name(room)
             socket = self.find_own(sid, namespace)
             if socket is None:
                 self._send_for_remote(sid, namespace, lambda to: _outgoing.bulk_join(to, room_name(room)))
@@ -177,6 +183,7 @@ class Sockets:
 
     def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
         with self.lock:
+            self._has_aliases |= not has_one_name(room)
             socket, is_old = self.find_own(sid, namespace), sid in released_sids.get()
             # A task that a disconnect handler has started must not change the socket's successor.
             if socket and not (is_old and self._server.manager.is_connected(sid, namespace)):
@@ -252,14 +259,14 @@ class Sockets:
             socket = self.find_own(sid, namespace)
             if socket is None or socket.declined:
                 raise StarlingError("not_connected", f"{sid!r} is not connected to {namespace} on this worker")
-            if not self._links.rules.has_history(room):
+            if not self._links.rules.has_history(room_name(room)):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             link = socket.connection.link
             if positions and link.revision == 1:
                 raise unsupported("positions")
             if socket.connection.stand_in:
                 self._server.manager.basic_enter_room(sid, namespace, room)
-                read = partial(_outgoing.read, namespace=namespace, room=room, query={"last": 1})
+                read = partial(_outgoing.read, namespace=namespace, room=room_name(room), query={"last": 1})
                 self._links.call_history(read, None).add_done_callback(
                     lambda page: joined.set_result(position_of(page))
                 )
@@ -268,16 +275,16 @@ class Sockets:
                 joined.set_result(UNCONFIRMED_JOIN)
                 return joined
             # A restored socket has never left its rooms, so it does not miss their events.
-            query = ({"last": 0} if room in socket.restored_rooms else query) | (
+            query = ({"last": 0} if room_name(room) in socket.restored_rooms else query) | (
                 {"positions": True} if positions else {}
             )
             self.admit_early(socket)
-            if room in socket.restored_rooms and socket.recoverable and socket.recoverable.in_transit:
+            if room_name(room) in socket.restored_rooms and socket.recoverable and socket.recoverable.in_transit:
                 # A request that crossed the socket's end would prevent the next recovery, and this one can wait.
                 def on_sync(_: object) -> None:
                     with self.lock:
                         is_connected = self.find(sid, namespace) is socket and not socket.connection.is_ending
-                        if is_connected and room in socket.restored_rooms:
+                        if is_connected and room_name(room) in socket.restored_rooms:
                             self._request_history(socket, room, query, joined)
                         else:
                             joined.set_result(UNCONFIRMED_JOIN)
@@ -304,7 +311,7 @@ class Sockets:
                 joined.set_exception(outcome)
 
         request = self._links.requests.next_id()
-        frame = _outgoing.join_history(request, connection.conn, namespace, room, query)
+        frame = _outgoing.join_history(request, connection.conn, namespace, room_name(room), query)
         self._links.requests.send(connection.link, request, frame, on_reply, Until.SILENCE)
         self.recovery.count_change(socket)
 

@@ -1,0 +1,60 @@
+// The names of rooms on the nodes. Any value can be a room of socket.io, but a node knows only strings.
+//
+// A value with a text of its own has that name, so 7 and "7" are one room. `undefined`, `null` and objects without such
+// a text get names that no string of a client has. Only `null` has the same name in every process, because only that
+// value survives the way through an adapter.
+
+import { randomUUID } from "node:crypto";
+
+const UNDEFINED = `\0undefined ${randomUUID()}`;
+const OBJECT = `\0object ${randomUUID()} `;
+const NULL = "\0null";
+/** A string of this form gets one more NUL. */
+const LIKE_NULL = /^\0+null$/;
+const DEFAULT_TEXT = /^\[object .*\]$/;
+
+const objectNames = new WeakMap<object, string>();
+
+export function nameOf(room: unknown): string {
+  if (typeof room === "string") return room.charCodeAt(0) === 0 && LIKE_NULL.test(room) ? `\0${room}` : room;
+  if (room === undefined) return UNDEFINED;
+  if (room === null) return NULL;
+  if (typeof room !== "object") return String(room);
+  const text = ownTextOf(room);
+  if (text !== undefined) return nameOf(text);
+  if (!objectNames.has(room)) objectNames.set(room, OBJECT + randomUUID());
+  return objectNames.get(room)!;
+}
+
+export function namesOf(rooms: Iterable<unknown> | undefined): string[] {
+  const names = [];
+  for (const room of rooms ?? []) names.push(nameOf(room));
+  return names;
+}
+
+/** Rooms that have these names. The declared type is socket.io's, which omits `null` and `undefined`. */
+export function roomsNamed(names: readonly string[]): string[] {
+  return names.map(roomNamed) as string[];
+}
+
+/** Whether this is one room without a text. With the Redis adapter, its broadcasts reach no other process. */
+export function isProcessOnly(names: readonly string[]): boolean {
+  return names.length === 1 && (names[0] === NULL || names[0] === UNDEFINED || names[0]!.startsWith(OBJECT));
+}
+
+function roomNamed(name: string): unknown {
+  if (name === UNDEFINED) return undefined;
+  if (name === NULL) return null;
+  return LIKE_NULL.test(name) ? name.slice(1) : name;
+}
+
+function ownTextOf(room: object): string | undefined {
+  if (Array.isArray(room)) return undefined;
+  try {
+    const text = String(room);
+    return DEFAULT_TEXT.test(text) ? undefined : text;
+  } catch {
+    // The object has no prototype, or a client has sent one such as `{ toString: 1 }`.
+    return undefined;
+  }
+}
