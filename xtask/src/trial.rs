@@ -7,6 +7,7 @@ mod instances;
 mod journeys;
 mod leave_redis;
 mod load;
+mod programs;
 mod reloads;
 mod rollback;
 mod scripts;
@@ -24,6 +25,8 @@ pub(crate) enum Trial {
     Reloads(reloads::Options),
     /// Run the same applications on a stock server, under `start` and under `run`; fails on an undocumented difference.
     Stock(stock::Options),
+    /// Run generated programs on stock servers with Redis, with Redis kept and on the mesh; fails on any difference.
+    Programs(programs::Options),
     /// Deploy, kill and restart real applications behind a node; none may be worse off than on a stock server.
     #[command(disable_help_flag = true)]
     Apps(apps::Options),
@@ -91,6 +94,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
     match trial {
         Trial::Reloads(options) => reloads::command(options),
         Trial::Stock(options) => stock::command(options),
+        Trial::Programs(options) => programs::command(options),
         Trial::Apps(options) => apps::command(options),
         Trial::Journeys => journeys::command(),
         Trial::Instances(options) => instances::command(options),

@@ -1,0 +1,101 @@
+// Runs programs on stock servers with Redis and under `starling start`, and shrinks the first one that differs.
+
+import { inspect, isDeepStrictEqual } from "node:util";
+import fc from "fast-check";
+import { Deployment } from "./deployment.mjs";
+import { programs } from "./generate.mjs";
+import { Session } from "./session.mjs";
+import { LANES } from "./values.mjs";
+
+/** @typedef {import("./generate.mjs").Program} Program */
+
+const SHRINK_MS = 60_000;
+
+/** @param {unknown} value */
+const show = (value) => inspect(value, { depth: null, breakLength: Infinity, compact: true, maxStringLength: 400 });
+/** @param {Program} program */
+const listing = ({ users, steps }) =>
+  [...users.map((user, n) => `user ${n}: ${JSON.stringify(user)}`), ...steps.map((step, n) => `step ${n + 1}: ${JSON.stringify(step)}`)].join("\n");
+
+/** Describes the first observation that differs from that on stock servers. @param {any[]} stock @param {any[]} actual @param {string} mode */
+function differenceOf(stock, actual, mode) {
+  const step = stock.findIndex((expected, n) => !isDeepStrictEqual(expected, actual[n]));
+  if (step < 0) return undefined;
+  const parts = [["the results", (it) => it.results], ...stock[step].users.map((_, n) => [`user ${n}`, (it) => it.users[n]])];
+  const differing = parts.filter(([, of]) => !isDeepStrictEqual(of(stock[step]), of(actual[step])));
+  return differing.map(([name, of]) => `After step ${step}, ${name}:\n  stock: ${show(of(stock[step]))}\n  ${mode}: ${show(of(actual[step]))}`).join("\n");
+}
+
+export class Comparison {
+  #language;
+  #deployments;
+  #totals = { programs: 0, steps: 0, events: 0 };
+
+  /** @param {string} language @param {{ modes?: string[], starling?: string }} [options] `starling` is a result of `installed`. */
+  constructor(language, { modes = ["keep", "mesh"], starling } = {}) {
+    this.#language = language;
+    this.#deployments = ["stock", ...modes].map((mode) => new Deployment(language, { mode, starling }));
+  }
+
+  /** What has been compared so far. The events are those that the users of the stock servers have received. */
+  get totals() {
+    return { ...this.#totals };
+  }
+
+  /** @param {import("./deployment.mjs").Release[]} [changes] those of each instance */
+  async start(changes) {
+    await Promise.all(this.#deployments.map((deployment) => deployment.start(changes)));
+  }
+
+  async close() {
+    await Promise.all(this.#deployments.map((deployment) => deployment.close()));
+  }
+
+  /** Runs a program in one mode, and returns its observations. @param {string} mode @param {Program} program @param {number} [lane] */
+  async observe(mode, program, lane = 0) {
+    const deployment = this.#deployments.find((each) => each.mode === mode);
+    return new Session(deployment, lane).run(program).catch((cause) => {
+      const problems = deployment.output.split("\n").filter((line) => / WARN | ERROR |Warning|Error|Cannot/.test(line));
+      throw new Error([listing(program), `In the mode ${mode}: ${cause.message}`, ...problems.slice(-5)].join("\n"), { cause });
+    });
+  }
+
+  /** Returns the description of a difference, or an empty string. @param {Program} program @param {number} [lane] */
+  async compare(program, lane) {
+    const [stock, ...others] = await Promise.all(this.#deployments.map(({ mode }) => this.observe(mode, program, lane)));
+    this.#totals.programs++;
+    this.#totals.steps += program.steps.length;
+    this.#totals.events += stock.flatMap(({ users }) => users.flatMap(({ events }) => events)).filter(([name]) => name !== "disconnect").length;
+    return others.flatMap((actual, n) => differenceOf(stock, actual, this.#deployments[n + 1].mode) ?? []).join("\n");
+  }
+
+  /** Throws if one of the programs of a seed differs. @param {{ seed: number, count: number, replacesInstance?: boolean }} search */
+  async search({ seed, count, replacesInstance = false }) {
+    const lanes = replacesInstance ? 1 : Math.min(LANES, count);
+    const arbitrary = programs(this.#language, replacesInstance);
+    const searches = Array.from({ length: lanes }, (_, lane) => this.#searchLane(arbitrary, lane, seed * LANES + lane, Math.ceil((count - lane) / lanes)));
+    const reports = (await Promise.all(searches)).filter(Boolean);
+    if (reports.length > 0) throw new Error(`${this.#language} differs from stock servers with seed ${seed}.\n\n${reports.join("\n\n")}`);
+  }
+
+  /** Returns the report of a difference, if there is one. @param {fc.Arbitrary<Program>} arbitrary @param {number} lane @param {number} seed @param {number} count */
+  async #searchLane(arbitrary, lane, seed, count) {
+    let [report, deadline] = ["", Infinity];
+    const property = fc.asyncProperty(arbitrary, async (program) => {
+      // fast-check ends with the smallest program that has failed so far.
+      if (performance.now() > deadline) return true;
+      try {
+        const difference = await this.compare(program, lane);
+        if (!difference) return true;
+        report = `${listing(program)}\n${difference}`;
+        deadline = Math.min(deadline, performance.now() + SHRINK_MS);
+      } catch (error) {
+        // The program's users are still connected, so no other program can run.
+        [report, deadline] = [`${report}\n${error.message}`, 0];
+      }
+      return false;
+    });
+    const { failed, numRuns, numShrinks } = await fc.check(property, { seed, numRuns: count, unbiased: true });
+    return failed ? `Program ${numRuns} of lane ${lane}, after ${numShrinks} reductions:\n${report}` : undefined;
+  }
+}

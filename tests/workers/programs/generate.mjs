@@ -1,0 +1,120 @@
+// Generates programs: users who connect to three instances, and the steps that follow.
+//
+// Invariant: any list of steps is a valid program, so that fast-check can remove steps freely.
+
+import fc from "fast-check";
+import { below, eventName, FAMILIES, INSTANCES, payload, STORED, userId, USERS } from "./values.mjs";
+
+/**
+ * @typedef {{ op: string } & Record<string, any>} Operation A call that server.mjs or server.py makes.
+ * @typedef {{ step: string } & Record<string, any>} Step What session.mjs does before it lets the instances settle.
+ * @typedef {{ users: Record<string, any>[], steps: Step[] }} Program
+ * @typedef {import("./values.mjs").Family} Family
+ * @typedef {Record<"joinable" | "inHandler" | "alone" | "inJob" | "atBoot" | "atListening", fc.Arbitrary<any>>} Vocabulary
+ */
+
+/** @param {fc.Arbitrary<any>} item @param {number} minLength @param {number} maxLength */
+const list = (item, minLength, maxLength) => fc.array(item, { minLength, maxLength });
+/** @param {string} name @param {object} [fields] */
+const op = (name, fields) => fc.record({ op: fc.constant(name), ...fields });
+/** @param {string} name @param {object} fields */
+const step = (name, fields) => fc.record({ step: fc.constant(name), ...fields });
+/** @param {...[number, fc.Arbitrary<any>]} choices */
+const weighted = (...choices) => fc.oneof(...choices.map(([weight, arbitrary]) => ({ weight, arbitrary })));
+/** @param {unknown} usual @param {unknown} rare */
+const mostly = (usual, rare) => fc.nat(5).map((n) => (n < 5 ? usual : rare));
+/** @param {unknown[]} unusual */
+const roomOf = (unusual) => fc.constantFrom("a", STORED, ...unusual);
+/** @param {unknown[]} unusual */
+const roomOrUser = (unusual) => weighted([5, roomOf(unusual)], [1, userId]);
+/** @param {fc.Arbitrary<any>} room */
+const recipients = (room) => weighted([3, list(room, 1, 1)], [2, list(room, 0, 3)]);
+
+/** @param {Family} family @returns {Vocabulary} */
+function nodeVocabulary({ shared = [], empty = [], local = [] }) {
+  const event = { event: eventName, args: payload };
+  const targetOf = (/** @type {unknown[]} */ rooms) => ({ to: recipients(roomOrUser(rooms)), except: list(roomOrUser(rooms), 0, 1) });
+  const [target, bulkTarget] = [targetOf([...shared, ...empty, ...local]), targetOf([...shared, ...empty])];
+  const scope = { fromSocket: mostly(false, true), local: mostly(false, true) };
+  const rooms = list(roomOf(shared), 1, 2);
+  const bulk = (/** @type {object} */ fields) =>
+    weighted(
+      [3, op("socketsJoin", { ...fields, rooms })],
+      [3, op("socketsLeave", { ...fields, rooms })],
+      [1, op("disconnectSockets", { ...fields, close: fc.boolean() })],
+    );
+  const emit = op("emit", { ...target, ...event });
+  const query = fc.oneof(op("fetchSockets", target), op("emitWithAck", { ...target, ...event }), op("serverSideEmit"));
+  const detached = weighted([3, emit], [1, bulk(bulkTarget)]);
+  return {
+    joinable: roomOf([...shared, ...local]),
+    inHandler: weighted(
+      [10, op("emit", { ...target, ...scope, ...event, compress: fc.boolean() })],
+      [4, op("join", { rooms: list(roomOrUser([...shared, ...local]), 1, 2), awaited: fc.boolean() })],
+      [3, op("leave", { room: roomOrUser([...shared, ...empty, ...local]), awaited: fc.boolean() })],
+      [2, op("reply", { ...event, withAck: fc.boolean() })],
+      [5, bulk({ ...bulkTarget, ...scope })],
+      [5, query],
+      [1, op("disconnect", { close: fc.boolean() })],
+    ),
+    // A stock server drops a volatile event that directly follows another one.
+    alone: op("emit", { ...target, event: fc.constant("volatile"), args: fc.constant([]), volatile: fc.constant(true) }),
+    inJob: detached,
+    atBoot: detached,
+    atListening: weighted([2, detached], [1, query]),
+  };
+}
+
+/** @param {Family} family @returns {Vocabulary} */
+function pythonVocabulary({ shared = [] }) {
+  const event = { event: eventName, args: payload.filter((args) => args.length !== 1 || args[0] !== null) };
+  const room = roomOf(shared);
+  const target = { to: recipients(roomOrUser(shared)), skip: list(userId, 0, 2) };
+  const detached = weighted(
+    [10, op("emit", { ...target, ...event })],
+    [4, op("enter_room", { sid: userId, room })],
+    [3, op("leave_room", { sid: userId, room })],
+    [2, op("close_room", { room })],
+    [1, op("disconnect", { sid: userId })],
+  );
+  return {
+    joinable: room,
+    inHandler: weighted([9, detached], [1, op("emit", { ...target, ...event, ignore_queue: fc.constant(true) })]),
+    // An earlier operation could disconnect the user, and the call would wait for its timeout. The client's ack repeats
+    // the arguments, and the Redis manager cannot pass on one with bytes.
+    alone: op("call", { sid: userId, ...event }).filter((call) => !JSON.stringify(call).includes('"bytes"')),
+    inJob: op("emit", { ...target, ...event }),
+    atBoot: detached,
+    atListening: detached,
+  };
+}
+
+/** @param {Vocabulary} vocabulary @param {boolean} replacesInstance @param {fc.Arbitrary<string>} transport @returns {fc.Arbitrary<Program>} */
+function programOf({ joinable, inHandler, alone, inJob, atBoot, atListening }, replacesInstance, transport) {
+  const [user, instance] = [below(USERS), below(INSTANCES)];
+  const arrival = { instance, namespace: mostly("/", "/other"), transport, rooms: list(joinable, 0, 3) };
+  const ordinary = weighted(
+    [12, step("act", { user, operations: list(inHandler, 1, 4) })],
+    [1, step("act", { user, operations: list(alone, 1, 1) })],
+    [2, step("job", { instance, operations: list(inJob, 1, 3) })],
+    [1, step("connect", { user, ...arrival })],
+    [1, step("close", { user })],
+  );
+  const replacement = step("replace", {
+    instance,
+    atBoot: list(atBoot, 0, 2),
+    atListening: list(atListening, 0, 3),
+    stream: fc.shuffledSubarray(["a", STORED]),
+  });
+  const steps = replacesInstance ? fc.tuple(list(ordinary, 0, 2), replacement, list(ordinary, 0, 5)).map((parts) => parts.flat()) : list(ordinary, 1, 10);
+  return fc.record({ steps, users: list(fc.record(arrival), USERS, USERS) });
+}
+
+/** @param {string} language @param {boolean} replacesInstance @returns {fc.Arbitrary<Program>} */
+export function programs(language, replacesInstance) {
+  const vocabularies = FAMILIES[language].map(language === "node" ? nodeVocabulary : pythonVocabulary);
+  const over = (/** @type {fc.Arbitrary<string>} */ transport) => fc.oneof(...vocabularies.map((each) => programOf(each, replacesInstance, transport)));
+  if (language === "node") return over(mostly("websocket", "polling"));
+  // A stock python-engineio encodes a binary broadcast once, and so breaks the recipients that have another transport.
+  return weighted([7, over(fc.constant("websocket"))], [1, over(fc.constant("polling"))]);
+}

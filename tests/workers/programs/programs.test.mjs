@@ -1,0 +1,93 @@
+// Compares a few generated programs, and the ones that have shown faults, with stock servers.
+// `cargo xtask trial programs` compares many more.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { after, before, describe, test } from "node:test";
+import { isolate } from "../../support/machines.mjs";
+import { LANGUAGES } from "../../support/service/service.mjs";
+import { Comparison } from "./comparison.mjs";
+import { DOCUMENTED, special, STORED } from "./values.mjs";
+
+await isolate();
+
+const UNDEFINED = special("undefined");
+const object = (name) => special("object", name);
+const id = (user) => special("user", user);
+const at = (instance, ...rooms) => ({ instance, rooms });
+const emit = (...to) => ({ op: "emit", to, event: "event", args: [JSON.stringify(to)] });
+const act = (...operations) => ({ step: "act", user: 0, operations });
+const job = (...operations) => ({ step: "job", instance: 0, operations });
+const toEach = (...rooms) => [act(...rooms.map((room) => emit(room))), job(...rooms.map((room) => emit(room)))];
+const fetchSockets = (...to) => ({ op: "fetchSockets", to });
+const newInstance = (join, ...queries) => ({
+  users: [at(0, "a", STORED), at(1, "a"), at(2, STORED)],
+  steps: [{ step: "replace", instance: 2, atBoot: [emit("a"), join, emit("b")], atListening: [emit(STORED), emit(), ...queries], stream: ["a", STORED] }],
+});
+
+const REGRESSIONS = {
+  node: {
+    "an operation for an offline user passes over the rooms with the text of undefined and null": {
+      users: [0, 1].map((instance) => at(instance, "undefined", "null", "\0null")),
+      steps: [
+        ...toEach(UNDEFINED, null, "undefined", "\0null"),
+        act(fetchSockets(UNDEFINED, null), fetchSockets("\0null"), { op: "socketsJoin", to: [UNDEFINED], rooms: ["secret"] }),
+        job({ op: "disconnectSockets", to: [UNDEFINED, null] }),
+      ],
+    },
+    "an event for undefined or null stays in its process": {
+      users: [at(0, UNDEFINED), at(1, UNDEFINED), at(0, null), at(1, null)],
+      steps: [...toEach(UNDEFINED, null), act({ ...emit(), except: [null] }, fetchSockets(null))],
+    },
+    "each object is a room of its own": {
+      users: [at(0, object("plain")), at(0, object("twin"), object("bare")), at(1, object("plain")), at(0, "[object Object]")],
+      steps: toEach(object("plain"), object("twin"), object("instance"), "[object Object]"),
+    },
+    "leave with an array leaves no room": { users: [at(0, "a")], steps: [act({ op: "leave", room: object("array") }, emit("a"))] },
+    "a query finds the members of a boolean room": { users: [at(0), at(1, true)], steps: [act(fetchSockets(true))] },
+    "the first operations of a new instance arrive in order": newInstance(
+      { op: "socketsJoin", to: [id(1)], rooms: ["b"] },
+      fetchSockets("b"),
+      { ...emit("a"), op: "emitWithAck" },
+      { op: "serverSideEmit" },
+    ),
+  },
+  python: {
+    "a string is not the room of a number": {
+      users: [at(0, 7), at(0, "python:7"), at(1, 7), at(1)],
+      steps: [act({ op: "enter_room", sid: id(3), room: "python:7" }), ...toEach(7, "python:7")],
+    },
+    "a room can have a lone surrogate": { users: [at(0, "\ud800"), at(1, "\ud800"), at(1, "\\ud800")], steps: toEach("\ud800", "\\ud800") },
+    "the first operations of a new instance arrive in order": newInstance({ op: "enter_room", sid: id(1), room: "b" }),
+    "a member of an IntEnum is a room": { users: [0, 1].map((n) => at(n, special("enum", 2))), steps: toEach(special("enum", 2)) },
+  },
+};
+
+test("the manual lists the differences that the generator avoids", () => {
+  const manual = readFileSync(new URL("../../../docs/reference/applications.md", import.meta.url), "utf8");
+  assert.deepEqual(DOCUMENTED.filter((sentence) => !manual.includes(sentence)), []);
+});
+
+for (const language of LANGUAGES) {
+  describe(language, () => {
+    const comparison = new Comparison(language);
+    before(() => comparison.start());
+    after(() => comparison.close());
+
+    test("generated programs behave as on stock servers", async () => {
+      await comparison.search({ seed: 1, count: 40 });
+      await comparison.search({ seed: 1, count: 1, replacesInstance: true });
+      assert.ok(comparison.totals.events > comparison.totals.programs);
+    });
+
+    for (const [name, program] of Object.entries(REGRESSIONS[language])) {
+      test(name, async () => assert.equal(await comparison.compare(program), ""));
+    }
+
+    test("the comparison reports a documented difference", async () => {
+      const [joined, addressed] = language === "node" ? ["7", special("named", "7")] : [1, true];
+      const difference = await comparison.compare({ users: [at(0, joined)], steps: [act(emit(addressed))] });
+      assert.match(difference, /After step 1, user 0:\n {2}stock: .*\n {2}mesh: /);
+    });
+  });
+}
