@@ -31,20 +31,29 @@ pub(crate) mod replicated_set;
 pub(crate) mod settings;
 pub(crate) mod shutdown;
 #[cfg(test)]
+mod simulated_exits;
+#[cfg(test)]
 pub(crate) mod simulated_mesh;
 #[cfg(test)]
 mod simulated_store;
+#[cfg(test)]
+pub(crate) mod simulated_stream;
 pub(crate) mod threads;
 pub(crate) mod tombstones;
 pub(crate) mod view;
 
 #[cfg(not(test))]
-pub(crate) use mesh::Mesh;
-pub(crate) use mesh::Stream as MeshStream;
+use exits::Exits;
+#[cfg(not(test))]
+pub(crate) use mesh::{Mesh, Stream as MeshStream};
 pub(crate) use node::NodeState;
 #[cfg(not(test))]
 pub(crate) use persistence::Store;
 #[cfg(test)]
+use simulated_exits::Exits;
+#[cfg(test)]
 pub(crate) use simulated_mesh::Mesh;
 #[cfg(test)]
 pub(crate) use simulated_store::Store;
+#[cfg(test)]
+pub(crate) use simulated_stream::Stream as MeshStream;

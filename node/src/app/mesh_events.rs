@@ -291,8 +291,9 @@ impl Handler for Peers {
         }
     }
 
+    #[cfg_attr(not(test), expect(clippy::useless_conversion, reason = "tests simulate the streams"))]
     fn stream(&self, from: mesh::NodeId, head: Bytes, stream: mesh::Stream) {
-        session::accept_carried(&self.context, from, head, stream);
+        session::accept_carried(&self.context, from, head, stream.into());
     }
 
     fn flush(&self) {

@@ -4,13 +4,14 @@
 //! |---|---|
 //! | `plan` | The features and the faults of a seed |
 //! | `world` | Runs a plan, and applies its faults |
-//! | `checks` | What must hold during and after a run |
+//! | `checks`, `link_checks` | What must hold during and after a run |
 //! | `ledger` | The events that were sent, and those that each session has received |
 //! | `rooms` | The rooms of the chat, and their members |
-//! | `faults` | Which clients a fault concerns |
+//! | `faults` | Which clients a fault concerns, and for how long |
 //! | `worker_chat` | The application |
-//! | `node`, `network` | A node on the simulated clock, and the mesh between the nodes |
+//! | `node`, `config`, `network` | A node on the simulated clock, its configuration, and the mesh between the nodes |
 //! | `worker`, `worker_keys`, `worker_link`, `frames` | A worker, as the protocol's reference specifies it |
+//! | `worker_dialler`, `worker_transport` | A worker's sockets and carried links, and the choice between them |
 //! | `client`, `backend` | A polling client, and the callers of the emitters' route and of the HTTP API |
 //!
 //! `tests/docs/simulation.md` describes the faults and the limits of the model.
@@ -18,17 +19,21 @@
 mod backend;
 mod checks;
 mod client;
+mod config;
 mod faults;
 mod frames;
 mod ledger;
+mod link_checks;
 mod network;
 mod node;
 mod plan;
 mod rooms;
 mod worker;
 mod worker_chat;
+mod worker_dialler;
 mod worker_keys;
 mod worker_link;
+mod worker_transport;
 mod world;
 
 use std::{ops::Range, thread};
@@ -135,6 +140,11 @@ fn drains() {
 #[test]
 fn machines() {
     check(Scenario::Machines);
+}
+
+#[test]
+fn streams() {
+    check(Scenario::Streams);
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! A worker's link over a stream in memory.
 
+use std::net::SocketAddr;
+
 use bytes::Bytes;
 use tokio::io::DuplexStream;
 
 use super::{
+    directory::Port,
     session,
     socket::{LinkSocket, Stream},
 };
@@ -12,12 +15,12 @@ use crate::shard::handler::Node;
 impl Stream for DuplexStream {}
 
 /// Serves a link from after its HTTP upgrade.
-pub(crate) async fn serve(node: Node, stream: DuplexStream) {
-    let address = ([127, 0, 0, 1], 0).into();
+pub(crate) async fn serve(node: Node, stream: DuplexStream, local: SocketAddr, remote: SocketAddr) {
+    let port = if node.context().settings().config.secret().is_some() { Port::Worker } else { Port::Admin };
     session::serve(
         node,
-        LinkSocket { stream: Box::new(stream), rest: Bytes::new(), local: address, remote: address, carrier: None },
-        super::directory::Port::Admin,
+        LinkSocket { stream: Box::new(stream), rest: Bytes::new(), local, remote, carrier: None },
+        port,
     )
     .await;
 }

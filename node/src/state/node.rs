@@ -13,11 +13,10 @@ use persistence::Status;
 use protocol::socket_id;
 
 use super::{
-    Mesh, Store,
+    Exits, Mesh, Store,
     absences::Absences,
     admission::{AdmissionError, NewSession, Permits},
     application::Application,
-    exits::Exits,
     health::Health,
     old_peers::OldPeers,
     reloads::Reloads,

@@ -1,7 +1,8 @@
 //! The mesh handle of unit tests. It collects what a node sends, and the simulation carries that to the other nodes.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
+    future::{Ready, ready},
     ops::Deref,
     sync::{Arc, Mutex},
     time::Duration,
@@ -9,9 +10,10 @@ use std::{
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use mesh::{BatchError, NodeId, RequestError, SendError, View};
+use mesh::{BatchError, LinkInfo, LinkState, NodeId, PipeError, RequestError, SendError, View};
 use tokio::sync::oneshot;
 
+use super::simulated_stream::{Stream, Transit};
 use crate::runtime::time::timeout;
 
 pub(crate) type ReplySender = oneshot::Sender<Result<Bytes, RequestError>>;
@@ -19,6 +21,7 @@ pub(crate) type ReplySender = oneshot::Sender<Result<Bytes, RequestError>>;
 pub(crate) enum Sent {
     Frame(u8, Bytes),
     Request(Bytes, ReplySender),
+    Stream(Bytes, Transit),
 }
 
 /// Has the methods of [`mesh::Mesh`] that shards and worker mode use.
@@ -28,7 +31,8 @@ pub(crate) struct Mesh(Arc<Shared>);
 struct Shared {
     view: ArcSwap<View>,
     seeded_peers: usize,
-    links: Mutex<BTreeSet<NodeId>>,
+    /// The packets that each open link has received.
+    links: Mutex<BTreeMap<NodeId, u64>>,
     /// The peers whose lanes refuse frames.
     full: Mutex<BTreeSet<NodeId>>,
     sent: Mutex<Vec<(NodeId, Sent)>>,
@@ -48,7 +52,13 @@ impl Mesh {
     /// Returns whether that is a change.
     pub(crate) fn set_link(&self, node: NodeId, is_up: bool) -> bool {
         let mut links = self.0.links.lock().unwrap();
-        if is_up { links.insert(node) } else { links.remove(&node) }
+        let packets = links.remove(&node);
+        links.extend(is_up.then_some((node, packets.unwrap_or(0))));
+        packets.is_some() != is_up
+    }
+
+    pub(crate) fn count_packet(&self, from: NodeId) {
+        self.0.links.lock().unwrap().entry(from).and_modify(|packets| *packets += 1);
     }
 
     pub(crate) fn set_full(&self, nodes: BTreeSet<NodeId>) {
@@ -60,7 +70,7 @@ impl Mesh {
     }
 
     fn push(&self, to: NodeId, sent: Sent) -> bool {
-        let is_linked = self.0.links.lock().unwrap().contains(&to);
+        let is_linked = self.0.links.lock().unwrap().contains_key(&to);
         self.0.sent.lock().unwrap().extend(is_linked.then_some((to, sent)));
         is_linked
     }
@@ -76,12 +86,30 @@ impl Mesh {
         self.0.seeded_peers
     }
 
+    /// The open links, all of which are fast.
+    pub(crate) fn links(&self) -> Vec<LinkInfo> {
+        let (state, addr, rtt) = (LinkState::Up, ([0; 4], 0).into(), Duration::from_millis(1));
+        let (lanes, sent_packets, received_packets, lost_packets) = Default::default();
+        let info = |&node| LinkInfo { node, state, addr, rtt, lanes, sent_packets, received_packets, lost_packets };
+        self.0.links.lock().unwrap().keys().map(info).collect()
+    }
+
     pub(crate) fn queued_bytes(&self, _: NodeId, _: u8) -> usize {
         0
     }
 
     pub(crate) fn received_bytes(&self, _: NodeId, _: u8) -> u64 {
         0
+    }
+
+    pub(crate) fn received_packets(&self, from: NodeId) -> Option<u64> {
+        self.0.links.lock().unwrap().get(&from).copied()
+    }
+
+    pub(crate) fn open_stream(&self, to: NodeId, head: Bytes) -> Ready<Result<Stream, PipeError>> {
+        let transit = Transit::default();
+        let stream = transit.opening_end();
+        ready(self.push(to, Sent::Stream(head, transit)).then_some(stream).ok_or(PipeError::Lost))
     }
 
     pub(crate) fn transmit<T>(&self, queue: impl FnOnce(&Mesh) -> T) -> T {

@@ -33,8 +33,7 @@ pub(super) fn clients_are_served(plan: &Plan, clients: &[Client], ledger: &Ledge
     if plan.features.presence && !plan.may_lose_records && users != ledger.online {
         return Err(format!("the application has {:?} online instead of {users:?}", ledger.online));
     }
-    let needs_acks = |number| plan.scenario == Scenario::Deploys || !ledger.faults.concern(number);
-    if let Some(number) = (0..CLIENTS).find(|number| clients[*number].awaits_ack() && needs_acks(*number)) {
+    if let Some(number) = (0..CLIENTS).find(|number| clients[*number].awaits_ack() && !ledger.faults.concern(*number)) {
         return Err(format!("client {number} lacks an ack"));
     }
     ledger.check_complete(&sessions)
@@ -58,6 +57,7 @@ pub(super) fn nothing_was_needless(plan: &Plan, network: &Network, ledger: &Ledg
             ("moves that timed out", sum(|it| it.worker_moves.of(WorkerMove::Timeout).get())),
             ("markers that timed out", sum(|it| it.worker_order_skipped.of(WorkerWait::Marker).get())),
             ("ms of waiting", if ledger.longest_wait < WAIT_MAX { 0 } else { ledger.longest_wait }),
+            ("lost acks", ledger.lost_acks),
             ("sessions that were not recovered", lost_sessions as u64),
         ]);
     }

@@ -32,6 +32,8 @@ struct Transport {
     is_connected: bool,
     /// When each event that has no ack was sent, by its ack id.
     unacked: BTreeMap<u64, Ms>,
+    /// The events with lower ack ids were sent before the end of a fault that concerns the client.
+    excused_acks: u64,
 }
 
 impl Transport {
@@ -139,10 +141,25 @@ impl Client {
             self.transport = network.node(node).filter(|_| !network.is_draining(node)).map(|at| {
                 ledger.faults.note_connection(self.number, node);
                 let (context, response) = (at.context.clone(), at.accept_client(self.number, self.route));
-                Transport { node, context, sid: None, response, is_connected: false, unacked: BTreeMap::new() }
+                Transport {
+                    node,
+                    context,
+                    sid: None,
+                    response,
+                    is_connected: false,
+                    unacked: BTreeMap::new(),
+                    excused_acks: 0,
+                }
             });
             return Ok(());
         };
+        if ledger.faults.concern(self.number) {
+            transport.excused_acks = self.next_ack;
+        } else {
+            let overdue =
+                transport.unacked.extract_if(..transport.excused_acks, |_, sent| ledger.now > *sent + DELAY_MAX);
+            ledger.lost_acks += overdue.count() as u64;
+        }
         if transport.unacked.values().any(|sent| ledger.now > sent + DELAY_MAX) && !ledger.may_delay(self.number) {
             return Err(format!("client {} waits for an ack as a bystander", self.number));
         }

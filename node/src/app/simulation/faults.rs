@@ -1,26 +1,35 @@
 //! The nodes and workers that have had a fault, and the clients that depend on them. Any other client is a bystander.
+//!
+//! Invariant: a fault excuses nothing that happens more than [`REPAIR_TIME`] after its end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesh::{Table, room::RoomKey};
 
-use super::plan::{CLIENTS, DOCUMENTS, Features};
+use super::plan::{CLIENTS, DOCUMENTS, Features, Ms};
+
+/// How long after the end of a fault the nodes may still delay or close clients because of it. After faults of two
+/// nodes, a slot waits 5 s for a vote before it begins a new epoch.
+const REPAIR_TIME: Ms = 7_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Process {
     Node(usize),
     Worker(usize),
+    /// The streams of carried links from and to a node. Their fault delays broadcasts, and excuses no close.
+    Streams(usize),
 }
 
 pub(super) struct Faults {
     features: Features,
-    faulty: BTreeSet<Process>,
+    /// Each process with the time at which its last fault ends.
+    faulty: BTreeMap<Process, Ms>,
     /// The processes that have served each client's connection or, with `route_by`, each document.
     used: [BTreeSet<Process>; CLIENTS],
     /// The processes that have served the earlier connections of each client's session.
     used_before: [BTreeSet<Process>; CLIENTS],
-    /// The rooms of the events that a sender could not keep for a node.
-    lossy_rooms: BTreeSet<String>,
+    /// The rooms of the events that a worker could not keep for a node, each with that worker.
+    lossy_rooms: BTreeSet<(String, usize)>,
 }
 
 impl Faults {
@@ -29,12 +38,26 @@ impl Faults {
         Faults { features, faulty, used, used_before, lossy_rooms }
     }
 
-    pub(super) fn insert(&mut self, process: Process) {
-        self.faulty.insert(process);
+    pub(super) fn insert(&mut self, process: Process, until: Ms) {
+        let end = self.faulty.entry(process).or_default();
+        *end = until.max(*end);
     }
 
-    pub(super) fn note_loss(&mut self, room: &str) {
-        self.lossy_rooms.insert(room.to_owned());
+    /// Gives `dependent` the fault of `process`, if that has one.
+    pub(super) fn pass_on(&mut self, process: Process, dependent: Process) {
+        if let Some(&until) = self.faulty.get(&process) {
+            self.insert(dependent, until);
+        }
+    }
+
+    /// Forgets the faults that the nodes have had the time to repair.
+    pub(super) fn expire(&mut self, now: Ms) {
+        self.faulty.retain(|_, end| now <= *end + REPAIR_TIME);
+        self.lossy_rooms.retain(|(_, worker)| self.faulty.contains_key(&Process::Worker(*worker)));
+    }
+
+    pub(super) fn note_loss(&mut self, room: &str, worker: usize) {
+        self.lossy_rooms.insert((room.to_owned(), worker));
     }
 
     pub(super) fn note_connection(&mut self, client: usize, node: usize) {
@@ -57,15 +80,19 @@ impl Faults {
     }
 
     pub(super) fn has(&self, process: Process) -> bool {
-        self.faulty.contains(&process)
+        self.faulty.contains_key(&process)
     }
 
     pub(super) fn has_any_node(&self) -> bool {
-        self.faulty.iter().any(|process| matches!(process, Process::Node(_)))
+        self.faulty.keys().any(|process| matches!(process, Process::Node(_)))
+    }
+
+    pub(super) fn has_any_streams(&self) -> bool {
+        self.faulty.keys().any(|process| matches!(process, Process::Streams(_)))
     }
 
     pub(super) fn has_lost(&self, room: &str) -> bool {
-        self.lossy_rooms.contains(room)
+        self.lossy_rooms.iter().any(|(lossy, _)| lossy == room)
     }
 
     /// Whether the owner or the replica of a room has had a fault.
@@ -76,16 +103,16 @@ impl Faults {
     }
 
     pub(super) fn concern(&self, client: usize) -> bool {
-        !self.used[self.group_of(client)].is_disjoint(&self.faulty)
+        self.used[self.group_of(client)].iter().any(|process| self.has(*process))
     }
 
     /// Whether a client has recovered its session from a node or worker that has had a fault.
     pub(super) fn concern_past_of(&self, client: usize) -> bool {
-        !self.used_before[client].is_disjoint(&self.faulty)
+        self.used_before[client].iter().any(|process| self.has(*process))
     }
 
     pub(super) fn concern_past_worker_of(&self, client: usize) -> bool {
-        self.used_before[client].intersection(&self.faulty).any(|process| matches!(process, Process::Worker(_)))
+        self.used_before[client].iter().any(|process| matches!(process, Process::Worker(_)) && self.has(*process))
     }
 
     /// The output for the members of a history room waits for its order, in which every process takes part.

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
+pub(super) const WELCOME: u8 = 1;
 pub(super) const OPEN: u8 = 3;
 pub(super) const ENTER: u8 = 4;
 pub(super) const DATA: u8 = 5;
@@ -17,6 +18,10 @@ pub(super) const GRANT: u8 = 25;
 pub(super) const LOCATE: u8 = 26;
 pub(super) const STATUS: u8 = 28;
 pub(super) const CAUSE: u8 = 31;
+pub(super) const DIALLED: u8 = 41;
+pub(super) const FROM_ONE: u8 = 42;
+pub(super) const SILENCE: u8 = 43;
+pub(super) const ENDED: u8 = 44;
 pub(super) const HELLO: u8 = 65;
 pub(super) const ACCEPT: u8 = 66;
 pub(super) const WRITE: u8 = 68;
@@ -46,6 +51,10 @@ pub(super) const IDENTIFY: u8 = 99;
 pub(super) const HANDLED: u8 = 104;
 pub(super) const RESENT: u8 = 105;
 pub(super) const SYNC_CONNECTION: u8 = 106;
+pub(super) const DIAL: u8 = 114;
+pub(super) const TO_ONE: u8 = 115;
+pub(super) const TO_ALL: u8 = 116;
+pub(super) const HANG_UP: u8 = 117;
 
 /// A frame for a node, without its length.
 #[derive(Clone)]
@@ -78,7 +87,16 @@ impl Frame {
     }
 
     pub(super) fn str(self, text: &str) -> Frame {
-        self.u32(text.len().try_into().unwrap()).put(text.as_bytes())
+        self.bytes(text.as_bytes())
+    }
+
+    pub(super) fn bytes(self, bytes: &[u8]) -> Frame {
+        self.u32(bytes.len().try_into().unwrap()).put(bytes)
+    }
+
+    /// Adds a whole frame, as the last field of an envelope.
+    pub(super) fn enclose(self, frame: &Frame) -> Frame {
+        self.bytes(&Frame(Vec::new()).bytes(&frame.0).0)
     }
 
     pub(super) fn list(self, items: &[&str]) -> Frame {
@@ -115,8 +133,19 @@ impl Fields {
         Some((frame[4], Fields(frame.slice(5..))))
     }
 
+    /// The frames in an envelope.
+    pub(super) fn enclosed(mut self) -> impl Iterator<Item = (u8, Fields)> {
+        assert_eq!(self.u32() as usize, self.0.len());
+        let mut frames = BytesMut::from(self.0);
+        std::iter::from_fn(move || (!frames.is_empty()).then(|| Fields::take(&mut frames).expect("a partial frame")))
+    }
+
     pub(super) fn flag(&mut self) -> bool {
-        self.0.get_u8() == 1
+        self.u8() == 1
+    }
+
+    pub(super) fn u8(&mut self) -> u8 {
+        self.0.get_u8()
     }
 
     pub(super) fn u32(&mut self) -> u32 {

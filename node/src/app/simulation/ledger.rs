@@ -19,6 +19,8 @@ use super::{
 pub(super) const DELAY_MAX: Ms = 1_500;
 /// A node may need its peers' replies to learn that it has missed events of the HTTP API.
 const NOTICE_TIME: Ms = 3_000;
+/// A socket replaces a stalled stream within this time.
+const FALLBACK_TIME: Ms = 3_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
@@ -64,6 +66,8 @@ pub(super) struct Ledger {
     pub(super) online: BTreeSet<String>,
     /// The longest time that an event or a connect has taken.
     pub(super) longest_wait: Ms,
+    /// The acks that clients have not received although they stayed connected through a fault.
+    pub(super) lost_acks: u64,
     pub(super) stays: Stays,
     pub(super) faults: Faults,
     /// The rooms to which the handlers want a backend to publish.
@@ -86,6 +90,7 @@ impl Ledger {
             now,
             online,
             longest_wait,
+            lost_acks: 0,
             stays,
             faults,
             jobs,
@@ -236,7 +241,11 @@ impl Ledger {
     fn may_be_late(&self, session: &Session, event: &Event) -> bool {
         // A slot waits for its witness only while it opens. Of three nodes, each has a role in every slot.
         let awaits_slot = event.source == Source::Api && self.faults.has_any_node() && !self.had_open_slot(event);
-        awaits_slot || self.may_delay(session.client) || self.has_faulty_path(event)
+        let falls_back = !self.features.only_udp && !self.features.small_buffer && !self.faults.has_any_node();
+        let awaits_stream = matches!(event.source, Source::Worker(_))
+            && self.faults.has_any_streams()
+            && (!falls_back || self.now <= event.sent + FALLBACK_TIME);
+        awaits_slot || awaits_stream || self.may_delay(session.client) || self.has_faulty_path(event)
     }
 
     /// Whether an earlier event of the API had passed through the slot of its room.

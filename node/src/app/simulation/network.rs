@@ -15,12 +15,13 @@ use tokio::{
 };
 
 use super::{
-    node::Node,
-    plan::{Ms, NODES},
+    config,
+    node::{Node, address},
+    plan::{Features, Ms, NODES},
 };
-use crate::{
-    config::NodeConfig,
-    state::simulated_mesh::{ReplySender, Sent},
+use crate::state::{
+    simulated_mesh::{ReplySender, Sent},
+    simulated_stream::Transit,
 };
 
 /// How long a link may be silent before it ends, and each side declares the other down.
@@ -40,6 +41,8 @@ struct Host {
     cut_until: Ms,
     /// Until then, the lanes from node 0 to this one are full.
     full_until: Ms,
+    /// Until then, the streams of carried links from and to this node deliver nothing.
+    streams_stalled_until: Ms,
 }
 
 /// One direction of a link.
@@ -52,19 +55,21 @@ struct Path {
     confirmed: Ms,
     in_flight: Vec<Sent>,
     replies: Vec<(oneshot::Receiver<Bytes>, ReplySender)>,
+    /// The streams that the sending node has opened. Each has both directions.
+    streams: Vec<Transit>,
 }
 
 pub(super) struct Network {
-    config: NodeConfig,
+    features: Features,
     hosts: [Host; NODES],
     paths: BTreeMap<(usize, usize), Path>,
 }
 
 impl Network {
-    pub(super) fn new(config: NodeConfig) -> Network {
+    pub(super) fn new(features: Features) -> Network {
         let pairs = (0..NODES).flat_map(|from| (0..NODES).map(move |to| (from, to))).filter(|(from, to)| from != to);
         let hosts = std::array::from_fn(|_| Host { generation: 1, ..Host::default() });
-        Network { config, hosts, paths: pairs.map(|pair| (pair, Path::default())).collect() }
+        Network { features, hosts, paths: pairs.map(|pair| (pair, Path::default())).collect() }
     }
 
     /// A node that has not crashed. It may be paused.
@@ -86,6 +91,32 @@ impl Network {
         self.pause(index, restart, false);
     }
 
+    /// Closes the TCP connections of a node that has ended on a running machine, at the peers that TCP reaches.
+    pub(super) fn report_exit(&self, index: usize, now: Ms) {
+        let is_reached = |it: usize| !self.features.only_udp && self.hosts[it].cut_until <= now;
+        let peers = (0..NODES).filter(|peer| is_reached(index) && is_reached(*peer)).filter_map(|peer| self.node(peer));
+        peers.for_each(|peer| peer.context.exits.report(address(index).ip()));
+    }
+
+    pub(super) fn stall_streams(&mut self, index: usize, until: Ms) {
+        self.hosts[index].streams_stalled_until = until.max(self.hosts[index].streams_stalled_until);
+    }
+
+    pub(super) fn break_streams(&mut self, index: usize) {
+        let paths = self.paths.iter_mut().filter(|(pair, _)| pair.0 == index || pair.1 == index);
+        paths.flat_map(|(_, path)| path.streams.drain(..)).for_each(Transit::sever);
+    }
+
+    /// Whether the streams from and to a node deliver their bytes.
+    pub(super) fn passes_streams(&self, index: usize, now: Ms) -> bool {
+        self.is_running(index, now) && self.hosts[index].cut_until.max(self.hosts[index].streams_stalled_until) <= now
+    }
+
+    /// The bytes that the carriers have discarded on the links that are still open.
+    pub(super) fn discarded_bytes(&self) -> usize {
+        self.paths.values().flat_map(|path| &path.streams).map(Transit::discarded_bytes).sum()
+    }
+
     pub(super) fn drain(&mut self, index: usize, now: Ms) {
         self.hosts[index].drain = self.node(index).map(Node::drain);
         (0..NODES).for_each(|index| self.announce(index, now));
@@ -99,6 +130,7 @@ impl Network {
     pub(super) fn stop_drained(&mut self, now: Ms) -> Option<usize> {
         let index = self.hosts.iter().position(|host| host.drain.as_ref().is_some_and(JoinHandle::is_finished))?;
         self.crash(index, now + DIAL_TIME);
+        self.report_exit(index, now);
         self.skip_detection(index);
         Some(index)
     }
@@ -141,6 +173,11 @@ impl Network {
         for ((from, to), path) in self.paths.iter_mut().filter(|((from, to), _)| reachable[*from] && reachable[*to]) {
             path.deliver(id(*from), self.hosts[*to].node.as_mut().unwrap());
         }
+        let passing = self
+            .paths
+            .iter()
+            .filter(|((from, to), _)| self.passes_streams(*from, now) && self.passes_streams(*to, now));
+        passing.flat_map(|(_, path)| &path.streams).for_each(Transit::deliver);
         for (from, host) in self.hosts.iter_mut().enumerate().filter(|(_, host)| host.stopped_until <= now) {
             let Some(node) = &mut host.node else { continue };
             node.run();
@@ -151,8 +188,7 @@ impl Network {
     }
 
     fn start(&mut self, index: usize, now: Ms) {
-        let mut config = self.config.clone();
-        config.cluster.ordinal = id(index).0;
+        let config = config::of_node(index, self.features);
         if now > 0 {
             self.hosts[index].generation += 1;
             // A real node joins its cluster before it starts its shards.
@@ -188,7 +224,7 @@ impl Network {
             node: id(index),
             name: index.to_string(),
             generation: self.hosts[index].generation,
-            addr: ([127, 0, 0, 1], 0).into(),
+            addr: address(index),
             state: match (is_up[index], self.is_draining(index)) {
                 (true, false) => MemberState::Alive,
                 (true, true) => MemberState::Draining,
@@ -229,15 +265,20 @@ impl Path {
                 result => _ = reply.send(result.map_err(|_| RequestError::Refused)),
             }
         }
+        to.mesh.count_packet(from);
         for sent in self.in_flight.drain(..) {
-            to.receive(match sent {
-                Sent::Frame(lane, frame) => Event::Frame { from, lane, frame },
+            match sent {
+                Sent::Frame(lane, frame) => to.receive(Event::Frame { from, lane, frame }),
                 Sent::Request(body, reply) => {
                     let (responder, replied) = Responder::channel();
                     self.replies.push((replied, reply));
-                    Event::Request { from, body, responder }
+                    to.receive(Event::Request { from, body, responder });
                 }
-            });
+                Sent::Stream(head, transit) => {
+                    to.accept_stream(from, head, &transit);
+                    self.streams.push(transit);
+                }
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! One node on a runtime of its own. Its tasks run only inside [`Node::run`], and end when it is dropped.
 
 use std::{
+    net::SocketAddr,
     pin::Pin,
     rc::Rc,
     sync::{
@@ -11,7 +12,8 @@ use std::{
     time::Duration,
 };
 
-use mesh::{ClusterKey, ClusterKeys, Event, Handler as _, View};
+use bytes::Bytes;
+use mesh::{ClusterKey, ClusterKeys, Event, Handler as _, NodeId, View};
 use protocol::engine::session::CloseReason;
 use serde_json::json;
 use tokio::{
@@ -22,11 +24,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::plan::Features;
 use crate::{
-    app::{handover, mesh_events::Peers, shard_thread, start},
-    config::{NodeConfig, Sources},
-    links::{absence, emitters::hub, readiness, simulated},
+    app::{handover, mesh_events::Peers, shard_thread, start, worker_tasks},
+    config::NodeConfig,
+    links::{session, simulated, vetting::Vetting},
     runtime::{
         clock, mailbox,
         time::{sleep, timeout},
@@ -39,32 +40,15 @@ use crate::{
         message::{AdminMessage, Message},
         recovery_task,
         transport::poll_reply::PollReply,
-        workers::{audit, host::Host as _},
+        workers::host::Host as _,
     },
-    state::{Mesh, admission, health::Condition},
+    state::{Mesh, admission, health::Condition, simulated_stream::Transit},
     worker::{command::Verdict, route::RouteKey},
 };
 
-/// Short limits keep the runs short.
-const SETTINGS: &str = r#"
-    store.kind = "memory"
-    socketio.serve_client = false
-    cluster.presence_ghost = "2s"
-    [workers]
-    enabled = true
-    timeout = "7s"
-    offline_after = "1s"
-"#;
-
-pub(super) fn config(features: Features) -> NodeConfig {
-    let route_by = if features.route_by { "route_by = 'query:doc'" } else { "" };
-    let history = if features.history { "history = ['chat']" } else { "" };
-    let size = if features.short_history { 2 } else { 1_000 };
-    let text =
-        format!("store.history.size = {size}\nserver.shards = {}{SETTINGS}{route_by}\n{history}", features.shards);
-    let mut config = NodeConfig::load(&Sources::of_text(Some(&text)), "").unwrap();
-    config.cluster.seeds = vec!["simulated".to_owned()];
-    config
+/// The address of a machine. Nothing is ever sent to it.
+pub(super) fn address(machine: usize) -> SocketAddr {
+    ([192, 0, 2, 1 + u8::try_from(machine).unwrap()], 0).into()
 }
 
 /// Records that a local task of a node is ready.
@@ -103,9 +87,7 @@ impl Node {
         }
         context.health.set(Condition::Listening, true);
         let own = context.clone();
-        tasks.spawn_local(async move {
-            tokio::join!(readiness::watch(&own), absence::watch(&own), hub::run(&own), audit::run(&own));
-        });
+        tasks.spawn_local(async move { worker_tasks::run(&own).await });
         drop(entered);
         Node { context, mesh, peers, shards, tasks, runtime, woken: Arc::default(), mesh_events: Vec::new() }
     }
@@ -130,7 +112,12 @@ impl Node {
         self.mesh_events.push(event);
     }
 
-    /// Starts a task that ends when the node has no connections or slots left.
+    pub(super) fn accept_stream(&self, from: NodeId, head: Bytes, transit: &Transit) {
+        let _entered = self.runtime.enter();
+        session::accept_carried(&self.context, from, head, transit.accepting_end(address(from.0.into())));
+    }
+
+    /// Starts a task that ends when the node has no connections, slots or links left.
     pub(super) fn drain(&self) -> JoinHandle<()> {
         let context = self.context.clone();
         self.tasks.spawn_local(async move {
@@ -144,13 +131,23 @@ impl Node {
             }
             // As in a real drain, the new owners of the slots first query the presence lists.
             sleep(Duration::from_millis(1_500)).await;
+            context.workers.close().await;
         })
     }
 
-    /// Returns the worker's end of a new link.
-    pub(super) fn accept_link(&self) -> DuplexStream {
+    /// Records what the supervisor would: that a process of this node has this worker, and serves.
+    pub(super) fn supervise(&self, worker: &str) {
+        self.context.application.add_worker(worker);
+        if self.context.application.note_served() {
+            Vetting(&self.context).review();
+        }
+    }
+
+    /// Returns the worker's end of a new link from a machine.
+    pub(super) fn accept_link(&self, machine: usize) -> DuplexStream {
         let (near, far) = tokio::io::duplex(usize::MAX);
-        self.tasks.spawn_local(simulated::serve(handler::Node::new(self.context.clone()), near));
+        let (local, remote) = (address(self.context.node.0.into()), address(machine));
+        self.tasks.spawn_local(simulated::serve(handler::Node::new(self.context.clone()), near, local, remote));
         far
     }
 

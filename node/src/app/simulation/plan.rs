@@ -13,6 +13,8 @@ pub(super) const CLIENTS: usize = 6;
 pub(super) const DOCUMENTS: usize = 3;
 /// When the nodes have started, so that the clients and the traffic can.
 pub(super) const START: Ms = 300;
+/// A stall that is too short to be reported.
+const BRIEF_STALL: Ms = 700;
 
 pub(super) struct Rng(u64);
 
@@ -46,10 +48,11 @@ pub(super) enum Scenario {
     Overflows,
     Drains,
     Machines,
+    Streams,
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 9] = [
+    pub(super) const ALL: [Scenario; 10] = [
         Scenario::Deploys,
         Scenario::Resets,
         Scenario::Pauses,
@@ -59,6 +62,7 @@ impl Scenario {
         Scenario::Drains,
         Scenario::Machines,
         Scenario::Mixed,
+        Scenario::Streams,
     ];
 
     pub(super) fn name(self) -> String {
@@ -86,7 +90,12 @@ impl Scenario {
             (Scenario::Machines, 1) => (Incident::Unplug { node }, rng.within(2_500..4_000)),
             (Scenario::Machines, _) if rng.index(2) == 0 => (Incident::Freeze { node }, rng.within(500..4_000)),
             (Scenario::Machines, _) => (Incident::Stall { node }, rng.within(200..1_500)),
-            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len())].incident(layout, rng),
+            (Scenario::Streams, 0) => (Incident::BlockUdp { node }, rng.within(500..6_000)),
+            (Scenario::Streams, 1) if rng.index(2) == 0 => (Incident::BreakStreams { node }, 0),
+            (Scenario::Streams, 1) => (Incident::StallStreams { node }, BRIEF_STALL),
+            (Scenario::Streams, _) => (Incident::StallStreams { node }, rng.within(1_000..8_000)),
+            // `Streams` is the last scenario, and concerns only carried links.
+            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len() - 1)].incident(layout, rng),
         }
     }
 }
@@ -154,6 +163,18 @@ pub(super) enum Incident {
     Freeze {
         node: usize,
     },
+    /// A node loses the mesh, while TCP still passes.
+    BlockUdp {
+        node: usize,
+    },
+    /// The streams from and to a node deliver nothing, while the rest of the mesh works.
+    StallStreams {
+        node: usize,
+    },
+    /// The streams from and to a node break with a part of what is in flight.
+    BreakStreams {
+        node: usize,
+    },
 }
 
 impl Incident {
@@ -167,6 +188,7 @@ impl Incident {
             | Incident::PowerLoss { node }
             | Incident::Unplug { node }
             | Incident::Stall { node }
+            | Incident::BlockUdp { node }
             | Incident::Freeze { node } => Some(node),
             Incident::Deploy { .. }
             | Incident::Drop { .. }
@@ -174,6 +196,8 @@ impl Incident {
             | Incident::Reset { .. }
             | Incident::PauseWorker { .. }
             | Incident::CrashWorker { .. }
+            | Incident::StallStreams { .. }
+            | Incident::BreakStreams { .. }
             | Incident::Overflow { .. } => None,
         }
     }
@@ -211,6 +235,47 @@ pub(super) struct Features {
     pub(super) announcements: bool,
     /// A room keeps only two messages, so that a paused node cannot fetch what it has missed.
     pub(super) short_history: bool,
+    /// `workers.timeout` is shorter than a pause can be, and not the default.
+    pub(super) short_timeout: bool,
+    /// Each node carries the links of its worker.
+    pub(super) carried: bool,
+    /// A firewall blocks TCP between the machines, so a carried link has no fallback.
+    pub(super) only_udp: bool,
+    /// A carrier's queue for a peer overflows in a stall.
+    pub(super) small_buffer: bool,
+}
+
+impl Features {
+    fn draw(scenario: Scenario, seed: u64, rng: &mut Rng) -> Features {
+        let [recover, resume, route_by, history] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
+        let (presence, shards) = (rng.index(4) == 0, 1 + usize::from(rng.index(4) == 0));
+        let layout = [Layout::Separate, Layout::Run, Layout::Start][rng.index(3)];
+        let (announcements, short_history) = (rng.index(2) == 0, scenario == Scenario::Pauses && rng.index(2) == 0);
+        let short_timeout = matches!(scenario, Scenario::Pauses | Scenario::Mixed);
+        let mut links = Rng(!rng.0);
+        let (layout, carried) = if scenario == Scenario::Streams {
+            (Layout::Start, true)
+        } else {
+            (layout, layout == Layout::Start && links.index(4) > 0)
+        };
+        let (only_udp, small_buffer) =
+            (carried && links.index(4) == 0, scenario == Scenario::Streams && links.index(4) == 0);
+        Features {
+            recover,
+            resume,
+            route_by,
+            history,
+            presence,
+            shards,
+            layout,
+            announcements,
+            short_history,
+            short_timeout,
+            carried,
+            only_udp,
+            small_buffer,
+        }
+    }
 }
 
 pub(super) struct Plan {
@@ -224,21 +289,24 @@ pub(super) struct Plan {
     pub(super) emitter: Option<usize>,
     /// A node loses its store after a fault that may have left it with the only copy of some records.
     pub(super) may_lose_records: bool,
+    /// No incident is a reason to reset a stream, or to replace it by a socket.
+    pub(super) keeps_streams: bool,
     pub(super) rng: Rng,
 }
 
 impl Plan {
     pub(super) fn new(scenario: Scenario, seed: u64) -> Plan {
         let mut rng = Rng(seed << 8 | scenario as u64);
-        let [recover, resume, route_by, history] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
-        let (presence, shards) = (rng.index(4) == 0, 1 + usize::from(rng.index(4) == 0));
-        let layout = [Layout::Separate, Layout::Run, Layout::Start][rng.index(3)];
-        let (announcements, short_history) = (rng.index(2) == 0, scenario == Scenario::Pauses && rng.index(2) == 0);
-        let features =
-            Features { recover, resume, route_by, history, presence, shards, layout, announcements, short_history };
+        let features = Features::draw(scenario, seed, &mut rng);
         let (mut incidents, mut at) = (Vec::new(), START + rng.within(600..1_000));
         for _ in 0..if scenario == Scenario::Mixed { 3 } else { 1 } {
-            let (incident, duration) = scenario.incident(layout, &mut rng);
+            let hits_streams = scenario == Scenario::Mixed && features.carried && rng.index(3) == 0;
+            let (incident, duration) =
+                if hits_streams { Scenario::Streams } else { scenario }.incident(features.layout, &mut rng);
+            if let (Incident::StallStreams { node }, BRIEF_STALL) = (incident, duration) {
+                // The carrier still has the last output of a worker that crashes.
+                incidents.push((at + 500..at + 500, Incident::CrashWorker { worker: node }));
+            }
             if let Incident::PowerLoss { node } = incident
                 && rng.index(2) == 0
             {
@@ -252,6 +320,13 @@ impl Plan {
         let mut of_nodes = incidents.iter().map(|(_, incident)| incident).filter(|it| it.node().is_some()).skip(1);
         let may_lose_records =
             of_nodes.any(|incident| matches!(incident, Incident::CrashNode { .. } | Incident::PowerLoss { .. }));
+        let keeps_streams = !features.small_buffer
+            && incidents.iter().all(|(time, incident)| {
+                matches!(incident, Incident::Deploy { .. } | Incident::CrashWorker { .. } | Incident::Overflow { .. })
+                    || (matches!(incident, Incident::StallStreams { .. })
+                        && time.end - time.start == BRIEF_STALL
+                        && scenario == Scenario::Streams)
+            });
         let end = incidents.iter().map(|(time, _)| time.end).max().unwrap() + 700;
         let [first, second] = [(); 2].map(|()| Incident::Drop { client: rng.index(CLIENTS) });
         for incident in [first, second, Incident::Leave { client: rng.index(CLIENTS) }] {
@@ -260,6 +335,6 @@ impl Plan {
         }
         incidents.sort_by_key(|(time, _)| std::cmp::Reverse(time.start));
         let emitter = (rng.index(2) == 0).then_some(usize::from(scenario == Scenario::Machines));
-        Plan { scenario, features, incidents, end, emitter, may_lose_records, rng }
+        Plan { scenario, features, incidents, end, emitter, may_lose_records, keeps_streams, rng }
     }
 }

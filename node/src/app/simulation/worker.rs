@@ -1,6 +1,6 @@
 //! A worker that admits every client, runs the chat, and records who is online.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
@@ -13,8 +13,10 @@ use super::{
     plan::{Features, Layout, Ms, NODES, Rng},
     rooms,
     worker_chat::{Chat, Socket},
+    worker_dialler::Dialler,
     worker_keys::{Conn, Keys},
-    worker_link::{LinkId, Links},
+    worker_link::Links,
+    worker_transport::{LinkId, Transport},
 };
 use crate::worker::REVISION;
 
@@ -25,6 +27,8 @@ const REPEAT_INTERVAL: Ms = 1_000;
 /// The numbers of requests that are no publishes.
 const LAST_SYNC: u32 = 1 << 30;
 const FIRST_REPORT: u32 = LAST_SYNC + 1;
+/// The steps within which a carrier has passed on what a stall has left in its queues.
+const CARRY_STEPS: usize = 8;
 const SESSION: u8 = 2;
 const DISCONNECT: &str = "1";
 
@@ -44,11 +48,15 @@ enum Life {
 pub(super) struct Worker {
     pub(super) number: usize,
     pub(super) paused_until: Ms,
+    /// When it last ran.
+    pub(super) stepped_at: Ms,
     pub(super) stop_at: Option<Ms>,
     /// Every node has read what the worker sent before this time.
     pub(super) flushed_at: Ms,
     /// Its position at that time.
     flushed: usize,
+    /// The time and the position at each later step, while all links deliver.
+    flushing: VecDeque<(Ms, usize)>,
     /// The number of its machine.
     pub(super) place: usize,
     /// When it gives up the operations that it has kept.
@@ -56,12 +64,12 @@ pub(super) struct Worker {
     chat: Chat,
     /// The connections that it releases once their handlers have finished.
     releasing: BTreeSet<Conn>,
-    id: String,
+    pub(super) id: String,
     features: Features,
     rng: Rng,
     life: Life,
     links: Links,
-    dial_at: [Ms; NODES],
+    dialler: Dialler,
     keys: Keys,
     connections: BTreeMap<Conn, Connection>,
     /// When the `disconnect` handlers of each connection end, and whether its node waits for that.
@@ -74,13 +82,15 @@ impl Worker {
     pub(super) fn new(number: usize, place: usize, features: Features, mut rng: Rng, now: Ms) -> Worker {
         let (paused_until, stop_at, flushed_at, links, keys, connections, ending, reports) = Default::default();
         let (id, life) = (format!("{:08x}", rng.next() >> 32), Life::Serving);
-        let dial_at = [(); NODES].map(|()| now + rng.within(0..60));
+        let dialler = Dialler::new(place, features, &mut rng, now);
         Worker {
             number,
             paused_until,
             stop_at,
             flushed_at,
+            stepped_at: now,
             flushed: 0,
+            flushing: VecDeque::new(),
             place,
             drop_backlog_at: None,
             chat: Chat::new(number, features),
@@ -90,7 +100,7 @@ impl Worker {
             rng,
             life,
             links,
-            dial_at,
+            dialler,
             keys,
             connections,
             ending,
@@ -106,36 +116,44 @@ impl Worker {
         matches!(&self.life, Life::Flushing(nodes) if nodes.len() == NODES) && self.is_idle()
     }
 
+    /// Whether it has had a link to every node.
+    fn has_started(&self) -> bool {
+        self.flushed_at > 0 || !self.flushing.is_empty()
+    }
+
     fn is_idle(&self) -> bool {
         self.connections.is_empty() && self.ending.is_empty() && self.links.is_confirmed()
     }
 
     pub(super) fn emit(&mut self, room: &str, ledger: &mut Ledger) {
-        if self.paused_until <= ledger.now && self.flushed_at > 0 && !matches!(self.life, Life::Flushing(_)) {
+        if self.paused_until <= ledger.now && self.has_started() && !matches!(self.life, Life::Flushing(_)) {
             self.chat.broadcast(room, &mut self.links, ledger);
         }
     }
 
     /// Holds back the traffic with a node.
     pub(super) fn stall(&mut self, node: usize, until: Ms) {
-        self.links.stall(node, until);
-        self.dial_at[node] = self.dial_at[node].max(until);
+        self.links.transports.stall(node, until);
+        self.dialler.postpone(node, until);
     }
 
     /// Ends the link to a node, and opens the next one at the time `until`.
     pub(super) fn reset(&mut self, node: usize, until: Ms, ledger: &mut Ledger) {
-        self.dial_at[node] = self.dial_at[node].max(until);
-        let Some(link) = self.links.to_node(node) else { return };
+        self.dialler.postpone(node, until);
+        let Some(link) = self.links.transports.to_node(node) else { return };
         ledger.note(format!("worker {} loses its link to node {node}", self.number));
-        self.links.reset(link, &mut self.rng, ledger.now);
+        self.links.transports.reset(link, &mut self.rng, ledger.now);
         for conn in Vec::from_iter(self.connections.keys().copied().filter(|conn| conn.0 == link)) {
             self.close(conn, ledger.now);
         }
         self.links.follow_emits();
-        if self.links.ids().iter().all(|other| other.0 == self.place) {
+        if self.links.transports.ids().iter().all(|other| other.0 == self.place) {
             ledger.note_worker_absence(self.number, self.flushed_at);
         }
         self.keys.release(|conn| conn.0 == link && !self.ending.contains_key(conn), &mut self.links);
+        if let Some((node, _)) = self.links.transports.orphan() {
+            self.reset(node, ledger.now + 100, ledger);
+        }
     }
 
     pub(super) fn step(&mut self, network: &Network, ledger: &mut Ledger) {
@@ -143,18 +161,27 @@ impl Worker {
         if now < self.paused_until {
             return;
         }
-        let input = Vec::from_iter(self.links.ids().into_iter().map(|link| (link, self.links.exchange(link, now))));
-        let is_read = |node| network.is_running(node, now) && !self.links.is_stalled(node, now);
-        if input.iter().filter(|(link, frames)| frames.is_some() && is_read(link.0)).count() == NODES {
-            (self.flushed_at, self.flushed) = (now, self.links.position());
+        self.stepped_at = now;
+        // An instance starts its application after its node.
+        let has_node = network.is_running(self.place, now) && !network.is_draining(self.place);
+        if self.features.layout == Layout::Start
+            && !has_node
+            && self.links.transports.ids().is_empty()
+            && !self.has_started()
+        {
+            return;
         }
+        let input = Vec::from_iter(
+            self.links.transports.ids().into_iter().map(|link| (link, self.links.transports.exchange(link, now))),
+        );
+        self.note_flushed(input.iter().filter(|(_, frames)| frames.is_some()).map(|(link, _)| *link), network, now);
         if self.drop_backlog_at.take_if(|at| *at <= now).is_some() {
             ledger.note(format!("worker {} drops its backlog", self.number));
             ledger.note_worker_absence(self.number, self.flushed_at);
             let rooms = self.links.drop_backlog(self.flushed);
             // What a healthy worker drops for an absent node concerns only the clients of that node.
             if ledger.faults.has(Process::Worker(self.number)) {
-                rooms.for_each(|room| ledger.faults.note_loss(room));
+                rooms.for_each(|room| ledger.faults.note_loss(room, self.number));
             }
         }
         for (link, frames) in input {
@@ -164,27 +191,45 @@ impl Worker {
             }
         }
         for node in 0..NODES {
-            if self.dial_at[node] <= now && self.links.to_node(node).is_none() && network.is_running(node, now) {
-                self.dial((node, now), network);
+            let Some(socket) = self.dialler.poll(node, &mut self.links.transports, network, now) else { continue };
+            if self.features.layout != Layout::Separate && node == self.place {
+                network.node(node).unwrap().supervise(&self.id);
             }
+            self.reset(node, now, ledger);
+            self.open((node, now), socket, ledger);
         }
         self.links.review_submitter(&mut self.rng, now);
         self.handle_timeouts(now);
     }
 
-    fn dial(&mut self, link: LinkId, network: &Network) {
-        let Features { recover, resume, presence, layout, route_by, .. } = self.features;
-        let mut hello = json!({
+    /// Advances `flushed_at` if every node reads one of the `open` links.
+    fn note_flushed(&mut self, open: impl Iterator<Item = LinkId>, network: &Network, now: Ms) {
+        let is_read = |link: &LinkId| {
+            if self.links.transports.is_carried(*link) {
+                network.passes_streams(self.place, now) && network.passes_streams(link.0, now)
+            } else {
+                network.is_running(link.0, now) && !self.links.transports.is_stalled(link.0, now)
+            }
+        };
+        if open.filter(is_read).count() < NODES {
+            return self.flushing.clear();
+        }
+        self.flushing.push_back((now, self.links.position()));
+        if !self.features.carried || self.flushing.len() > CARRY_STEPS {
+            (self.flushed_at, self.flushed) = self.flushing.pop_front().unwrap();
+        }
+    }
+
+    fn open(&mut self, link: LinkId, transport: Transport, ledger: &mut Ledger) {
+        let is_carried = matches!(transport, Transport::Carried(_));
+        ledger.note(format!("worker {} links to node {}, carried: {is_carried}", self.number, link.0));
+        let Features { recover, resume, presence, .. } = self.features;
+        let hello = json!({
             "id": self.id, "window": 1 << 20, "revision": REVISION, "resume": resume, "recover": recover,
             "recovery_ms": if recover { 120_000 } else { 0 }, "profile": {"handlers": true, "presence": presence},
+            "interest": is_carried,
         });
-        let node = network.node(link.0).unwrap();
-        if layout != Layout::Separate && link.0 == self.place {
-            node.context.application.add_worker(&self.id);
-        } else if layout == Layout::Start && !route_by {
-            hello["profile"]["clients"] = false.into();
-        }
-        self.links.open(link, node, hello);
+        self.links.open(link, transport, hello);
         if matches!(self.life, Life::Serving) {
             self.links.send(link, &Frame::new(frames::READY));
         } else {
@@ -220,6 +265,8 @@ impl Worker {
 
     fn receive(&mut self, link: LinkId, kind: u8, mut fields: Fields, ledger: &mut Ledger) {
         match kind {
+            frames::WELCOME if fields.str().contains(r#""carries":true"#) => self.links.transports.set_home(link),
+            frames::DIALLED..=frames::ENDED => self.receive_from_carrier(kind, fields, ledger),
             frames::CLAIM | frames::GRANT | frames::VACATE | frames::LOCATE => {
                 self.keys.receive(link, kind, fields, &mut self.links);
             }
@@ -266,6 +313,26 @@ impl Worker {
             },
             frames::CAUSE => ledger.note(format!("node {} closes {}: {}", link.0, fields.u64(), fields.str())),
             frames::ERROR => ledger.note(format!("worker {} gets an error: {}", self.number, fields.str())),
+            _ => {}
+        }
+    }
+
+    fn receive_from_carrier(&mut self, kind: u8, mut fields: Fields, ledger: &mut Ledger) {
+        let (number, now) = (fields.u32(), ledger.now);
+        if kind == frames::ENDED {
+            ledger.note(format!("link {number} of worker {} ends with {}: {}", self.number, fields.u8(), fields.str()));
+        }
+        match (kind, self.links.transports.with_number(number)) {
+            (frames::DIALLED, _) => {
+                let node = self.dialler.handle_reply(number, true, now).expect("DIALLED without DIAL");
+                self.open((node, now), Transport::Carried(number), ledger);
+            }
+            (frames::ENDED, None) => _ = self.dialler.handle_reply(number, false, now),
+            (frames::ENDED, Some(link)) => self.reset(link.0, now + 100, ledger),
+            (frames::SILENCE, Some(link)) => self.links.transports.set_silent_since(link, fields.flag().then_some(now)),
+            (frames::FROM_ONE, Some(link)) => {
+                fields.enclosed().for_each(|(kind, fields)| self.receive(link, kind, fields, ledger))
+            }
             _ => {}
         }
     }

@@ -30,7 +30,7 @@ impl Socket {
 
     /// Copies its events to a second node, and sends the last report on its session.
     pub(super) fn park(&self, conn: Conn, links: &mut Links) {
-        let (second, mut last) = (links.ids().into_iter().find(|link| link.0 != conn.0.0), 0);
+        let (second, mut last) = (links.transports.ids().into_iter().find(|link| link.0 != conn.0.0), 0);
         for &(position, event) in &self.emits {
             if let Some(link) = second {
                 links.send(link, &Frame::new(frames::POSITION).u64(position));

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     frames::{self, Fields, Frame},
-    worker_link::{LinkId, Links},
+    worker_link::Links,
+    worker_transport::LinkId,
 };
 
 /// A connection, by its link and its id there.

@@ -2,33 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use bytes::BytesMut;
-use futures_util::FutureExt as _;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::{
-    frames::{self, Fields, Frame},
-    node::Node,
-    plan::{Ms, NODES, Rng},
+    frames::{self, Frame},
+    plan::{Ms, Rng},
+    worker_transport::{LinkId, Transport, Transports},
 };
 
-const PING_INTERVAL: Ms = 1_000;
-const SILENT_AFTER: Ms = 1_500;
 const SUBMIT: u8 = 4;
 const RESUBMIT: u8 = 8;
-
-/// A node, and the time at which the link to it was opened.
-pub(super) type LinkId = (usize, Ms);
-
-struct Link {
-    stream: DuplexStream,
-    input: BytesMut,
-    /// In flight until the next step.
-    output: Vec<u8>,
-    last_input: Ms,
-    last_output: Ms,
-}
 
 struct Operation {
     frame: Frame,
@@ -40,15 +23,11 @@ struct Operation {
 
 #[derive(Default)]
 pub(super) struct Links {
-    links: BTreeMap<LinkId, Link>,
-    /// The streams of broken links whose nodes have not noticed that.
-    half_open: Vec<DuplexStream>,
+    pub(super) transports: Transports,
     /// Every operation, at the index before its position.
     operations: Vec<Operation>,
     /// The number of operations that are not sent again.
     dropped: usize,
-    /// For each node, the time until which no bytes pass.
-    stalled_until: [Ms; NODES],
     last_publish: u64,
     submitter: Option<LinkId>,
     /// The publishes without a reply, by position, which is also the number of the request.
@@ -56,15 +35,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub(super) fn ids(&self) -> Vec<LinkId> {
-        self.links.keys().copied().collect()
-    }
-
-    pub(super) fn to_node(&self, node: usize) -> Option<LinkId> {
-        self.links.keys().copied().find(|id| id.0 == node)
-    }
-
-    pub(super) fn open(&mut self, id: LinkId, node: &Node, mut hello: Value) {
+    pub(super) fn open(&mut self, id: LinkId, transport: Transport, mut hello: Value) {
         let last = |operations: &[Operation], test: fn(&Operation) -> bool| {
             operations.iter().rposition(test).map_or(0, |index| index + 1)
         };
@@ -89,26 +60,7 @@ impl Links {
             Frame::new(frames::RESENT).u64(position).encode(&mut output);
             operation.frame.encode(&mut output);
         }
-        let (stream, input) = (node.accept_link(), BytesMut::new());
-        self.links.insert(id, Link { stream, input, output, last_input: id.1, last_output: id.1 });
-    }
-
-    /// Ends a link. A part of its last output may still arrive, and the node may not notice the end.
-    pub(super) fn reset(&mut self, id: LinkId, rng: &mut Rng, now: Ms) {
-        let Link { mut stream, output, .. } = self.links.remove(&id).unwrap();
-        if self.is_stalled(id.0, now) {
-            return self.half_open.push(stream);
-        }
-        stream.write_all(&output[..rng.index(output.len() + 1)]).now_or_never();
-        self.half_open.extend((rng.index(4) == 0).then_some(stream));
-    }
-
-    pub(super) fn stall(&mut self, node: usize, until: Ms) {
-        self.stalled_until[node] = self.stalled_until[node].max(until);
-    }
-
-    pub(super) fn is_stalled(&self, node: usize, now: Ms) -> bool {
-        now < self.stalled_until[node]
+        self.transports.open(id, transport, output);
     }
 
     pub(super) fn position(&self) -> usize {
@@ -121,32 +73,12 @@ impl Links {
         self.operations[flushed..].iter().filter_map(|operation| operation.room.as_ref())
     }
 
-    /// Writes a link's output, and returns its new frames. Returns `None` if the node has closed it.
-    pub(super) fn exchange(&mut self, id: LinkId, now: Ms) -> Option<Vec<(u8, Fields)>> {
-        if self.is_stalled(id.0, now) {
-            return Some(Vec::new());
-        }
-        let link = self.links.get_mut(&id)?;
-        if now >= link.last_output + PING_INTERVAL {
-            Frame::new(frames::PING).encode(&mut link.output);
-        }
-        if !link.output.is_empty() {
-            link.stream.write_all(&std::mem::take(&mut link.output)).now_or_never();
-            link.last_output = now;
-        }
-        while let Some(read) = link.stream.read_buf(&mut link.input).now_or_never() {
-            read.ok().filter(|bytes| *bytes > 0)?;
-            link.last_input = now;
-        }
-        Some(std::iter::from_fn(|| Fields::take(&mut link.input)).collect())
-    }
-
     pub(super) fn send(&mut self, id: LinkId, frame: &Frame) {
-        self.links.get_mut(&id).into_iter().for_each(|link| frame.encode(&mut link.output));
+        self.transports.send(id, frame);
     }
 
     pub(super) fn send_to_all(&mut self, frame: &Frame) {
-        self.links.values_mut().for_each(|link| frame.encode(&mut link.output));
+        self.transports.send_to_all(frame, None);
     }
 
     fn send_shared(&mut self, frame: Frame, room: Option<String>) {
@@ -182,10 +114,11 @@ impl Links {
     pub(super) fn publish(&mut self, room: &'static str, event: usize) {
         let position = u32::try_from(self.operations.len() + 1).unwrap();
         self.send_to_all(&Frame::new(frames::POSITION).u64(position.into()));
-        for id in self.ids() {
-            self.send(id, &publication(position, room, event, if self.submitter == Some(id) { SUBMIT } else { 0 }));
-        }
         let frame = publication(position, room, event, 0);
+        self.transports.send_to_all(&frame, self.submitter);
+        if let Some(id) = self.submitter {
+            self.send(id, &publication(position, room, event, SUBMIT));
+        }
         self.operations.push(Operation { frame, room: Some(room.to_owned()), is_shared: true });
         self.unconfirmed.insert(position, (room, event));
         self.last_publish = position.into();
@@ -201,11 +134,11 @@ impl Links {
 
     /// Submits the publishes without a reply through another link if theirs is silent or gone.
     pub(super) fn review_submitter(&mut self, rng: &mut Rng, now: Ms) {
-        let is_responsive = |id: &LinkId| self.links.get(id).is_some_and(|link| now < link.last_input + SILENT_AFTER);
+        let is_responsive = |id: &LinkId| self.transports.is_responsive(*id, now);
         if self.submitter.as_ref().is_some_and(is_responsive) {
             return;
         }
-        let responsive = Vec::from_iter(self.ids().into_iter().filter(is_responsive));
+        let responsive = Vec::from_iter(self.transports.ids().into_iter().filter(is_responsive));
         self.submitter = responsive.get(rng.index(responsive.len().max(1))).copied();
         let Some(id) = self.submitter else { return };
         for (position, (room, event)) in self.unconfirmed.clone() {

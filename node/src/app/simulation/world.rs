@@ -1,14 +1,16 @@
 //! Runs a plan in steps of a random length. What one process sends in a step reaches the others in the next.
 
+use std::ops::Range;
+
 use super::{
     backend::Backends,
     checks,
     client::Client,
     faults::Process,
     ledger::Ledger,
+    link_checks,
     network::Network,
-    node,
-    plan::{CLIENTS, Incident, Ms, NODES, Plan, START, Scenario},
+    plan::{CLIENTS, Incident, Layout, Ms, NODES, Plan, START, Scenario},
     rooms,
     worker::Worker,
 };
@@ -20,9 +22,13 @@ const EVENT_INTERVAL: Ms = 60;
 /// How long after the end of the traffic everything must be right, and how often that is checked.
 const SETTLE_TIME: Ms = 45_000;
 const CHECK_INTERVAL: Ms = 300;
+/// How long the traffic lasts that follows the repair of all faults.
+const CALM_TIME: Ms = 1_000;
 
 pub(super) struct World {
     plan: Plan,
+    /// When events are sent.
+    traffic: Range<Ms>,
     network: Network,
     /// The first ones take clients, and the others are being replaced.
     workers: Vec<Worker>,
@@ -39,7 +45,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(mut plan: Plan) -> World {
         simulated::begin(plan.rng.next(), clock::now());
-        let (network, workers) = (Network::new(node::config(plan.features)), plan.features.layout.workers());
+        let (network, workers) = (Network::new(plan.features), plan.features.layout.workers());
         World {
             workers: (0..workers).map(|it| Worker::new(it, it, plan.features, plan.rng.fork(), 0)).collect(),
             dead_workers: Vec::new(),
@@ -49,27 +55,42 @@ impl World {
             ledger: Ledger::new(plan.features, network.full_table()),
             network,
             keys_are_exclusive: matches!(plan.scenario, Scenario::Deploys | Scenario::Resets | Scenario::Crashes),
+            traffic: START..plan.end,
             plan,
         }
     }
 
     /// Returns a hash of the trace. Fails with the last `lines` of the trace, and the check that did not hold.
     pub(super) fn run(mut self, lines: usize) -> Result<u64, String> {
-        let result = self.settle().and_then(|()| checks::nothing_was_needless(&self.plan, &self.network, &self.ledger));
-        result.map(|()| self.ledger.digest()).map_err(|why| {
+        self.run_phases().map(|()| self.ledger.digest()).map_err(|why| {
             format!("{}{:>6} FAILED: {why}; {:?}", self.ledger.trace(lines), self.ledger.now, self.plan.features)
         })
     }
 
+    /// Runs the traffic with the faults, and more traffic once no fault is an excuse. The first must settle by itself,
+    /// because later events would reveal a gap to the nodes.
+    fn run_phases(&mut self) -> Result<(), String> {
+        self.settle()?;
+        while !self.ledger.faults.is_empty() {
+            self.step()?;
+        }
+        self.ledger.note("every client is a bystander again".to_owned());
+        self.traffic = self.ledger.now..self.ledger.now + CALM_TIME;
+        self.clients[self.plan.rng.index(CLIENTS)].disconnect(&mut self.ledger);
+        self.settle()?;
+        link_checks::all_are_repaired(&self.plan, &self.network, &self.workers)?;
+        checks::nothing_was_needless(&self.plan, &self.network, &self.ledger)
+    }
+
     fn settle(&mut self) -> Result<(), String> {
         loop {
-            let check_at = self.plan.end.max(self.ledger.now) + CHECK_INTERVAL;
+            let check_at = self.traffic.end.max(self.ledger.now) + CHECK_INTERVAL;
             while self.ledger.now < check_at {
                 self.step()?;
             }
             let result = checks::each_key_has_one_worker(&self.workers)
                 .and_then(|()| checks::clients_are_served(&self.plan, &self.clients, &self.ledger));
-            if result.is_ok() || self.ledger.now > self.plan.end + SETTLE_TIME {
+            if result.is_ok() || self.ledger.now > self.traffic.end + SETTLE_TIME {
                 return result;
             }
         }
@@ -77,9 +98,13 @@ impl World {
 
     fn step(&mut self) -> Result<(), String> {
         let (now, length) = (self.ledger.now, self.plan.rng.within(1..STEP_MAX));
+        self.ledger.faults.expire(now);
         while let Some((time, incident)) = self.plan.incidents.pop_if(|(time, _)| time.start <= now) {
             self.ledger.note(format!("{incident:?} until {}", time.end));
             self.apply(incident, time.end);
+        }
+        for worker in self.workers.iter().filter(|_| self.plan.features.carried) {
+            self.ledger.faults.pass_on(Process::Node(worker.place), Process::Worker(worker.number));
         }
         self.workers.iter_mut().for_each(|worker| worker.step(&self.network, &mut self.ledger));
         self.workers.retain(|worker| !worker.has_exited());
@@ -89,12 +114,15 @@ impl World {
             self.backends.publish(self.network.node(0).unwrap(), &room, &mut self.ledger);
         }
         if let Some(node) = self.network.stop_drained(now) {
+            self.ledger.faults.insert(Process::Node(node), now);
             self.ledger.note_node_end(node);
+            self.end_application(node, now);
         }
-        if (START..self.plan.end).contains(&now) && self.plan.rng.within(0..EVENT_INTERVAL) < length {
+        if self.traffic.contains(&now) && self.plan.rng.within(0..EVENT_INTERVAL) < length {
             self.send_event();
         }
         self.network.step(now);
+        link_checks::faults_are_noticed(&self.plan, &self.network, &self.workers, now)?;
         simulated::advance(length);
         self.ledger.now += length;
         if self.keys_are_exclusive { checks::each_key_has_one_worker(&self.workers) } else { Ok(()) }
@@ -121,14 +149,10 @@ impl World {
 
     fn apply(&mut self, incident: Incident, until: Ms) {
         if let Some(node) = incident.node() {
-            self.ledger.faults.insert(Process::Node(node));
+            self.ledger.faults.insert(Process::Node(node), until);
         }
         match incident {
-            Incident::Deploy { worker } => {
-                let mut old = self.replace(worker);
-                old.stop_at = Some(self.plan.rng.within(self.ledger.now..until));
-                self.workers.push(old);
-            }
+            Incident::Deploy { worker } => self.deploy(worker, until),
             Incident::Drop { client } => self.clients[client].disconnect(&mut self.ledger),
             Incident::Leave { client } => self.clients[client].leave(&mut self.ledger),
             Incident::Reset { worker, node: Some(node) } => self.reset(worker, node, until),
@@ -138,10 +162,14 @@ impl World {
             }
             Incident::PauseWorker { worker } => self.pause_worker(worker, until),
             Incident::PauseNode { node, keeps_links } => self.network.pause(node, until, keeps_links),
-            Incident::CrashWorker { worker } => drop(self.crash_worker(worker)),
-            Incident::CrashNode { node } => self.crash_node(node, until),
+            Incident::CrashWorker { worker } => drop(self.crash_worker(worker, until)),
+            Incident::CrashNode { node } => {
+                self.crash_node(node, until);
+                self.network.report_exit(node, self.ledger.now);
+                self.end_application(node, until);
+            }
             Incident::Overflow { node } => {
-                self.ledger.faults.insert(Process::Node(node));
+                self.ledger.faults.insert(Process::Node(node), until);
                 self.network.overflow(node, until);
                 (0..CLIENTS).for_each(|client| self.send_to_socket(client));
             }
@@ -149,11 +177,16 @@ impl World {
                 self.network.cut(node, until);
                 self.workers[worker].reset(node, until, &mut self.ledger);
             }
-            Incident::Drain { node } => self.network.drain(node, self.ledger.now),
+            Incident::Drain { node } => {
+                self.network.drain(node, self.ledger.now);
+                if self.plan.features.layout == Layout::Start {
+                    self.deploy(node, self.ledger.now + 500);
+                }
+            }
             Incident::PowerLoss { node } => {
                 self.crash_node(node, until);
                 if self.has_worker(node) {
-                    let dead = self.crash_worker(node);
+                    let dead = self.crash_worker(node, until);
                     self.dead_workers.push(dead);
                     self.workers[node].paused_until = until;
                 }
@@ -171,31 +204,62 @@ impl World {
                     self.pause_worker(node, until);
                 }
             }
+            Incident::BlockUdp { node } => self.network.cut(node, until),
+            Incident::StallStreams { node } => {
+                self.note_stream_fault(node, until);
+                self.network.stall_streams(node, until);
+            }
+            Incident::BreakStreams { node } => {
+                self.note_stream_fault(node, until);
+                self.network.break_streams(node);
+            }
         }
+    }
+
+    fn deploy(&mut self, place: usize, until: Ms) {
+        let mut old = self.replace(place, until);
+        old.stop_at = Some(self.plan.rng.within(self.ledger.now..until));
+        self.workers.push(old);
+    }
+
+    /// Under `start`, the processes of an application end with their node.
+    fn end_application(&mut self, machine: usize, until: Ms) {
+        if self.plan.features.layout == Layout::Start {
+            for old in self.workers.extract_if(NODES.., |worker| worker.place == machine) {
+                self.ledger.note_worker_crash(old.number, old.flushed_at);
+            }
+            self.crash_worker(machine, until);
+        }
+    }
+
+    /// With `route_by`, clients depend on the streams, so their fault counts as that of the node.
+    fn note_stream_fault(&mut self, node: usize, until: Ms) {
+        let process = if self.plan.features.route_by { Process::Node(node) } else { Process::Streams(node) };
+        self.ledger.faults.insert(process, until);
     }
 
     fn has_worker(&self, machine: usize) -> bool {
         machine < self.plan.features.layout.workers()
     }
 
-    fn note_fault(&mut self, worker: usize) {
-        self.ledger.faults.insert(Process::Worker(self.workers[worker].number));
+    fn note_fault(&mut self, worker: usize, until: Ms) {
+        self.ledger.faults.insert(Process::Worker(self.workers[worker].number), until);
     }
 
     fn reset(&mut self, worker: usize, node: usize, until: Ms) {
-        self.note_fault(worker);
+        self.note_fault(worker, until);
         self.workers[worker].reset(node, until, &mut self.ledger);
     }
 
     fn pause_worker(&mut self, worker: usize, until: Ms) {
-        self.note_fault(worker);
+        self.note_fault(worker, until);
         let worker = &mut self.workers[worker];
         worker.paused_until = until;
         self.ledger.note_worker_absence(worker.number, worker.flushed_at);
     }
 
-    fn crash_worker(&mut self, place: usize) -> Worker {
-        let crashed = self.replace(place);
+    fn crash_worker(&mut self, place: usize, until: Ms) -> Worker {
+        let crashed = self.replace(place, until);
         self.ledger.note_worker_crash(crashed.number, crashed.flushed_at);
         crashed
     }
@@ -212,7 +276,7 @@ impl World {
         for worker in 0..self.workers.len() {
             let is_inside = self.workers[worker].place == machine;
             if is_inside {
-                self.note_fault(worker);
+                self.note_fault(worker, until);
             }
             for node in (0..NODES).filter(|node| (*node == machine) != is_inside) {
                 self.workers[worker].stall(node, until);
@@ -223,8 +287,8 @@ impl World {
     }
 
     /// Starts a worker in the place of another, and returns that.
-    fn replace(&mut self, place: usize) -> Worker {
-        self.note_fault(place);
+    fn replace(&mut self, place: usize, until: Ms) -> Worker {
+        self.note_fault(place, until);
         let new = Worker::new(self.started_workers, place, self.plan.features, self.plan.rng.fork(), self.ledger.now);
         self.started_workers += 1;
         std::mem::replace(&mut self.workers[place], new)

@@ -1,0 +1,56 @@
+//! The configuration of a simulated node: the defaults of its command, and the variables that an operator would set.
+
+use super::plan::{Features, Layout};
+use crate::config::{
+    Launch, NodeConfig, Sources,
+    commands::{self, RUN, START},
+};
+
+const SEED: &str = "simulated";
+const SECRET: &str = "8f14e45fceea167a5a36dedd4bea2543c9f0f895fb98ab9159f51fd0297e236d";
+
+pub(super) fn of_node(index: usize, features: Features) -> NodeConfig {
+    let mut sources = Sources { environment: variables(index, features), ..Sources::of_text(None) };
+    let Features { recover, resume, .. } = features;
+    let mut launch = Launch { processes: 1, recover, resume, production: true, ..Launch::default() };
+    let mut config = match features.layout {
+        Layout::Start => {
+            commands::add_shared_defaults(START, &mut launch, &mut sources);
+            return commands::load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &sources, "").unwrap();
+        }
+        Layout::Run => {
+            commands::add_shared_defaults(RUN, &mut launch, &mut sources);
+            NodeConfig::load_for(Some(launch), &sources, "").unwrap()
+        }
+        Layout::Separate => {
+            sources.file = Sources::of_text(Some("store.kind = 'memory'\nworkers.enabled = true")).file;
+            NodeConfig::load(&sources, "").unwrap()
+        }
+    };
+    // Configured seeds would need a key file.
+    config.cluster.seeds = vec![SEED.to_owned()];
+    config
+}
+
+fn variables(index: usize, features: Features) -> Vec<(String, String)> {
+    let (ordinal, shards, is_start) =
+        (index.to_string(), features.shards.to_string(), features.layout == Layout::Start);
+    let all = [
+        ("CLUSTER", SEED, is_start),
+        ("SECRET", SECRET, is_start),
+        ("CLUSTER__ORDINAL", &ordinal, true),
+        ("SERVER__SHARDS", &shards, true),
+        ("SOCKETIO__SERVE_CLIENT", "false", !is_start),
+        ("WORKERS__ROUTE_BY", "query:doc", features.route_by),
+        ("WORKERS__LINKS", "quic", features.carried && features.route_by),
+        ("WORKERS__LINKS", "tcp", is_start && !features.carried && !features.route_by),
+        ("WORKERS__HISTORY", "chat", features.history),
+        ("STORE__HISTORY__SIZE", "2", features.short_history),
+        // Short limits keep the runs short.
+        ("WORKERS__TIMEOUT", "7s", features.short_timeout),
+        ("WORKERS__OFFLINE_AFTER", "1s", features.presence),
+        ("CLUSTER__PRESENCE_GHOST", "2s", features.presence),
+    ];
+    let set = all.into_iter().filter(|(.., is_set)| *is_set);
+    set.map(|(name, value, _)| (format!("STARLING_{name}"), value.to_owned())).collect()
+}
