@@ -126,6 +126,7 @@ impl From<ConnectionError> for Failure {
             ConnectionError::TransportError(cause) if cause.reason == "authentication failed" => {
                 Failure::new(FailureKind::Unreachable, cause)
             }
+            _ if reached_another_node(&error) => Failure::new(FailureKind::Unreachable, error),
             ConnectionError::TransportError(_) | ConnectionError::ConnectionClosed(_) => {
                 Failure::new(FailureKind::Handshake, error)
             }
@@ -135,6 +136,14 @@ impl From<ConnectionError> for Failure {
             | ConnectionError::CidsExhausted => Failure::new(FailureKind::Unreachable, error),
         }
     }
+}
+
+/// Whether a dial has reached another node of this cluster, which has taken over the address of the dialled one.
+///
+/// rustls checks a certificate's name after its issuer, so the two nodes share a key. Its alert is also that of a
+/// malformed certificate, and only the text differs.
+fn reached_another_node(error: &ConnectionError) -> bool {
+    error.to_string().contains("certificate not valid for name")
 }
 
 fn from_code(code: VarInt, reason: String) -> Failure {

@@ -100,6 +100,8 @@ impl Seeds {
         self.reached = found.iter().copied().filter(|addr| self.reached.contains(addr) || linked(*addr)).collect();
         self.resolved = Some(resolutions);
         self.rejecting = std::mem::take(&mut self.rejecting).into_iter().filter(|it| self.may_list(it.0)).collect();
+        // An address with a link is not dialled again, so no later dial could end its rejection.
+        self.rejecting.retain(|addr, _| !linked(*addr));
         let fresh =
             |addr: &SocketAddr| !self.own_addresses.contains(addr) && !self.dialling.contains(addr) && !linked(*addr);
         // A failed lookup must neither end a rejection nor make it permanent.
@@ -225,6 +227,15 @@ mod tests {
         seeds.handle_dialled(addr(4));
         seeds.handle_own_address(addr(4));
         assert_eq!(seeds.handle_resolved(found(), |_| false), [addr(3)]);
+    }
+
+    #[test]
+    fn a_rejection_ends_when_its_address_has_a_link() {
+        let mut seeds = seeds(crate::clock::now());
+        seeds.handle_failed(addr(2), true);
+        seeds.handle_failed(addr(3), true);
+        seeds.handle_resolved(vec![("gw:1".to_owned(), Ok(vec![addr(2), addr(3)]))], |linked| linked == addr(2));
+        assert_eq!(seeds.status().unwrap().rejecting, [addr(3)]);
     }
 
     #[tokio::test]

@@ -55,6 +55,18 @@ test("a rolling deploy on the mesh recovers every session without sticky routing
   await assertUnharmed(load);
 });
 
+test("the successor at a dead instance's address is not taken for a node with another secret", async (t) => {
+  const { service } = create(t, "node", { mode: "mesh" });
+  // The node with the lower number is the one that dials a lost peer.
+  const [survivor, dead] = await Promise.all(["1", "2"].map((STARLING_CLUSTER__ORDINAL) => service.add({ env: { STARLING_CLUSTER__ORDINAL } })));
+  await service.healthy();
+  await dead.machine.signal("KILL");
+  await survivor.status(({ healthy }) => !healthy);
+  await service.restart(dead);
+  await service.healthy();
+  assert.doesNotMatch(service.output, /another secret|our cluster key/);
+});
+
 test("the load reports what stock servers without an adapter lose, a paused instance, and a dead one", async (t) => {
   const { service, load } = create(t, "node", { mode: "stock" }, { settleMs: 500 });
   const [first, second] = await service.addMany(2);
