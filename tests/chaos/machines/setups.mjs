@@ -24,6 +24,8 @@ export function applicationOf({ program }) {
 }
 
 export class Setup {
+  /** Outside `start`, a node takes its number from the end of its name. */
+  #machines = 0;
   #language;
   #recover;
 
@@ -39,12 +41,12 @@ export class Setup {
   /** Starts a machine, and waits until it admits clients. */
   async add() {
     const { service } = this;
-    const machine = await service.machine();
+    const machine = await service.machine(`web-${this.#machines++}`);
     await service.list(...service.instances.map((instance) => instance.machine), machine);
-    const instance = await this.#start(machine).ready();
-    await instance.program.printed(/started at/);
+    const instance = this.#start(machine);
+    await instance.program.printed(/started at/, WAIT_MS);
     await waitFor(`the node of ${machine.name} to be ready`, async () => (await fetch(`${adminUrl(machine)}/readyz`)).ok, WAIT_MS);
-    return instance;
+    return instance.ready();
   }
 
   /** Starts a job whose emitter begins at this instance. @param {Instance} instance */
