@@ -50,14 +50,16 @@ export class StorageRules {
   }
 
   isForReplay(event: unknown, { rooms, except }: Target): boolean {
-    if (!this.hasReplay || !this.#events.has(typeof event === "number" ? String(event) : (event as string))) return false;
-    return rooms.length <= 1 && except.length <= 1 && except.every((it) => SOCKET_ID.test(it)) && this.replays(rooms[0]);
+    const isNamed = this.hasReplay && this.#events.has(typeof event === "number" ? String(event) : (event as string));
+    if (!isNamed || rooms.length > 1 || except.length > 1) return false;
+    return except.every((it) => SOCKET_ID.test(it)) && this.replays(rooms[0]);
   }
 
   #combine(): void {
     const all = [...this.#byNode.values()];
     this.#history = [...new Set(all.flatMap(({ history }) => history))];
-    this.#events = new Set(all[0]?.replay?.events.filter((event) => all.every((it) => it.replay?.events.includes(event))));
+    const isShared = (event: string) => all.every(({ replay }) => replay?.events.includes(event));
+    this.#events = new Set(all[0]?.replay?.events.filter(isShared));
     this.#replayRooms = all.map(({ replay }) => replay?.rooms ?? []).filter((patterns) => patterns.length > 0);
   }
 }

@@ -27,7 +27,7 @@ def announce_join(rules: StorageRules, socket: Socket, room: str | None) -> None
 
 
 def defer_event(socket: Socket, room: str | None, packet: Packet) -> bool:
-    """Keeps a stored event for a socket in its connect handler, so that it follows the replay. Returns whether it did."""
+    """Keeps a stored event for a socket in its connect handler, to follow its replay. Returns whether it did."""
     if socket.restoring or len(socket.early_events) >= _EARLY_EVENTS:
         return False
     fits = sum(each.size for _, each in socket.early_events) < _EARLY_BYTES
