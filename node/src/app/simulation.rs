@@ -17,6 +17,7 @@
 //! `tests/docs/simulation.md` describes the faults and the limits of the model.
 
 mod backend;
+mod burst_test;
 mod checks;
 mod client;
 mod config;
@@ -72,6 +73,10 @@ const RARE: &[(Scenario, u64)] = &[
     // A frozen worker emits to a socket while its session is being recovered, and afterwards.
     (Scenario::Pauses, 521),
     (Scenario::Pauses, 1123),
+    // A worker crashes while its last broadcasts wait in a stalled stream.
+    (Scenario::Streams, 16),
+    // Streams stall for so long that only sockets bring the broadcasts in time.
+    (Scenario::Streams, 51),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {
