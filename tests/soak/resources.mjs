@@ -9,7 +9,7 @@ import { lasting } from "./operations.mjs";
 
 const MIB = 2 ** 20;
 /** History and the records of sessions accumulate for ten minutes, and expire some minutes later. */
-const WARM_UP_MS = 15 * 60_000;
+export const WARM_UP_MS = 15 * 60_000;
 const SAMPLES_MIN = 8;
 /** For each quantity, the growth that is noise. Resident memory includes what the allocator has not returned yet. */
 const NOISE = { "heap MiB": 1, "resident MiB": 8, descriptors: 8, "disk MiB": 2 };

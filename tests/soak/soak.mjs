@@ -13,7 +13,7 @@ import { Trial } from "../chaos/workers/trial.mjs";
 import { readHistory, stored } from "./history.mjs";
 import { Ledger } from "./ledger.mjs";
 import { OPERATIONS, lasting, randomOperations } from "./operations.mjs";
-import { Resources } from "./resources.mjs";
+import { Resources, WARM_UP_MS } from "./resources.mjs";
 import { Visitors } from "./visitors.mjs";
 
 const EXAMPLES = 2;
@@ -64,7 +64,7 @@ export class Soak {
 
   *#steps() {
     const { duration, interval } = this.#options;
-    yield { name: "open-slots", run: () => openSlots(this.#trial.nextNode()) };
+    if (duration > WARM_UP_MS) yield { name: "open-slots", run: () => openSlots(this.#trial.nextNode()) };
     const end = now() + duration;
     this.#visitors.start();
     for (const name of randomOperations(this.#options)) {
