@@ -44,7 +44,7 @@ export class Comparison {
 
   /** @param {import("./deployment.mjs").Release[]} [changes] those of each instance */
   async start(changes) {
-    await Promise.all(this.#deployments.map((deployment) => deployment.start(changes)));
+    for (const deployment of this.#deployments) await deployment.start(changes);
   }
 
   async close() {

@@ -34,7 +34,7 @@ const io = new Server(http);
 const redis = [];
 if (REDIS_URL) {
   const [{ Redis }, { createAdapter }] = await Promise.all([import("ioredis"), import("@socket.io/redis-adapter")]);
-  redis.push(new Redis(REDIS_URL), new Redis(REDIS_URL));
+  redis.push(new Redis(REDIS_URL).setMaxListeners(0), new Redis(REDIS_URL).setMaxListeners(0));
   io.adapter(createAdapter(...redis, { requestsTimeout: TIMEOUT_MS }));
 }
 const control = io.of("/control");

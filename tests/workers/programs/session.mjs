@@ -14,7 +14,8 @@ import { namespaceIn } from "./values.mjs";
  * @property {Promise<unknown>} departure
  */
 
-const STEP_MS = 60_000;
+/** Longer than the harness waits for an instance, whose error has more details. */
+const STEP_MS = 120_000;
 
 /** Sorts the lists in a value, whose order Socket.IO does not define. @param {any} value @returns {any} */
 function sorted(value) {
