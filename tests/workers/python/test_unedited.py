@@ -1,10 +1,12 @@
 """Applications under `starling start`: they link without an edit, or serve as stock servers with a reason."""
 
+import asyncio
 import json
 import os
 import socket
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import aiohttp
@@ -93,6 +95,19 @@ async def test_what_cannot_link_serves_as_stock(clients: Clients, tmp_path: Path
         client = await clients.connect(service.url, transports=["polling"])
         assert await client.call("pid", timeout=TIMEOUT)
         await service.prints(f"serves as a stock server, because {reason}")
+
+
+def test_node_has_left_the_port_when_it_reports_a_stock_server(tmp_path: Path) -> None:
+    with instance(tmp_path, "python -m service also-unix") as service, socket.socket() as probe:
+        asyncio.run(service.prints("found python-socketio"))
+        # The probe must follow the message more closely than `prints` allows.
+        deadline = time.monotonic() + TIMEOUT
+        while "as a stock server" not in service.log() or probe.connect_ex(("127.0.0.1", service.port)):
+            assert time.monotonic() < deadline
+            time.sleep(0.0001)
+        probe.settimeout(TIMEOUT)
+        probe.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        assert b" 404 " in probe.recv(100)
 
 
 async def test_version_that_cannot_link_gets_the_port_back(tmp_path: Path) -> None:

@@ -204,9 +204,11 @@ impl Control {
                 {
                     return Err(stock::refusal("`starling reload`", &reason));
                 }
-                stock::accept(node, members, &reason)?;
+                stock::check(node, &reason)?;
+                // The port closes first, or a probe that follows the log message would take the node for the application.
                 site.clear_bindings();
                 self.ports().close_unused().await;
+                stock::accept(node, members, &reason)?;
             }
             Action::Inspector(is_open) => site.set_inspector(is_open.then(|| node.application.open_inspector())),
         }

@@ -15,11 +15,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const UNKNOWN: &str = "it listens, but Starling has found no Socket.IO server in it (it may have none yet, be bundled, \
                        use an unknown HTTP server, or lack the package starling-worker)";
 
-/// Records that an instance serves as a stock server. Fails with a message if it has to be a worker.
+/// Fails with a message if the application has to be a worker.
+pub(super) fn check(node: &NodeState, reason: &str) -> Result<(), String> {
+    feature_that_needs_a_worker(node).map_or(Ok(()), |feature| Err(refusal(feature, reason)))
+}
+
+/// Records and logs that an instance serves as a stock server. Fails as [`check`] does.
 pub(super) fn accept(node: &NodeState, members: &Members, reason: &str) -> Result<(), String> {
-    if let Some(feature) = feature_that_needs_a_worker(node) {
-        return Err(refusal(feature, reason));
-    }
+    check(node, reason)?;
     if members.site().stock_because().as_deref() != Some(reason) {
         tracing::warn!("the application serves as a stock server, because {reason}");
     }
