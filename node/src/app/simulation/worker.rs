@@ -331,7 +331,7 @@ impl Worker {
             (frames::ENDED, Some(link)) => self.reset(link.0, now + 100, ledger),
             (frames::SILENCE, Some(link)) => self.links.transports.set_silent_since(link, fields.flag().then_some(now)),
             (frames::FROM_ONE, Some(link)) => {
-                fields.enclosed().for_each(|(kind, fields)| self.receive(link, kind, fields, ledger))
+                fields.enclosed().for_each(|(kind, fields)| self.receive(link, kind, fields, ledger));
             }
             _ => {}
         }

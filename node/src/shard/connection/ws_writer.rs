@@ -256,7 +256,7 @@ impl Wire {
         }
         match signal {
             CloseSignal::Frame(Some(code)) => {
-                frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str))
+                frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str));
             }
             CloseSignal::Frame(None) => self.own().extend_from_slice(&[0x88, 0]),
             CloseSignal::HalfClose => return self.handle.write_side.set(WriteSide::HalfClosing),

@@ -98,7 +98,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         match owned.filter(|_| is_storable && env.settings.policy.has_replay(name)) {
             None => _ = self.end(socket.key, &[]),
             Some(owned) if owned.returns.is_rejoining(socket, self.now) => {
-                self.skip(socket.key, ReplayResult::Returning)
+                self.skip(socket.key, ReplayResult::Returning);
             }
             Some(_) if workers.replays.is_full() => self.skip(socket.key, ReplayResult::Overflow),
             Some(_) => self.gateway.workers_mut().order.sequencer_mut().add_joiner(self.room, socket.key, 0, self.now),
