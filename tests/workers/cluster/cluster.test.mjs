@@ -15,11 +15,12 @@ await isolate();
 
 // Most of the time passes in the node's own waits.
 describe("instances", { concurrency: 2 }, () => {
-  for (const [protocol, port] of [["udp", 17946], ["tcp", 17947]]) {
+  for (const [protocol, port, transport] of [["udp", 17946, "quic"], ["tcp", 17947, "tcp"]]) {
     test(`with blocked ${protocol} serve, report the port, and merge later`, async (t) => {
       const { service, machines } = await createChat(t, 2);
       await machines[1].block(protocol, port);
-      const instances = await Promise.all(machines.map((machine) => service.start(machine).ready()));
+      const env = { STARLING_WORKERS__LINKS: transport };
+      const instances = await Promise.all(machines.map((machine) => service.start(machine, { env }).ready()));
       for (const instance of instances) {
         await degraded(instance, new RegExp(`${protocol.toUpperCase()} port ${port}`));
         await connect(instance);

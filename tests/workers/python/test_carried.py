@@ -8,7 +8,19 @@ import pytest
 import socketio
 from starling_worker._application import Application
 from starling_worker._discovery import Discovery
-from starling_worker._wire import Packet, Reader, Splitter, Target, blob, document, frame, packet, text, u8, u32
+from starling_worker._wire import (
+    Packet,
+    Reader,
+    Splitter,
+    Target,
+    blob,
+    document,
+    frame,
+    packet,
+    text,
+    u8,
+    u32,
+)
 from starling_worker._worker import Worker
 from test_core import OPTIONS, PUBLISH, SYNC
 
