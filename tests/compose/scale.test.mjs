@@ -40,15 +40,15 @@ test("scaled containers of an unedited application share their rooms", { timeout
     containers.push(container);
     await setRecords("chat", containers.map(({ address }) => address));
     const started = container.start([...chat.entrypoint, ...chat.command], { cwd, env: chat.environment });
-    const client = io(`http://${container.address}:8080`, { reconnectionDelay: 100, reconnectionDelayMax: 100 });
+    const client = io(`http://${container.address}:8080`, { auth: { rooms: ["lobby"] }, reconnectionDelay: 100, reconnectionDelayMax: 100 });
     clients.push(client);
     await until(() => client.connected, WAIT_MS, () => `a connection to:\n${started.output}`);
-    await client.emitWithAck("request", 0, "joined");
+    await client.emitWithAck("request", null, "reply", 0);
   }
 
   for (const [n, container] of containers.entries()) {
     const received = Promise.all(clients.map((client) => once(client, "event")));
-    await fetch(`http://${container.address}:8080/${n}`, { method: "POST" });
+    await fetch(`http://${container.address}:8080/lobby/${n}`, { method: "POST" });
     assert.deepEqual(await received, Array(clients.length).fill(["page", n]));
   }
   const status = () => containers[0].run([chat.entrypoint[0], "status"], { cwd });
