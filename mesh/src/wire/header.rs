@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn the_bytes_of_a_frame_never_change() {
         assert_eq!(&frame(Kind::Application, b"abc")[..], b"\0\0\0\x03\x10\x01\0\0abc");
-        let golden: [(Kind, &[u8]); 13] = [
+        let golden: [(Kind, &[u8]); 14] = [
             (Kind::Hello, b"\0\0\0\0\x01\x01\0\0"),
             (Kind::Open, b"\0\0\0\0\x02\x01\0\0"),
             (Kind::Lane, b"\0\0\0\0\x03\x01\0\0"),
@@ -226,6 +226,7 @@ mod tests {
             (Kind::Pipe, b"\0\0\0\0\x09\x01\0\0"),
             (Kind::Piece, b"\0\0\0\0\x0a\x01\0\0"),
             (Kind::PipeAck, b"\0\0\0\0\x0b\x01\0\0"),
+            (Kind::Stream, b"\0\0\0\0\x0c\x01\0\0"),
             (Kind::Application, b"\0\0\0\0\x10\x01\0\0"),
             (Kind::Fragment, b"\0\0\0\0\x11\x01\0\x01"),
         ];
