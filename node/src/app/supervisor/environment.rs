@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use tokio::process::Command;
 
-use super::{directory, preload};
+use super::{directory, preload, stock};
 use crate::{
     config::{AdapterMode, KeyRole, KeyRow, Launch, NodeConfig, SECRET_VARIABLES, read_api_key},
     state::reloads::{Folders, Update},
@@ -111,7 +111,7 @@ impl Environment {
         command.env("STARLING_RUN_REVISION", "2");
         command.env("STARLING_URL", format!("http://{admin}")).env("STARLING_KEY", worker_key(config)?);
         command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
-        add_settings(&mut command, launch);
+        add_settings(&mut command, config, launch);
         if config.workers.serve_http {
             add_ports(&mut command, config, variable("GUNICORN_CMD_ARGS"))?;
         }
@@ -141,12 +141,13 @@ impl Environment {
 }
 
 /// Passes on what the worker packages must leave as it is.
-fn add_settings(command: &mut Command, Launch { keeps, adapter, .. }: &Launch) {
+fn add_settings(command: &mut Command, config: &NodeConfig, Launch { keeps, adapter, .. }: &Launch) {
     let settings = [
         (keeps.ports, "own_ports"),
         (keeps.code, "stock_fallback"),
         (keeps.code, "auto_link"),
         (keeps.options, "own_options"),
+        (keeps.code && stock::feature_that_needs_a_worker(config).is_some(), "needs_worker"),
     ];
     let settings: Vec<&str> = settings.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)).collect();
     if !settings.is_empty() {

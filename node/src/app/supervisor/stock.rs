@@ -7,7 +7,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{exclusive::Holdings, group::Processes, members::Members, workers::Workers};
-use crate::{config::AdapterMode, state::NodeState};
+use crate::{
+    config::{AdapterMode, NodeConfig},
+    state::NodeState,
+};
 
 /// A process that reports nothing counts as a stock server when it has listened at so many checks in a row.
 const CHECKS: u8 = 4;
@@ -17,7 +20,7 @@ const UNKNOWN: &str = "it listens, but Starling has found no Socket.IO server in
 
 /// Fails with a message if the application has to be a worker.
 pub(super) fn check(node: &NodeState, reason: &str) -> Result<(), String> {
-    feature_that_needs_a_worker(node).map_or(Ok(()), |feature| Err(refusal(feature, reason)))
+    feature_that_needs_a_worker(&node.settings().config).map_or(Ok(()), |feature| Err(refusal(feature, reason)))
 }
 
 /// Records and logs that an instance serves as a stock server. Fails as [`check`] does.
@@ -56,15 +59,14 @@ pub(super) async fn detect(node: &NodeState, processes: Processes, workers: Work
     }
 }
 
-fn feature_that_needs_a_worker(node: &NodeState) -> Option<&'static str> {
-    let config = &node.settings().config;
+pub(super) fn feature_that_needs_a_worker(config: &NodeConfig) -> Option<&'static str> {
     let launch = config.launch.as_ref()?;
     let features = [
         (launch.processes > 1, "--workers"),
         (launch.recover, "--recover"),
         (launch.resume, "--resume"),
         (launch.adapter.is_some_and(|mode| mode != AdapterMode::Keep), "--adapter"),
-        (node.mesh.is_some(), "a cluster"),
+        (config.has_mesh(), "a cluster"),
         (config.server.tls.cert.is_some(), "server.tls"),
         (!config.workers.history.is_empty(), "workers.history"),
         (config.replay.is_on(), "--replay"),
