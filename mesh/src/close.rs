@@ -36,6 +36,10 @@ pub(crate) enum CloseCode {
     Rekeyed = 9,
     /// An earlier incarnation of the dialling node is alive, so the receiver must stop.
     Twin = 10,
+    /// The nodes have the same cluster key, but belong to different services.
+    OtherService = 11,
+    /// The nodes have different seeds, and one has not resolved its own yet.
+    Unresolved = 12,
 }
 
 impl CloseCode {
@@ -70,6 +74,8 @@ pub(crate) enum FailureKind {
     Handshake,
     /// The peer is authenticated, but it is incompatible or violated the protocol.
     Refused,
+    /// The peer is authenticated, but belongs to another service.
+    OtherService,
     /// A link to the peer already exists. This is expected in normal operation.
     Duplicate,
     /// The node reached itself, which is expected when it dials a seed.
@@ -84,6 +90,7 @@ impl Failure {
     pub(crate) fn new(kind: FailureKind, reason: impl std::fmt::Display) -> Failure {
         let refusal = match kind {
             FailureKind::Handshake => Some(RefusalReason::Key),
+            FailureKind::OtherService => Some(RefusalReason::Identity),
             FailureKind::Superseded | FailureKind::Twin => Some(RefusalReason::Twin),
             FailureKind::Unreachable | FailureKind::Refused | FailureKind::Duplicate | FailureKind::Ourselves => None,
         };
@@ -164,6 +171,8 @@ fn kind(code: VarInt) -> FailureKind {
         code if code == CloseCode::Duplicate.code() => FailureKind::Duplicate,
         code if code == CloseCode::Ourselves.code() => FailureKind::Ourselves,
         code if code == CloseCode::Leaving.code() || code == CloseCode::Rekeyed.code() => FailureKind::Unreachable,
+        code if code == CloseCode::Unresolved.code() => FailureKind::Unreachable,
+        code if code == CloseCode::OtherService.code() => FailureKind::OtherService,
         _ => FailureKind::Refused,
     }
 }

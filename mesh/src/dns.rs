@@ -5,23 +5,33 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    pin::Pin,
     time::Duration,
 };
 
 use hickory_resolver::{
     Hosts, TokioResolver,
-    config::ResolverConfig,
+    config::{NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts},
     lookup_ip::LookupIp,
     net::runtime::TokioRuntimeProvider,
     proto::{
         op::Query,
         rr::{Name, RecordType},
     },
+    system_conf::read_system_conf,
 };
+use tokio::time::{sleep, timeout};
 
-/// The timeout per name server; each server is queried once.
+/// The timeout of one query. A lookup needs a query for each search domain.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a name server may be silent before the next one is queried too.
+const NEXT_SERVER_AFTER: Duration = Duration::from_secs(1);
+/// The time for all queries to a name server that is not the last one.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The addresses of a name, which are none if a name server has replied that it has none.
+type Reply = io::Result<Vec<IpAddr>>;
 
 /// Resolves `host` with the system's hosts file and name servers. An IP address resolves to itself.
 ///
@@ -37,14 +47,8 @@ pub async fn lookup(host: &str) -> io::Result<Vec<IpAddr>> {
     if let Some(addresses) = from_hosts_file(host).filter(|addresses| !addresses.is_empty()) {
         return Ok(addresses);
     }
-    let found = resolver()?.lookup_ip(host).await.map_err(|error| {
-        if error.is_no_records_found() {
-            io::Error::other("DNS has no address for it")
-        } else {
-            io::Error::other(error)
-        }
-    })?;
-    Ok(found.iter().collect())
+    let found = from_name_servers(host).await?;
+    if found.is_empty() { Err(io::Error::other("DNS has no address for it")) } else { Ok(found) }
 }
 
 /// Resolves `name`, given as HOST:PORT, to socket addresses.
@@ -61,8 +65,32 @@ pub async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(lookup(host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
-/// The resolver would also query the name servers, for the other IP version and for the search domains. That takes
-/// seconds on a machine that reaches none.
+/// Resolves a HOST:PORT that may list several nodes.
+///
+/// The hosts file of a container that is named after its service has only that container's address. So if the file
+/// lists only this machine, the name servers have `limit` for a list that includes it.
+///
+/// # Errors
+/// The errors of [`resolve`].
+pub async fn resolve_seed(name: &str, limit: Duration) -> io::Result<Vec<SocketAddr>> {
+    if let Some((host, port)) = host_and_port(name).filter(|(host, _)| *host != "localhost")
+        && from_hosts_file(host).is_some_and(|own| !own.is_empty() && own.into_iter().all(is_local))
+        && let Ok(Ok(listed)) = timeout(limit, from_name_servers(host)).await
+        && listed.iter().copied().any(is_local)
+    {
+        return Ok(listed.into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
+    }
+    resolve(name).await
+}
+
+/// Whether an address belongs to this machine. It sends no packet.
+pub fn is_local(address: IpAddr) -> bool {
+    // Binding the address itself would always succeed with `ip_nonlocal_bind`.
+    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let source = || UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((address, 1)).and(socket.local_addr()));
+    address.is_loopback() || source().is_ok_and(|source| source.ip() == address)
+}
+
 fn from_hosts_file(host: &str) -> Option<Vec<IpAddr>> {
     let (hosts, name) = (Hosts::from_system().ok()?, Name::from_str_relaxed(host).ok()?);
     let find = |kind| hosts.lookup_static_host(&Query::query(name.clone(), kind)).map(LookupIp::from);
@@ -75,17 +103,61 @@ fn host_and_port(name: &str) -> Option<(&str, u16)> {
     (!host.is_empty() && !host.contains(':')).then_some((host, port))
 }
 
-/// A resolver with the current system configuration. If that is unusable, the resolver reads only the hosts file.
-fn resolver() -> io::Result<TokioResolver> {
-    let mut builder = TokioResolver::builder_tokio().unwrap_or_else(|_| {
-        TokioResolver::builder_with_config(
-            ResolverConfig::from_parts(None, Vec::new(), Vec::new()),
-            TokioRuntimeProvider::default(),
-        )
-    });
-    let options = builder.options_mut();
+async fn from_name_servers(host: &str) -> Reply {
+    // The strict syntax has no underscores, which Docker allows in the names of services.
+    let name = Name::from_str_relaxed(host).map_err(io::Error::other)?;
+    let (config, mut options) = read_system_conf().map_err(io::Error::other)?;
     options.cache_size = 0;
     options.timeout = QUERY_TIMEOUT;
     options.attempts = 1;
-    builder.build().map_err(io::Error::other)
+    options.use_hosts_file = ResolveHosts::Never;
+    Lookup { name, config: &config, options }.query_in_order(config.name_servers()).await
+}
+
+/// The lookup of one name.
+///
+/// Each name server gets a resolver of its own. A resolver with several takes the fastest reply, which may be that of a
+/// public server without the private names, or else spends its whole timeout on a silent server.
+struct Lookup<'a> {
+    name: Name,
+    config: &'a ResolverConfig,
+    options: ResolverOpts,
+}
+
+impl Lookup<'_> {
+    /// A later server can deny the name only after the earlier ones have failed.
+    fn query_in_order<'a>(
+        &'a self,
+        servers: &'a [NameServerConfig],
+    ) -> Pin<Box<dyn Future<Output = Reply> + Send + 'a>> {
+        Box::pin(async move {
+            let (first, rest) = servers.split_first().ok_or_else(|| io::Error::other("there is no name server"))?;
+            if rest.is_empty() {
+                return self.query(first).await;
+            }
+            let from_rest = async {
+                sleep(NEXT_SERVER_AFTER).await;
+                self.query_in_order(rest).await.ok().filter(|found| !found.is_empty())
+            };
+            tokio::select! {
+                reply = timeout(SERVER_TIMEOUT, self.query(first)) => match reply {
+                    Ok(Ok(found)) => Ok(found),
+                    Ok(Err(_)) | Err(_) => self.query_in_order(rest).await,
+                },
+                Some(found) = from_rest => Ok(found),
+            }
+        })
+    }
+
+    async fn query(&self, server: &NameServerConfig) -> Reply {
+        let mut config = self.config.clone();
+        config.name_servers = vec![server.clone()];
+        let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+        let resolver = builder.with_options(self.options.clone()).build().map_err(io::Error::other)?;
+        match resolver.lookup_ip(self.name.clone()).await {
+            Ok(found) => Ok(found.iter().collect()),
+            Err(error) if error.is_no_records_found() => Ok(Vec::new()),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
 }

@@ -36,6 +36,7 @@ use crate::{
     input::Input,
     membership::Membership,
     rng::{SplitMix, random_seed},
+    service::Service,
     shared::Shared,
 };
 
@@ -83,6 +84,7 @@ pub fn bind_in_zone(config: Config, zone: &str) -> Result<Driver, BindError> {
         seeds: None.into(),
         seeking: false.into(),
         forgets: false.into(),
+        service: None.into(),
         counters: Arc::default(),
         reception: bound.reception.clone(),
     };
@@ -109,6 +111,12 @@ impl Driver {
     /// A handle for other threads.
     pub fn handle(&self) -> Mesh {
         self.mesh.clone()
+    }
+
+    /// Refuses a new link if the peer has made this call too, the two share no seed, the seeds of each list that node
+    /// itself, and the seeds of one do not list the other node. It has no effect with more than 200 seeds.
+    pub fn refuse_other_services(&self) {
+        self.mesh.shared.service.store(Service::new(&self.config.seeds).map(Arc::new));
     }
 
     /// Runs the mesh until `stop` is cancelled. Its runtime must be single-threaded, to preserve the order of events.

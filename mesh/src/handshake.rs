@@ -6,7 +6,7 @@
 //! - The certificate must name the ordinal in the hello, which must also be the ordinal that was dialled.
 //! - The lower ordinal chooses the link: the higher side completes its handshake only after it receives `Open`.
 
-use std::{cmp::Ordering, net::SocketAddr, time::Duration};
+use std::{cmp::Ordering, net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream};
 use tokio::time::timeout;
@@ -16,7 +16,9 @@ use crate::{
     close::{CloseCode, Failure, FailureKind, close},
     identity::Identity,
     lane::fill,
-    priority, tls,
+    priority,
+    service::{self, Service},
+    tls,
     wire::{
         control::{Hello, MAX_HELLO},
         header::{Decoder, Kind, frame},
@@ -58,6 +60,8 @@ pub(crate) struct LocalNode {
     /// Whether this process has a link to any peer. When it meets an earlier incarnation of its own node, the earlier
     /// one must stop if this is set; otherwise this process must stop.
     pub(crate) linked: bool,
+    /// Present if this node refuses the nodes of other services.
+    pub(crate) service: Option<Arc<Service>>,
 }
 
 /// A connection whose peer has been authenticated.
@@ -153,7 +157,9 @@ async fn exchange(
     dialled: bool,
 ) -> Result<(Hello, Control), HandshakeError> {
     let node = local.me.node;
-    let ours = frame(Kind::Hello, &Hello::new(local.me.clone(), connection.remote_address()).encode());
+    let mut own_hello = Hello::new(local.me.clone(), connection.remote_address());
+    own_hello.seeds = local.service.as_ref().map(|service| service.summary_for(own_hello.observed));
+    let ours = frame(Kind::Hello, &own_hello.encode());
     let (send, mut recv) = if dialled {
         let send = send_hello(connection, ours).await?;
         (send, connection.accept_uni().await.map_err(|_| HandshakeError::Lost)?)
@@ -174,6 +180,11 @@ async fn exchange(
     if let Some(why) = hello.incompatibility() {
         return Err(HandshakeError::Close(CloseCode::Incompatible, why));
     }
+    if let (Some(ours), Some(theirs)) = (&own_hello.seeds, &hello.seeds)
+        && let Some((code, reason)) = service::refusal(ours, theirs)
+    {
+        return Err(HandshakeError::Close(code, reason.into()));
+    }
     if peer == node {
         return Err(resolve_same_ordinal(&local, &hello.identity));
     }
@@ -187,7 +198,7 @@ async fn exchange(
 /// each other. It keeps running if it already has a link, because it has then replaced the earlier process; otherwise
 /// it stops.
 fn resolve_same_ordinal(local: &LocalNode, peer: &Identity) -> HandshakeError {
-    let LocalNode { me, linked } = local;
+    let LocalNode { me, linked, .. } = local;
     match me.generation.cmp(&peer.generation) {
         Ordering::Less => HandshakeError::Lost,
         Ordering::Equal => HandshakeError::Close(CloseCode::Ourselves, "has our ordinal".into()),

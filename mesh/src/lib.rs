@@ -46,6 +46,7 @@ mod request;
 mod ring;
 mod rng;
 mod seeds;
+mod service;
 mod shared;
 mod stats;
 mod stream;

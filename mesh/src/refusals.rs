@@ -15,7 +15,7 @@ pub enum RefusalReason {
     Crowded,
     /// The peer has a different protocol version, slot count or lane count.
     Version,
-    /// The certificate belongs to a different node than the peer claims to be.
+    /// The certificate belongs to a different node than the peer claims to be, or the peer to another service.
     Identity,
     /// Two processes run with the same ordinal.
     Twin,

@@ -17,7 +17,7 @@ use std::{
 
 pub(crate) use self::status::Resolution;
 pub use self::status::SeedStatus;
-use crate::{Timings, dns, rng::SplitMix};
+use crate::{Timings, dns, rng::SplitMix, service::Service};
 
 /// The first retry delay while the node has no link; it doubles up to `Timings::seed_retry`.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
@@ -25,6 +25,10 @@ const FIRST_RETRY: Duration = Duration::from_millis(500);
 const MAX_ADDRESSES: usize = 256;
 /// A rejection counts until this many dials have failed for other reasons, because one may merely have been slow.
 const REJECTION_DIALS: u8 = 3;
+/// How long DNS may take to add to this machine's entry in the hosts file, if that is the only seed.
+const ONLY_SEED_LIMIT: Duration = Duration::from_secs(3);
+/// A list of seeds mostly names single machines, whose start a silent name server must not delay.
+const LISTED_SEED_LIMIT: Duration = Duration::from_millis(500);
 
 /// The schedule for resolving and dialling seeds. It performs no I/O.
 #[derive(Debug)]
@@ -44,6 +48,8 @@ pub(crate) struct Seeds {
     reached: BTreeSet<SocketAddr>,
     /// Addresses at which the TLS handshake has failed, each with the remainder of [`REJECTION_DIALS`].
     rejecting: BTreeMap<SocketAddr, u8>,
+    /// Addresses at which the last dial has reached another service.
+    foreign: BTreeSet<SocketAddr>,
     /// The result of the last resolution; `None` before the first.
     resolved: Option<Vec<Resolution>>,
 }
@@ -68,6 +74,7 @@ impl Seeds {
             own_addresses: own_addresses.into(),
             reached: BTreeSet::new(),
             rejecting: BTreeMap::new(),
+            foreign: BTreeSet::new(),
             resolved: None,
         }
     }
@@ -102,6 +109,7 @@ impl Seeds {
         self.rejecting = std::mem::take(&mut self.rejecting).into_iter().filter(|it| self.may_list(it.0)).collect();
         // An address with a link is not dialled again, so no later dial could end its rejection.
         self.rejecting.retain(|addr, _| !linked(*addr));
+        self.foreign.retain(|addr| found.contains(addr) && !linked(*addr));
         let fresh =
             |addr: &SocketAddr| !self.own_addresses.contains(addr) && !self.dialling.contains(addr) && !linked(*addr);
         // A failed lookup must neither end a rejection nor make it permanent.
@@ -114,7 +122,23 @@ impl Seeds {
     /// The result of the last resolution, if there was one.
     pub(crate) fn status(&self) -> Option<SeedStatus> {
         let status = SeedStatus::new(self.resolved.as_ref()?, &self.own_addresses, &self.reached);
-        Some(SeedStatus { rejecting: self.rejecting.keys().copied().collect(), ..status })
+        let foreign = self.foreign.iter().copied().collect();
+        Some(SeedStatus { rejecting: self.rejecting.keys().copied().collect(), foreign, ..status })
+    }
+
+    /// `service` with the addresses of the last resolution, if there was one.
+    pub(crate) fn update(&self, service: &Service) -> Option<Service> {
+        let listed = self.resolved.as_ref()?.iter().flat_map(|(_, result)| result.iter().flatten());
+        Some(service.resolved(listed.copied().collect(), &self.own_addresses))
+    }
+
+    /// Records whether a failed dial has reached another service.
+    pub(crate) fn set_foreign(&mut self, addr: SocketAddr, is_foreign: bool) {
+        if is_foreign && self.may_list(addr) {
+            self.foreign.insert(addr);
+        } else {
+            self.foreign.remove(&addr);
+        }
     }
 
     /// Whether the seeds list `addr`, or might do so because none of them resolves.
@@ -136,6 +160,7 @@ impl Seeds {
     pub(crate) fn handle_reached(&mut self, addr: SocketAddr) {
         self.reached.insert(addr);
         self.rejecting.remove(&addr);
+        self.foreign.remove(&addr);
     }
 
     /// Records that a dial of `addr` has ended, whether or not it is a seed.
@@ -157,8 +182,9 @@ impl Seeds {
 /// Resolves each seed.
 pub(crate) async fn resolve(seeds: Vec<String>) -> Vec<Resolution> {
     let mut resolutions = Vec::new();
+    let limit = if seeds.len() == 1 { ONLY_SEED_LIMIT } else { LISTED_SEED_LIMIT };
     for seed in seeds {
-        let result = dns::resolve(&seed).await.map(limit_per_family).map_err(|error| {
+        let result = dns::resolve_seed(&seed, limit).await.map(limit_per_family).map_err(|error| {
             if error.kind() == ErrorKind::InvalidInput {
                 tracing::warn!(seed, "a seed is not HOST:PORT");
             }

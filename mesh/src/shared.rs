@@ -10,7 +10,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 
 use crate::{
     ClusterKeys, NodeId, SeedStatus, View, handshake::LocalNode, identity::Identity, link::Link, reception::Reception,
-    stats::Counters,
+    service::Service, stats::Counters,
 };
 
 /// The state shared by the driver, its tasks and the handles.
@@ -27,6 +27,8 @@ pub(crate) struct Shared {
     pub(crate) seeking: AtomicBool,
     /// Whether dead members are removed once the seeds no longer list them.
     pub(crate) forgets: AtomicBool,
+    /// Present if this node refuses the nodes of other services.
+    pub(crate) service: ArcSwapOption<Service>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) reception: Arc<Reception>,
 }
@@ -34,6 +36,10 @@ pub(crate) struct Shared {
 impl Shared {
     /// The local side of a handshake that starts now.
     pub(crate) fn local_node(&self) -> LocalNode {
-        LocalNode { me: Identity::clone(&self.me.load()), linked: !self.links.load().is_empty() }
+        LocalNode {
+            me: Identity::clone(&self.me.load()),
+            linked: !self.links.load().is_empty(),
+            service: self.service.load_full(),
+        }
     }
 }

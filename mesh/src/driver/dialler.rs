@@ -16,6 +16,7 @@ use super::{context::Context, links::Links};
 use crate::{
     Config, Handler, NodeId, clock,
     close::FailureKind,
+    dns,
     endpoint::Transport,
     handshake::{self, Direction, Target},
     input::Input,
@@ -89,10 +90,17 @@ impl Dialler {
     /// Dials the resolved seed addresses that have no link yet.
     pub(super) fn handle_seeds(&mut self, found: Vec<Resolution>, links: &Links<impl Handler>) {
         let linked = |addr| links.iter().any(|link| link.remote() == addr || link.peer.addr == addr);
-        for addr in self.seeds.handle_resolved(found, linked) {
-            self.dial(None, addr);
+        let (bound, unlinked) = (self.shared.address, self.seeds.handle_resolved(found, linked));
+        for &addr in &unlinked {
+            // The dial would show this too, but only after the first hellos have been sent.
+            let is_bound =
+                bound.ip().is_unspecified() && bound.port() == addr.port() && (bound.is_ipv6() || addr.is_ipv4());
+            if is_bound && dns::is_local(addr.ip()) {
+                self.seeds.handle_own_address(addr);
+            }
         }
         self.publish_seeds();
+        unlinked.into_iter().for_each(|addr| self.dial(None, addr));
     }
 
     /// Removes the dead members that the seeds no longer list, if the application has requested that.
@@ -109,6 +117,7 @@ impl Dialler {
             self.seeds.handle_own_address(addr);
         }
         self.seeds.handle_failed(addr, kind == FailureKind::Handshake);
+        self.seeds.set_foreign(addr, kind == FailureKind::OtherService);
         self.publish_seeds();
     }
 
@@ -126,6 +135,9 @@ impl Dialler {
 
     fn publish_seeds(&self) {
         self.shared.seeds.store(self.seeds.status().map(Arc::new));
+        if let Some(service) = self.shared.service.load().as_ref().and_then(|service| self.seeds.update(service)) {
+            self.shared.service.store(Some(Arc::new(service)));
+        }
     }
 
     /// Dials a node that has gossip pending but no link, if the dial policy allows.

@@ -22,8 +22,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct FailureLog {
     last: Option<Instant>,
     suppressed: u64,
-    /// The dialled addresses that were logged within the interval.
-    dialled: BTreeMap<SocketAddr, Instant>,
+    /// The addresses that were logged within the interval.
+    logged: BTreeMap<SocketAddr, Instant>,
 }
 
 impl FailureLog {
@@ -32,12 +32,16 @@ impl FailureLog {
         let reason = &failure.reason;
         match (failure.kind, direction) {
             (FailureKind::Handshake, Direction::Dialled(Target { addr, .. })) => {
-                self.dialled.retain(|_, logged| now < *logged + WARNING_INTERVAL);
-                if *self.dialled.entry(addr).or_insert(now) == now {
+                if self.is_due(addr, now) {
                     tracing::warn!(%addr, reason, "the dialled address does not share our cluster key or protocol");
                 }
             }
             (FailureKind::Handshake, Direction::Accepted(addr)) => self.log_unauthenticated(addr, reason, now),
+            (FailureKind::OtherService, Direction::Dialled(Target { addr, .. }) | Direction::Accepted(addr)) => {
+                if self.is_due(addr, now) {
+                    tracing::warn!(%addr, "refused a node of another service; give each service its own secret");
+                }
+            }
             (FailureKind::Refused, _) => {
                 tracing::warn!(?direction, reason, "a connection with a node of this cluster was refused");
             }
@@ -48,6 +52,11 @@ impl FailureLog {
                 tracing::debug!(?direction, reason, "connection attempt failed");
             }
         }
+    }
+
+    fn is_due(&mut self, addr: SocketAddr, now: Instant) -> bool {
+        self.logged.retain(|_, logged| now < *logged + WARNING_INTERVAL);
+        *self.logged.entry(addr).or_insert(now) == now
     }
 
     fn log_unauthenticated(&mut self, addr: SocketAddr, reason: &str, now: Instant) {

@@ -333,6 +333,7 @@ impl<H: Handler> State<H> {
             FailureKind::Unreachable
             | FailureKind::Handshake
             | FailureKind::Refused
+            | FailureKind::OtherService
             | FailureKind::Duplicate
             | FailureKind::Ourselves => Ok(()),
         }

@@ -18,6 +18,8 @@ pub struct SeedStatus {
     pub unreached: Vec<SocketAddr>,
     /// The listed addresses at which a node has another cluster key.
     pub rejecting: Vec<SocketAddr>,
+    /// The listed addresses at which a node has the same key, but belongs to another service.
+    pub foreign: Vec<SocketAddr>,
     /// Whether an address of this node is listed.
     pub lists_self: bool,
 }
@@ -48,6 +50,7 @@ impl SeedStatus {
             unresolved,
             lists_self,
             rejecting: Vec::new(),
+            foreign: Vec::new(),
             listed: listed.len(),
             unreached: listed.into_iter().filter(is_unreached).collect(),
         }

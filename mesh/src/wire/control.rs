@@ -7,6 +7,7 @@
 //! address   family u8 (4 | 6) | port u16 | ip
 //! identity  node u16 | generation u64 | edition u16 | flags u8 (1 = draining) | address | name len u8 | name
 //! hello     oldest u16 | newest u16 | slots u16 | lanes u8 | address of the receiver as the sender sees it | identity
+//!           | optional: listing u8 | count u8 | 4 bytes for each seed
 //! member    identity | incarnation u16 | state u8 (0 alive, 1 suspect, 2 down)
 //! roster    count u16 | member*, the sender first | zones (see `membership::zones`)
 //! ```
@@ -30,6 +31,9 @@ pub(crate) const MAX_HELLO: usize = 1024;
 /// The maximum size of an encoded roster; a thousand members need a tenth of it.
 pub(crate) const MAX_ROSTER: usize = 1 << 20;
 
+/// The most seeds that fit into a hello.
+pub(crate) const MAX_SEEDS: usize = 200;
+
 const DRAINING: u8 = 1;
 
 /// The first message that each side sends on a connection.
@@ -45,12 +49,50 @@ pub(crate) struct Hello {
     pub(crate) observed: SocketAddr,
     /// The sender's identity.
     pub(crate) identity: Identity,
+    /// Present if the sender refuses the nodes of other services. Nodes up to 0.5.0 ignore it.
+    pub(crate) seeds: Option<SeedSummary>,
+}
+
+/// The start of a seed's hash.
+pub(crate) type SeedDigest = [u8; 4];
+
+/// The seeds of a hello's sender.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SeedSummary {
+    pub(crate) listing: Listing,
+    pub(crate) seeds: Vec<SeedDigest>,
+}
+
+/// Which ends of a connection the sender's seeds list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Listing {
+    Unresolved = 0,
+    WithoutSender = 1,
+    /// They list the sender, but not the receiver.
+    WithoutReceiver = 2,
+    Both = 3,
+}
+
+impl SeedSummary {
+    fn read(buf: &mut Bytes) -> Option<SeedSummary> {
+        let known = [Listing::Unresolved, Listing::WithoutSender, Listing::WithoutReceiver, Listing::Both];
+        let listing = *known.get(usize::from(get_u8(buf).ok()?))?;
+        let seeds = (0..get_u8(buf).ok()?).map(|_| buf.try_get_u32().ok().map(u32::to_be_bytes));
+        Some(SeedSummary { listing, seeds: seeds.collect::<Option<_>>()? })
+    }
 }
 
 impl Hello {
     /// The local hello for a peer at the address `observed`.
     pub(crate) fn new(identity: Identity, observed: SocketAddr) -> Hello {
-        Hello { protocol: (PROTOCOL_OLDEST, PROTOCOL_NEWEST), slots: SLOTS, lanes: LANES, observed, identity }
+        Hello {
+            protocol: (PROTOCOL_OLDEST, PROTOCOL_NEWEST),
+            slots: SLOTS,
+            lanes: LANES,
+            observed,
+            identity,
+            seeds: None,
+        }
     }
 
     /// The reason why the sender is incompatible with this node, if it is.
@@ -71,6 +113,11 @@ impl Hello {
         buf.put_u8(self.lanes);
         put_addr(&mut buf, self.observed);
         put_identity(&mut buf, &self.identity);
+        if let Some(SeedSummary { listing, seeds }) = &self.seeds {
+            buf.put_u8(*listing as u8);
+            buf.put_u8(u8::try_from(seeds.len()).unwrap_or(u8::MAX));
+            buf.put_slice(seeds.as_flattened());
+        }
         buf.freeze()
     }
 
@@ -81,7 +128,8 @@ impl Hello {
 
     fn read(buf: &mut Bytes) -> Result<Hello, CodecError> {
         let (protocol, slots, lanes) = ((get_u16(buf)?, get_u16(buf)?), get_u16(buf)?, get_u8(buf)?);
-        Ok(Hello { protocol, slots, lanes, observed: get_addr(buf)?, identity: get_identity(buf)? })
+        let (observed, identity) = (get_addr(buf)?, get_identity(buf)?);
+        Ok(Hello { protocol, slots, lanes, observed, identity, seeds: SeedSummary::read(buf) })
     }
 }
 
@@ -237,6 +285,17 @@ mod tests {
             \x06\0\x09\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\
             \0\x03\0\0\0\0\x01\x02\x03\x04\0\x02\x01\x04\x1f\x0a\x0a\x01\x02\x03\x04gw-3";
         assert_eq!(&hello.encode()[..], golden);
+        assert_eq!(Hello::decode(hello.encode()), Ok(hello));
+    }
+
+    #[test]
+    fn the_seeds_follow_a_hello_and_fit_its_limit() {
+        let addr = "[::1]:9".parse().unwrap();
+        let plain = Hello::new(Identity { name: "x".repeat(MAX_NAME).into(), addr, ..identity() }, addr);
+        let seeds = SeedSummary { listing: Listing::WithoutReceiver, seeds: vec![*b"seed"; MAX_SEEDS] };
+        let hello = Hello { seeds: Some(seeds), ..plain.clone() };
+        assert_eq!(hello.encode(), [&plain.encode()[..], b"\x02\xc8", &b"seed".repeat(MAX_SEEDS)].concat());
+        assert!(hello.encode().len() < MAX_HELLO);
         assert_eq!(Hello::decode(hello.encode()), Ok(hello));
     }
 

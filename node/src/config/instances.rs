@@ -57,6 +57,11 @@ impl NodeConfig {
         self.is_clustered() || self.secret().is_some()
     }
 
+    /// Whether the node's seeds are those of `STARLING_CLUSTER`.
+    pub(crate) fn has_cluster_variable(&self) -> bool {
+        self.secret().is_some() && !self.is_set_by_operator("cluster.seeds")
+    }
+
     /// Whether the node is an [`Instance`].
     pub(crate) fn is_instance(&self) -> bool {
         self.instance().is_some()

@@ -65,12 +65,12 @@ impl Census {
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
-    /// Describes each seed that does not resolve, and the listed addresses that have another key or have never replied.
+    /// Describes each seed that does not resolve, and the listed addresses at which no node of this cluster replies.
     pub(crate) fn seed_problems(&self) -> Vec<String> {
         let Some(seeds) = &self.seeds else { return Vec::new() };
         let unresolved = seeds.unresolved.iter().map(|(seed, why)| format!("the seed {seed} does not resolve: {why}"));
         let unreached = (self.unreached() > 0).then(|| {
-            let silent = seeds.unreached.iter().find(|address| !seeds.rejecting.contains(address));
+            let silent = seeds.unreached.iter().find(|it| !seeds.rejecting.contains(it) && !seeds.foreign.contains(it));
             let causes = silent.map(SocketAddr::port).map_or_else(String::new, |port| {
                 format!(" (a firewall may block UDP port {port}, the record may be stale, or no node runs there yet)")
             });
@@ -79,7 +79,10 @@ impl Census {
         let rejecting = (!seeds.rejecting.is_empty()).then(|| {
             format!("the node at {} has another secret (STARLING_SECRET or cluster.key_file)", list(&seeds.rejecting))
         });
-        rejecting.into_iter().chain(unresolved).chain(unreached).collect()
+        let foreign = (!seeds.foreign.is_empty()).then(|| {
+            format!("the node at {} belongs to another service (its STARLING_CLUSTER differs)", list(&seeds.foreign))
+        });
+        rejecting.into_iter().chain(foreign).chain(unresolved).chain(unreached).collect()
     }
 }
 

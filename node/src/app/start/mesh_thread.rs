@@ -109,6 +109,9 @@ async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: Cancellat
     if context.settings().config.is_instance() {
         driver.handle().forget_unlisted_members();
     }
+    if context.settings().config.has_cluster_variable() {
+        driver.refuse_other_services();
+    }
     let heartbeats = async {
         loop {
             context.health.beat(context.threads.mesh(), clock::now());
