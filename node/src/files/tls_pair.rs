@@ -7,10 +7,13 @@ mod diagnose;
 use std::{path::Path, sync::Arc};
 
 use rustls::{
+    ServerConfig,
     crypto::{CryptoProvider, ring},
+    server::ResolvesServerCert,
     sign::CertifiedKey,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use tokio_rustls::TlsAcceptor;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::files::{
@@ -51,7 +54,8 @@ impl CertificatePair {
         CertificatePair::new(&chain, &secret, cert, key).map(Some)
     }
 
-    fn new(chain: &[u8], secret: &[u8], cert: &Path, key: &Path) -> Result<CertificatePair, String> {
+    /// Parses a chain and a key in PEM. An error names them as `cert` and `key`.
+    pub(crate) fn new(chain: &[u8], secret: &[u8], cert: &Path, key: &Path) -> Result<CertificatePair, String> {
         if let Some((_, file)) = [(chain, cert), (secret, key)].into_iter().find(|(content, _)| is_der(content)) {
             let how = "convert it with openssl x509, openssl pkey or openssl pkcs12";
             return Err(format!("{} is binary (DER or PKCS #12), not PEM; {how}", file.display()));
@@ -126,6 +130,17 @@ fn in_order(mut rest: Chain, public_key: &[u8]) -> Option<(Chain, Certificate)> 
 fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let parsed = webpki::EndEntityCert::try_from(certificate);
     parsed.map(|parsed| parsed.valid_dns_names().map(str::to_ascii_lowercase).collect()).unwrap_or_default()
+}
+
+/// Configures TLS 1.2 and 1.3 with HTTP/1.1.
+pub(crate) fn acceptor(certificates: Arc<dyn ResolvesServerCert>) -> Result<TlsAcceptor, String> {
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .with_no_client_auth()
+        .with_cert_resolver(certificates);
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(Arc::new(config).into())
 }
 
 /// The cryptography that TLS uses.

@@ -84,8 +84,14 @@ impl Acceptor {
         Site { assets: &self.port.assets, grants: &self.port.grants, upstream: self.upstream.as_ref() }
     }
 
-    fn tls(&self) -> Option<&Tls> {
+    fn configured_tls(&self) -> Option<&Tls> {
         self.port.tls.as_ref().filter(|_| self.is_main)
+    }
+
+    /// `server.tls` takes precedence over the application's own certificate.
+    fn tls(&self, shard: &Shard, tcp: &TcpStream) -> Option<Tls> {
+        let own = || shard.context().application.certificates().for_connection(tcp);
+        self.configured_tls().cloned().or_else(|| own().as_ref().map(Tls::of_application))
     }
 
     /// Returns the connection unless another shard has taken it. One that uses the reserve must not wait for that.
@@ -158,7 +164,7 @@ fn handle_accepted(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, p
         note_limit(shard.context(), peer, RejectReason::Descriptors);
         acceptor.warn_exhausted("the remaining descriptors are reserved for the node", clock::now());
         if verdict == Verdict::Refuse {
-            shard.spawn(async move { refuse(&acceptor, tcp, AdmissionError::Descriptors).await });
+            refuse(shard, acceptor, tcp, AdmissionError::Descriptors);
         }
         return;
     }
@@ -191,8 +197,7 @@ fn acquire_permit(
         Ok(permit) => Some((tcp, permit)),
         Err(why) => {
             note_limit(shard.context(), address, why.reason());
-            let acceptor = acceptor.clone();
-            shard.spawn(async move { refuse(&acceptor, tcp, why).await });
+            refuse(shard, acceptor.clone(), tcp, why);
             None
         }
     }
@@ -216,7 +221,7 @@ async fn read_proxy_header(
     };
     note_limit(shard.context(), peer, RejectReason::ProxyProtocol);
     tracing::debug!(%why, "a connection was refused");
-    if acceptor.tls().is_none() {
+    if acceptor.tls(shard, &tcp).is_none() {
         send_refusal(acceptor, tcp, (400, &format!("{why}\n"))).await;
     }
     None
@@ -225,7 +230,7 @@ async fn read_proxy_header(
 /// Serves HTTP on a socket until it closes or is upgraded to a WebSocket.
 fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, address: IpAddr, permit: HttpPermit) {
     let (at, acceptor) = (shard.clone(), acceptor.clone());
-    if acceptor.tls().is_none() {
+    let Some(tls) = acceptor.tls(shard, &tcp) else {
         return shard.spawn(async move {
             let served = async {
                 let waited = wait_for_request(&at, &tcp).await;
@@ -235,12 +240,14 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
             };
             until_aborted(&permit, pin!(served)).await;
         });
-    }
+    };
     shard.spawn(async move {
-        let Some(tls) = acceptor.tls() else { return };
         let served = async {
-            if let Some(stream) = tls_handshake(&at, &acceptor, tls, tcp, address).await {
-                let remote = RemoteAddr { address, secure: true, ends: None };
+            // With `server.tls` the node is a proxy in front of a plain server, and sets forwarding headers.
+            let ends = ends_of(&tcp, acceptor.is_own, &at.context().settings().config);
+            let ends = ends.filter(|_| acceptor.configured_tls().is_none());
+            if let Some(stream) = tls_handshake(&at, &acceptor, &tls, tcp, address).await {
+                let remote = RemoteAddr { address, secure: true, ends };
                 serve(at.clone(), acceptor.site(), stream, remote, &permit, Duration::ZERO).await;
             }
         };
@@ -316,9 +323,9 @@ async fn tls_handshake(
 }
 
 /// Refuses a connection. The reason is sent unless the port uses TLS, where a response would cost a handshake.
-async fn refuse(acceptor: &Acceptor, tcp: TcpStream, why: AdmissionError) {
-    if acceptor.tls().is_none() {
-        send_refusal(acceptor, tcp, why.response()).await;
+fn refuse(shard: &Rc<Shard>, acceptor: Rc<Acceptor>, tcp: TcpStream, why: AdmissionError) {
+    if acceptor.tls(shard, &tcp).is_none() {
+        shard.spawn(async move { send_refusal(&acceptor, tcp, why.response()).await });
     }
 }
 

@@ -12,7 +12,6 @@ use std::{
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use rustls::{
-    ServerConfig,
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
@@ -23,10 +22,11 @@ use crate::{
     config::TlsFiles,
     files::{
         file_watch,
-        tls_pair::{CertificatePair, provider},
+        tls_pair::{CertificatePair, acceptor},
     },
     metrics::Metrics,
     runtime::clock,
+    state::application::certificates::OwnCertificate,
 };
 
 /// The first byte of every TLS handshake (RFC 8446, 5.1).
@@ -47,13 +47,12 @@ impl Tls {
         let Some(default) = default.paths() else { return Ok(None) };
         let files = [default].into_iter().chain(further.iter().filter_map(TlsFiles::paths));
         let certificates = Arc::new(Certificates(files.map(WatchedPair::read).collect::<Result<_, _>>()?));
-        let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_no_client_auth()
-            .with_cert_resolver(certificates.clone());
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Some(Tls { acceptor: Arc::new(config).into(), certificates }))
+        Ok(Some(Tls { acceptor: acceptor(certificates.clone())?, certificates }))
+    }
+
+    /// Serves the certificate of the application's own HTTPS server, which has no files to watch.
+    pub(super) fn of_application(certificate: &OwnCertificate) -> Tls {
+        Tls { acceptor: certificate.acceptor(), certificates: Arc::new(Certificates(Vec::new())) }
     }
 
     /// Performs the handshake, or returns the unread socket if its client sends something other than TLS.

@@ -1,5 +1,6 @@
 //! What the rest of the node needs to know about the application that it supervises.
 
+pub(crate) mod certificates;
 pub(crate) mod ports;
 pub(crate) mod sharing;
 
@@ -12,13 +13,14 @@ use std::{
     },
 };
 
-use self::{ports::OwnPorts, sharing::Sharing};
+use self::{certificates::OwnCertificates, ports::OwnPorts, sharing::Sharing};
 use crate::{config::NodeConfig, worker::profile::PeerToken};
 
 #[derive(Default)]
 pub(crate) struct Application {
     early_pages: Mutex<Vec<Weak<EarlyPages>>>,
     ports: OwnPorts,
+    certificates: OwnCertificates,
     sharing: Sharing,
     /// The ids of the workers in this node's own processes.
     workers: Mutex<BTreeSet<String>>,
@@ -105,6 +107,10 @@ impl Application {
 
     pub(crate) fn ports(&self) -> &OwnPorts {
         &self.ports
+    }
+
+    pub(crate) fn certificates(&self) -> &OwnCertificates {
+        &self.certificates
     }
 
     pub(crate) fn sharing(&self) -> &Sharing {

@@ -110,11 +110,13 @@ impl Control {
         self.running().iter().any(|members| members.is_plain())
     }
 
-    /// Makes the node use the options of the newest worker that takes clients.
+    /// Makes the node use the options and the certificate of the newest worker that takes clients.
     pub(super) fn restore_options(&self) {
-        let members: HashMap<_, _> = self.running().iter().flat_map(|members| members.all()).collect();
+        let running = self.running();
+        let find = |id: &str| running.iter().find_map(|members| Some((members.all().remove(id)?, members.site())));
         let mut serving = self.context.workers.links().into_iter().rev().filter(|link| link.takes_clients());
-        if let Some(member) = serving.find_map(|link| members.get(&link.hello().id)) {
+        if let Some((member, site)) = serving.find_map(|link| find(&link.hello().id)) {
+            ports::apply_certificate(&self.context, site, &site.bindings());
             // This address has been accepted before.
             let _ = member.options.adopt_port(&self.context);
             adopt(&self.context, &member.options);
@@ -175,7 +177,18 @@ impl Control {
     async fn perform(&self, members: &Members, action: Action, replace: bool) -> Result<String, String> {
         let (node, site) = (&self.context, members.site());
         match action {
+            Action::Certificate(credentials) => match credentials.parse() {
+                Ok(certificate) => {
+                    site.set_certificate(Some(certificate));
+                    ports::apply_certificate(node, site, &site.bindings());
+                }
+                Err(why) => return Ok(format!("failed 0 {why}\n")),
+            },
             Action::Listen(addresses) => {
+                match site::certificate_of(&addresses) {
+                    Ok(certificate) => site.set_certificate(certificate),
+                    Err(why) => return Ok(format!("failed 0 {why}\n")),
+                }
                 let bindings: Vec<Binding> = addresses.into_iter().map(Binding::from).collect();
                 bindings.iter().try_for_each(|binding| ports::check_admin_port(node, binding.address))?;
                 if replace {

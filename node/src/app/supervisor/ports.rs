@@ -26,6 +26,7 @@ impl<'a> Ports<'a> {
             !bindings.contains(held) && bindings.iter().any(|new| new.address.port() == held.address.port())
         };
         own.close(|held| is_in_the_way(held) && !self.is_requested(held)).await;
+        apply_certificate(self.node, site, bindings);
         let mut further = bindings.iter().filter(|new| !overlap(new.address, client_port));
         if let Err(error) = further.try_for_each(|binding| own.add(*binding)) {
             own.close(|held| bindings.contains(held) && !self.is_requested(held)).await;
@@ -64,6 +65,15 @@ impl<'a> Ports<'a> {
     }
 }
 
+/// Makes the node serve `bindings` with the certificate of `site`, or without TLS if that has none.
+pub(super) fn apply_certificate(node: &NodeState, site: &Site, bindings: &[Binding]) {
+    let (certificate, config) = (site.certificate(), &node.settings().config);
+    bindings.iter().for_each(|it| node.application.certificates().set(it.address.port(), certificate.as_ref()));
+    if config.server.tls.cert.is_none() && config.admin_tls.cert.is_none() {
+        node.metrics.tls_certificate_expiry_seconds.set(certificate.map_or(0, |it| it.expires()));
+    }
+}
+
 /// Fails if the application's proxy may be sending visitors to an admin port without a key.
 pub(super) fn check_admin_port(node: &NodeState, requested: SocketAddr) -> Result<(), String> {
     let config = &node.settings().config;
@@ -88,8 +98,10 @@ pub(super) fn check_admin_port(node: &NodeState, requested: SocketAddr) -> Resul
 pub(super) fn urls(node: &NodeState, site: &Site) -> String {
     let config = &node.settings().config;
     let client_port = config.has_public_client_port().then_some(config.server.listen);
-    let url = |address, is_main: bool| {
-        format!("http{}://{address}", if is_main && config.server.tls.cert.is_some() { "s" } else { "" })
+    let url = |address: SocketAddr, is_main: bool| {
+        let is_own = site.bindings().iter().any(|it| it.address.port() == address.port());
+        let has_tls = (is_main && config.server.tls.cert.is_some()) || (is_own && site.certificate().is_some());
+        format!("http{}://{address}", if has_tls { "s" } else { "" })
     };
     let own = site.bindings().into_iter().map(|it| it.address).filter(|it| !overlap(*it, config.server.listen));
     let own = own.map(|address| url(address, client_port.is_none()));

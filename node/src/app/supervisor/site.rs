@@ -5,6 +5,7 @@
 //! | Request | Reply |
 //! |---|---|
 //! | `listen` | `listening`, or `failed ERRNO TEXT` |
+//! | `certificate` | `accepted`, or `failed 0 TEXT` |
 //! | `holds`, `release` | `requested` by this instance, otherwise `held` by the node, or `free` |
 //! | `stock` | `accepted`, or `refused TEXT` |
 //! | `inspector` | `accepted` |
@@ -19,7 +20,7 @@ use std::{
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use crate::net::dual_stack::Binding;
+use crate::{net::dual_stack::Binding, state::application::certificates::OwnCertificate};
 
 #[derive(Deserialize)]
 pub(super) struct Request {
@@ -36,6 +37,8 @@ pub(super) struct Request {
 pub(super) enum Action {
     /// The node should listen at these addresses in the application's place.
     Listen(Vec<Address>),
+    /// The HTTPS server for which the node listens has a new certificate.
+    Certificate(Credentials),
     /// Whether the node listens on this port.
     Holds(u16),
     /// The instance no longer needs the node to listen on this port.
@@ -54,10 +57,30 @@ pub(super) struct Address {
     ipv6_only: bool,
     #[serde(default, rename = "reuse_port")]
     is_shared: bool,
+    /// Present for an HTTPS server.
+    tls: Option<Credentials>,
+}
+
+/// The chain and the key of an HTTPS server, in PEM. It has a secret, and therefore no `Debug`.
+#[derive(Deserialize)]
+pub(super) struct Credentials {
+    cert: String,
+    key: String,
+}
+
+impl Credentials {
+    pub(super) fn parse(&self) -> Result<OwnCertificate, String> {
+        OwnCertificate::parse(&self.cert, &self.key)
+    }
+}
+
+/// The certificate of the server that has these addresses, if it serves HTTPS.
+pub(super) fn certificate_of(addresses: &[Address]) -> Result<Option<OwnCertificate>, String> {
+    addresses.iter().find_map(|address| address.tls.as_ref()).map(Credentials::parse).transpose()
 }
 
 impl From<Address> for Binding {
-    fn from(Address { host, port, ipv6_only, is_shared }: Address) -> Binding {
+    fn from(Address { host, port, ipv6_only, is_shared, .. }: Address) -> Binding {
         Binding { address: (host.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), port.get()).into(), ipv6_only, is_shared }
     }
 }
@@ -68,6 +91,7 @@ pub(super) struct Site(watch::Sender<State>);
 #[derive(Default)]
 struct State {
     bindings: Vec<Binding>,
+    certificate: Option<OwnCertificate>,
     stock_because: Option<String>,
     refusal: Option<String>,
     inspector: Option<Arc<()>>,
@@ -87,6 +111,14 @@ impl Site {
 
     pub(super) fn remove_port(&self, port: u16) {
         self.0.send_modify(|state| state.bindings.retain(|binding| binding.address.port() != port));
+    }
+
+    pub(super) fn certificate(&self) -> Option<OwnCertificate> {
+        self.0.borrow().certificate.clone()
+    }
+
+    pub(super) fn set_certificate(&self, certificate: Option<OwnCertificate>) {
+        self.0.send_modify(|state| state.certificate = certificate);
     }
 
     /// Why the instance serves as a stock server.

@@ -5,7 +5,7 @@
 import { EventEmitter } from "node:events";
 import type { Server } from "node:net";
 import { Server as TlsServer } from "node:tls";
-import { headerLimit, requestsCertificates } from "../hosts/node.js";
+import { headerLimit, readHttp, requestsCertificates } from "../hosts/node.js";
 import { LISTENER_SOURCE } from "../hosts/socket_io.js";
 import type { Handshake } from "../wire/inbound.js";
 
@@ -21,7 +21,8 @@ function isStock(listener: object): boolean {
 
 /** The event on which the server begins to read HTTP. */
 export function connectionEvent(server: Server): string {
-  return server instanceof TlsServer ? "secureConnection" : "connection";
+  const readsPlainHttp = !(server instanceof TlsServer) || server.listeners("connection").includes(readHttp);
+  return readsPlainHttp ? "connection" : "secureConnection";
 }
 
 /** Whether the server has exactly the listeners that Node.js and one Socket.IO server have added. */

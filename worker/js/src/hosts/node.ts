@@ -8,6 +8,7 @@ import { EventEmitter } from "node:events";
 import http, { type IncomingMessage, type ServerResponse } from "node:http";
 import { Module } from "node:module";
 import { isIP, type Server, type Socket } from "node:net";
+import type { SecureContextOptions } from "node:tls";
 import { inspect, type InspectOptions } from "node:util";
 import { missingIn } from "./members.js";
 
@@ -22,6 +23,9 @@ interface ServerInternals {
   maxHeaderSize: number | undefined;
   /** Only a TLS server has it. Without it, the server counts as requesting certificates. */
   requestCert?: boolean;
+  /** The certificates of `addContext`. Without it, a TLS server counts as having some. */
+  _contexts?: unknown[];
+  ALPNCallback?: unknown;
   /** Present from version 22, with the option of that name. */
   blockList?: { check(address: string, family: string): boolean };
 }
@@ -58,7 +62,21 @@ export function isBlocked(server: Server, address: string): boolean {
 
 /** Whether a TLS server still has the listener that begins each connection with a TLS handshake. */
 export function readsTls(server: Server): boolean {
-  return server.listeners("connection").some(({ name }) => name === "tlsConnectionListener");
+  return server.listeners("connection").some(isTlsReader);
+}
+
+export const isTlsReader = ({ name }: { name: string }) => name === "tlsConnectionListener";
+/** A TLS server has the options of its last `setSecureContext` as properties. */
+export const secureContextOf = (server: Server) => server as SecureContextOptions;
+
+/** Names what lets a TLS server decide about each handshake. A callback that cannot be found counts as set. */
+export function tlsCallbackOf(server: Server): string | undefined {
+  if (ofServer(server)._contexts?.length !== 0) return "addContext";
+  if (ofServer(server).ALPNCallback) return "ALPNCallback";
+  return ["SNICallback", "pskCallback"].find((name) => {
+    const key = Object.getOwnPropertySymbols(server).find((it) => it.description?.toLowerCase() === name.toLowerCase());
+    return !key || Boolean(Reflect.get(server, key));
+  });
 }
 
 /** In a child of a cluster, each attempt to listen adds a listener that notifies the primary. Leaves only the last. */

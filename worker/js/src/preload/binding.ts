@@ -8,6 +8,7 @@ import { Server as HttpsServer } from "node:https";
 import { type AddressInfo, isIP, isIPv6, type ListenOptions, Server } from "node:net";
 import { attemptOf, closeListener, hasHandle, listenAtOnce, notifyPrimaryOnce, readsTls } from "../hosts/node.js";
 import { intercept } from "./events.js";
+import { resumeTls, suspendTls } from "./https.js";
 
 export type Listen = (this: Server, ...args: unknown[]) => Server;
 export type Failure = NodeJS.ErrnoException | undefined;
@@ -179,6 +180,7 @@ export class Binding {
 
   #replaceListener(listen: () => void): Promise<Failure> {
     closeListener(this.server);
+    (this.#isDiverted ? suspendTls : resumeTls)(this.server);
     listen();
     this.#attempt = attemptOf(this.server);
     return new Promise((resolve) => (this.#capture = resolve));

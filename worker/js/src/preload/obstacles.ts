@@ -9,6 +9,7 @@ import type { Server } from "socket.io";
 import { IN_USE } from "../hosting.js";
 import { missingInNode, readHttp } from "../hosts/node.js";
 import { missingInEngine, missingInServer, missingInSocket } from "../hosts/socket_io.js";
+import { obstacleInTls } from "./https.js";
 
 export const OWN_ENGINE = "it binds its own engine with io.bind";
 export const MICRO_WEBSOCKETS = "it serves with uWebSockets.js";
@@ -32,13 +33,18 @@ export function obstacleInNode(): string | undefined {
 }
 
 export function obstacleInServer(server: NetServer): string | undefined {
-  if (server instanceof TlsServer) return "it serves HTTPS";
+  if (Number.isFinite(server.maxConnections) && server.maxConnections > 0)
+    return "its server.maxConnections would not count the node's clients";
+  if (server instanceof TlsServer) return obstacleInTls(server);
   if (!(server instanceof http.Server)) return "its server is not one of node:http";
   if (!server.listeners("connection").includes(readHttp))
     return "it reads each connection before its HTTP server does, as for the PROXY protocol";
-  if (Number.isFinite(server.maxConnections) && server.maxConnections > 0)
-    return "its server.maxConnections would not count the node's clients";
   return undefined;
+}
+
+/** As `obstacleInServer`, for a server that hands its connections to other processes, or gets them from one. */
+export function obstacleInHandoff(server: NetServer): string | undefined {
+  return server instanceof TlsServer ? "it serves HTTPS in a sticky cluster" : obstacleInServer(server);
 }
 
 /** The reason for a server that listens without having requested a TCP port. */

@@ -12,6 +12,7 @@ import { Server as HttpServer } from "node:http";
 import { Server } from "node:net";
 import { performance, sleep } from "../timers.js";
 import { Binding, emitSoon, type Failure, type Listen, requestsTcpPort, stockListen } from "./binding.js";
+import { followCertificate, resumeTls } from "./https.js";
 import type { PortState, Requests } from "./requests.js";
 
 /** How long other processes of the application may keep the port before they pass it to the node too. */
@@ -85,8 +86,10 @@ export class OwnPorts {
       (reason) => hasSiblings && /in use/.test(reason ?? ""),
       () => this.#requests.listen(binding, () => this.divert(binding)),
     );
-    if (!failure) this.#published = binding.requested.port;
-    return failure;
+    if (failure) return failure;
+    this.#published = binding.requested.port;
+    followCertificate(binding.server, (credentials) => this.#requests.certificate(credentials));
+    return undefined;
   }
 
   async release(port: number): Promise<void> {
@@ -112,6 +115,7 @@ export class OwnPorts {
     if (server.listening) return stockListen.apply(server, args);
     if (!requestsTcpPort(args)) {
       this.#open.delete(this.#known.get(server)!);
+      resumeTls(server);
       return stockListen.apply(server, args);
     }
     const binding = this.#bindingOf(server);

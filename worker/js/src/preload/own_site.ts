@@ -19,7 +19,7 @@ import { decisionQueue } from "./decisions.js";
 import { holdClients } from "./early_clients.js";
 import { Handoff } from "./handoff.js";
 import { reportInspector } from "./inspector.js";
-import { type Attachment, obstacleInListener, obstacleInServer, OWN_DISTRIBUTOR } from "./obstacles.js";
+import { type Attachment, obstacleInHandoff, obstacleInListener, obstacleInServer, OWN_DISTRIBUTOR } from "./obstacles.js";
 import { OwnPorts } from "./own_ports.js";
 import type { Requests } from "./requests.js";
 import { type Main, Router, type SiteWorker } from "./router.js";
@@ -142,7 +142,8 @@ export class OwnSite {
 
   /** Passes the port of a sticky cluster to the node before any child serves, because a later handover loses visitors. */
   async #holdForChildren(binding: Binding): Promise<void> {
-    if (binding.isDiverted || this.#main || obstacleInServer(binding.server) || !(await this.#request("guess"))) return;
+    if (binding.isDiverted || this.#main || obstacleInHandoff(binding.server)) return;
+    if (!(await this.#request("guess"))) return;
     if (await this.#ports.publish(binding)) await this.#ports.restore(binding);
   }
 
@@ -258,7 +259,7 @@ export class OwnSite {
   async #awaitHandoff(server: NetServer): Promise<void> {
     await this.handoff.receives(server);
     if (this.#ports.isOpen(server)) return;
-    const obstacle = await this.#attachments.obstacle(server);
+    const obstacle = obstacleInHandoff(server) ?? (await this.#attachments.obstacle(server));
     if (obstacle) return void this.#decide(() => this.#serveAsStock(obstacle, server));
     const requested = await this.handoff.address();
     await this.#decide(async () => {
@@ -270,7 +271,7 @@ export class OwnSite {
 
   /** In the primary of a cluster: returns whether the node has taken the place of its server. */
   async #replacePrimary(binding: Binding, isGuarded: boolean): Promise<boolean> {
-    const obstacle = isGuarded ? OWN_DISTRIBUTOR : obstacleInServer(binding.server);
+    const obstacle = isGuarded ? OWN_DISTRIBUTOR : obstacleInHandoff(binding.server);
     const replace = async () => (await this.#request("serving")) && this.#publish(binding);
     return Boolean(await this.#decide(obstacle ? () => this.#serveAsStock(obstacle) : replace));
   }

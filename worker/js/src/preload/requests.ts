@@ -3,6 +3,8 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import type { Binding } from "./binding.js";
+import type { Credentials } from "./certificate.js";
+import { credentialsOfServer } from "./https.js";
 
 /** The node listens on a port at the request of this run of the command, for another reason, or not at all. */
 export type PortState = "requested" | "held" | "free";
@@ -18,11 +20,18 @@ export class Requests {
    * Makes the node listen in the place of a server, and no longer for an earlier one. Resolves to the reason if it
    * cannot. `vacate` runs directly before the request leaves, so that the port is closed as briefly as possible.
    */
-  async listen({ requested, options }: Binding, vacate: () => Promise<void>): Promise<string | undefined> {
+  async listen({ requested, options, server }: Binding, vacate: () => Promise<void>): Promise<string | undefined> {
     const { host = null, port } = requested;
     const address = { host, port, ipv6_only: options.ipv6Only === true, reuse_port: reusesPort(options) };
-    const reply = await this.#send({ listen: [address], replace: true }, vacate);
-    return reply === "listening" ? undefined : (reply?.replace(/^failed \S+ /, "") ?? "the supervisor does not reply");
+    const tls = credentialsOfServer(server);
+    const reply = await this.#send({ listen: [{ ...address, tls }], replace: true }, vacate);
+    return reply === "listening" ? undefined : failureIn(reply);
+  }
+
+  /** Replaces the certificate of the server for which the node listens. Resolves to the reason if that fails. */
+  async certificate(credentials: Credentials): Promise<string | undefined> {
+    const reply = await this.#send({ certificate: credentials });
+    return reply === "accepted" ? undefined : failureIn(reply);
   }
 
   async stateOf(port: number): Promise<PortState> {
@@ -62,6 +71,10 @@ export class Requests {
     await prepared;
     return reply.finally(() => socket.destroy());
   }
+}
+
+function failureIn(reply: string | undefined): string {
+  return reply?.replace(/^failed \S+ /, "") ?? "the supervisor does not reply";
 }
 
 /** Node.js ignores the option before version 22.12. */
