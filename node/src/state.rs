@@ -13,6 +13,7 @@ pub(crate) mod admission;
 pub(crate) mod anti_entropy;
 pub(crate) mod application;
 pub(crate) mod client_limits;
+pub(crate) mod departures;
 pub(crate) mod distance;
 pub(crate) mod epoch_marks;
 pub(crate) mod exits;

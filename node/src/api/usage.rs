@@ -14,7 +14,7 @@ use super::all_peers;
 use crate::{
     metrics::Metrics,
     runtime::{clock, time::next_tick},
-    state::NodeState,
+    state::{NodeState, departures::ClientCount, shutdown::Urgency},
 };
 
 /// The kind of the mesh request.
@@ -22,6 +22,8 @@ pub(crate) const KIND: &str = "usage";
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
 /// Longer, because a name is listed without the reply of a peer that is late.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node with more peers than this sends its number of clients less often than every second.
+const COUNTS_PER_SECOND: usize = 16;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -32,13 +34,21 @@ enum PeerRequest {
     Activity(activity::Steps),
     /// Which of these event names the peer's clients have chosen.
     FromClients(Vec<String>),
+    /// The peer keeps this count for the record of the sender's departure.
+    Clients(ClientCount),
 }
 
 /// The reply to a peer's request, if that is valid.
 pub(crate) fn reply(node: &NodeState, request: &[u8]) -> Option<Vec<u8>> {
     match serde_json::from_slice(request).ok()? {
         PeerRequest::Events { total } => serde_json::to_vec(&events::own(node, total)).ok(),
-        PeerRequest::Activity(steps) => serde_json::to_vec(&activity::own(&node.metrics, steps)).ok(),
+        PeerRequest::Activity(steps) => serde_json::to_vec(&activity::own(node, steps)).ok(),
+        PeerRequest::Clients(count) => {
+            if node.settings().config.launch.is_some() {
+                node.departures.note_count(count, clock::wall_ms());
+            }
+            serde_json::to_vec(&()).ok()
+        }
         PeerRequest::FromClients(mut names) => {
             names.retain(|name| node.metrics.events.is_from_client(name));
             serde_json::to_vec(&names).ok()
@@ -62,7 +72,34 @@ async fn request_all<T: DeserializeOwned>(node: &NodeState, request: &PeerReques
 
 /// Samples the metrics and reviews the event names every second. Never returns.
 pub(crate) async fn watch(node: &NodeState) {
-    tokio::join!(take_samples(&node.metrics), review_names(node));
+    tokio::join!(take_samples(&node.metrics), review_names(node), share_client_count(node));
+}
+
+/// Sends an instance's number of clients to its peers when that or the cluster has changed, and once more at its stop.
+async fn share_client_count(node: &NodeState) {
+    let Some(mesh) = node.mesh.as_ref().filter(|_| node.settings().config.launch.is_some()) else { return };
+    let count = |is_stopping| ClientCount {
+        ordinal: node.node.0,
+        generation: node.generation,
+        clients: node.open_connections() as u64,
+        is_stopping,
+    };
+    let share_changes = async {
+        let mut confirmed = None;
+        loop {
+            let (count, view) = (count(false), mesh.view());
+            if confirmed != Some((count, view.version)) {
+                let (replies, _) = request_all::<()>(node, &PeerRequest::Clients(count)).await;
+                confirmed = (replies.len() + 1 >= view.members.len()).then_some((count, view.version));
+            }
+            next_tick(Duration::from_secs(1 + (view.members.len() / COUNTS_PER_SECOND) as u64)).await;
+        }
+    };
+    tokio::select! {
+        () = share_changes => {}
+        () = node.shutdown.reaches(Urgency::Paced) => {}
+    }
+    request_all::<()>(node, &PeerRequest::Clients(count(true))).await;
 }
 
 async fn take_samples(metrics: &Metrics) {

@@ -260,6 +260,10 @@ impl Handler for Peers {
                     changes(&before, &view).for_each(|event| {
                         self.context.metrics.member_changes.of(event).inc();
                     });
+                    let node = &self.context;
+                    if node.settings().config.launch.is_some() {
+                        node.departures.note_views([&before, &view], node.node, &node.trace, clock::wall_ms());
+                    }
                 }
                 self.context.old_peers.note_change();
                 self.to_all_shards(|| Message::Peer(PeerMessage::View(view.clone())));

@@ -1,6 +1,6 @@
 //! `GET /api/activity`: connections, events and closes over the last hour, for charts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use crate::{
         recent::{KEPT_SECONDS, SAMPLE_SECONDS, Sample},
     },
     runtime::clock,
+    state::{NodeState, departures::DepartedInstance},
 };
 
 const POINTS_MAX: u64 = 180;
@@ -64,6 +65,9 @@ pub(super) struct ActivityPoint {
     /// The same connections, by the `cause` of `starling_disconnects_total`. Nodes up to 0.4.0 report none.
     #[serde(default)]
     causes: BTreeMap<String, u64>,
+    /// The instances that have stopped or were lost. `closed` and `causes` include their clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    departures: Vec<DepartedInstance>,
 }
 
 impl ActivityPoint {
@@ -78,6 +82,19 @@ impl ActivityPoint {
         self.blocked_ms = self.blocked_ms.max(other.blocked_ms);
         other.closed.into_iter().for_each(|(reason, count)| *self.closed.entry(reason).or_default() += count);
         other.causes.into_iter().for_each(|(cause, count)| *self.causes.entry(cause).or_default() += count);
+        self.departures.extend(other.departures);
+    }
+
+    /// Counts the clients of the departures that are not in `seen` yet, because every peer reports each departure.
+    fn count_departures(&mut self, seen: &mut BTreeSet<(String, u64)>) {
+        self.departures.sort_by_key(|it| it.clients.is_none());
+        self.departures.retain(|it| seen.insert((it.node.clone(), it.generation)));
+        for instance in &self.departures {
+            let Some(clients @ 1..) = instance.clients else { continue };
+            let reason = if instance.left { CloseReason::Draining } else { CloseReason::TransportError };
+            *self.closed.entry(reason.as_str().to_owned()).or_default() += clients;
+            *self.causes.entry(instance.cause().class().as_str().to_owned()).or_default() += clients;
+        }
     }
 }
 
@@ -105,10 +122,11 @@ pub(super) fn sample(metrics: &Metrics, time: u64) -> Sample {
 }
 
 /// This node's points.
-pub(super) fn own(metrics: &Metrics, steps: Steps) -> Vec<ActivityPoint> {
+pub(super) fn own(node: &NodeState, steps: Steps) -> Vec<ActivityPoint> {
     let point = |back: u64| {
         let time = steps.end.checked_sub(back.checked_mul(steps.seconds)?)?;
-        let (start, end) = metrics.recent.around(time.saturating_sub(steps.seconds), time)?;
+        let from = time.saturating_sub(steps.seconds);
+        let (start, end) = node.metrics.recent.around(from, time)?;
         Some(ActivityPoint {
             time: time.checked_mul(1_000)?,
             connections: end.connections,
@@ -119,6 +137,7 @@ pub(super) fn own(metrics: &Metrics, steps: Steps) -> Vec<ActivityPoint> {
             blocked_ms: end.blocked_ms - start.blocked_ms,
             closed: increases::<CloseReason>(&start.closed, &end.closed),
             causes: increases::<CauseClass>(&start.causes, &end.causes),
+            departures: node.departures.within(from * 1_000..time * 1_000),
         })
     };
     (0..steps.count.min(POINTS_MAX)).map_while(point).collect()
@@ -142,9 +161,11 @@ pub(in crate::api) async fn activity(caller: Caller, request: ActivityRequest) -
     let node = caller.state.node.context();
     let (peers, missing_nodes) = request_all::<Vec<ActivityPoint>>(node, &PeerRequest::Activity(steps)).await;
     let mut sums = BTreeMap::<u64, ActivityPoint>::new();
-    for point in peers.into_iter().flatten().chain(own(&node.metrics, steps)) {
+    for point in peers.into_iter().flatten().chain(own(node, steps)) {
         sums.entry(point.time).or_default().add(point);
     }
+    let mut seen = BTreeSet::new();
+    sums.values_mut().for_each(|point| point.count_departures(&mut seen));
     let cause_titles = CauseClass::ALL.iter().map(|class| (class.as_str(), class.description())).collect();
     Ok(ActivityReport { step_seconds: seconds, points: sums.into_values().collect(), missing_nodes, cause_titles })
 }

@@ -130,6 +130,7 @@ pub(super) fn assemble(
         tombstones: Arc::new(forgotten),
         mesh: mesh.map(Into::into),
         absences: Default::default(),
+        departures: Default::default(),
         exits: Default::default(),
         trace: Arc::default(),
         old_peers: Default::default(),
