@@ -132,7 +132,7 @@ enum Command {
     Bootstrap(AdminArgs),
     /// Move connections from overloaded nodes to the others, for example after adding nodes.
     Rebalance(RebalanceArgs),
-    /// Check whether this machine can run the configured node; exits 1 if not.
+    /// Check this folder's instance, or whether this machine can run the configured node; exits 1 at a fault.
     Doctor(DoctorArgs),
     /// List, erase, back up or restore the history of a running cluster; export or import that of a stopped node.
     #[command(subcommand)]

@@ -33,6 +33,7 @@ mod namespace;
 pub(crate) mod namespace_table;
 mod node_config;
 mod origins;
+pub(crate) mod outline;
 pub(crate) mod pattern;
 pub(crate) mod preflight;
 mod problem;

@@ -181,8 +181,11 @@ impl AdminArgs {
     /// The node at this address.
     #[cfg(test)]
     pub(super) fn at(address: &str) -> AdminArgs {
-        let endpoint = Endpoint { address: address.to_owned(), key: None }.into();
-        AdminArgs { admin: None, port: None, key_file: None, json: false, endpoint }
+        AdminArgs::of(Endpoint { address: address.to_owned(), key: None })
+    }
+
+    pub(super) fn of(endpoint: Endpoint) -> AdminArgs {
+        AdminArgs { admin: None, port: None, key_file: None, json: false, endpoint: endpoint.into() }
     }
 
     /// Finds the node to which all later calls go. `has_secrets` is set if the command sends any, apart from its key.

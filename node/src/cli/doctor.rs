@@ -6,7 +6,9 @@
 //!   remedy.
 //! - A running node is not disturbed. Its hold on the ports and the data directory is not reported as a problem.
 //! - In a node's container, a call without flags checks the configuration that the node was started with.
+//!   Elsewhere it checks the instances of the folder, if any run.
 
+mod instance;
 mod machine;
 mod network;
 mod storage;
@@ -16,7 +18,7 @@ use std::ffi::OsString;
 use clap::Parser as _;
 use serde_json::json;
 
-use super::{Cli, Command, DoctorArgs, Exit, ServeArgs, print_line, sources};
+use super::{Cli, Command, DoctorArgs, Exit, ServeArgs, print_line, sources, target};
 use crate::{config::Problem, platform};
 
 /// The severity of a finding.
@@ -65,7 +67,15 @@ impl Finding {
 pub(super) fn run(arguments: &DoctorArgs, overrides: &str) -> Exit {
     let has_flags = arguments.serve != ServeArgs::default();
     let node = if has_flags { None } else { platform::container_arguments().and_then(serve_flags) };
-    let mut findings = examine(node.as_ref().unwrap_or(&arguments.serve), overrides);
+    let running = if has_flags || node.is_some() { Vec::new() } else { target::all_in_folder() };
+    let flags = node.as_ref().unwrap_or(&arguments.serve);
+    let mut findings = if !running.is_empty() {
+        instance::examine_running(running)
+    } else if node.is_none() && sources::gather(flags).variable("STARLING_CLUSTER").is_some() {
+        instance::examine_planned(flags, overrides).unwrap_or_else(|problems| configuration(&problems))
+    } else {
+        examine(flags, overrides)
+    };
     if node.is_some() {
         findings.insert(0, Finding::ok("flags", "those of the node that runs in this container"));
     }
@@ -94,13 +104,13 @@ fn examine(arguments: &ServeArgs, overrides: &str) -> Vec<Finding> {
     let mut findings = configuration(&config.warnings);
     let running = network::is_running(&config);
     findings.extend(network::ports(&config, running));
-    findings.extend(network::certificates(&config));
+    findings.extend(config.certificate_files().filter_map(|(cert, key)| network::certificate(cert, key)));
     findings.extend(network::seeds(&config));
     findings.extend(network::redis(&config));
     findings.extend(storage::directory(&config));
     findings.extend(machine::descriptors(&config, &config.origins, running));
-    findings.extend(machine::kernel(&config));
-    findings.push(machine::clock(&config));
+    findings.extend(machine::kernel(config.is_clustered()));
+    findings.push(machine::clock(Some(&config.store.dir)));
     findings.extend(machine::resources(&config, platform::resource_limits(), platform::total_memory()));
     findings
 }

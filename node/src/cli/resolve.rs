@@ -4,14 +4,14 @@
 //! image has no NSS configuration.
 
 use crate::runtime;
-use std::{io, net::SocketAddr};
+use std::{io, net::SocketAddr, time::Duration};
 
-/// Resolves HOST:PORT to its current addresses. Blocks for at most a few seconds.
+/// Resolves a seed's HOST:PORT to its current addresses. Blocks for at most a few seconds.
 ///
 /// # Errors
 /// The name is malformed or has no address, or no name server could be reached.
 pub(super) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
-    runtime::single_threaded()?.block_on(mesh::dns::resolve(name))
+    runtime::single_threaded()?.block_on(mesh::dns::resolve_seed(name, Duration::from_secs(3)))
 }
 
 #[cfg(test)]

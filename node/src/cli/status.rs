@@ -10,11 +10,17 @@ use super::admin_client::{self, AdminArgs, AdminError};
 use super::{Exit, print_line, workers};
 use crate::api::{ClusterReport, ClusterStatus, LinkState, MemberReport, OpenReport, zones::ZoneReport};
 
-pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
+/// Fetches the state of the cluster and of its workers, with the problems of both.
+pub(super) fn examine(node: &AdminArgs) -> Result<(ClusterStatus, Option<workers::Summary>, Vec<String>), AdminError> {
     let (ready, status) = fetch(node)?;
     let workers = workers::fetch(node);
     let mut complaints = problems(&ready, &status.report);
     complaints.extend(workers.iter().flat_map(workers::Summary::problems));
+    Ok((status, workers, complaints))
+}
+
+pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
+    let (status, workers, complaints) = examine(node)?;
     if node.json {
         let healthy = complaints.is_empty();
         let mut json = serde_json::json!({ "healthy": healthy, "complaints": complaints, "cluster": status });

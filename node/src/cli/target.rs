@@ -139,6 +139,25 @@ impl Target {
     }
 }
 
+/// The applications that run in the caller's folder, ordered by their ports.
+pub(super) fn all_in_folder() -> Vec<Description> {
+    let (Ok(runtime), caller) = (runtime::single_threaded(), Caller::of_process()) else { return Vec::new() };
+    let running = runtime.block_on(join_all(platform::local_sockets().into_iter().map(connect)));
+    let mut found = Vec::new();
+    for Application { description, user, .. } in running.into_iter().flatten().flatten() {
+        if caller.trusts(user) {
+            found.push(description);
+        } else if description.admin.ip().is_loopback() {
+            // Another user must not choose the files and hosts that the caller opens.
+            found.push(Description { outline: None, ..description });
+        }
+    }
+    let nearest = found.iter().filter_map(|it| caller.distance(&it.folders)).min();
+    found.retain(|it| nearest.is_some() && caller.distance(&it.folders) == nearest);
+    found.sort_by_key(|it| it.port);
+    found
+}
+
 /// Keeps only the applications with `property`, if there are any.
 fn prefer(applications: &mut Vec<Application>, property: impl Fn(&Application) -> bool) {
     if applications.iter().any(&property) {

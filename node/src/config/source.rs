@@ -63,7 +63,7 @@ impl Sources {
     }
 
     /// The value of a variable, unless it is empty.
-    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
         self.environment.iter().find(|(found, value)| found == name && !value.is_empty()).map(|(_, value)| &**value)
     }
 

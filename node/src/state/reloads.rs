@@ -19,6 +19,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::config::outline::Outline;
+
 const RESULTS_MAX: usize = 16;
 /// The customary name of the link to an application's latest release.
 pub(crate) const CURRENT_LINK: &str = "current";
@@ -119,6 +121,8 @@ pub(crate) struct Description {
     /// The held key with the role `admin`, if the caller may have it.
     pub(crate) key: Option<String>,
     pub(crate) folders: Folders,
+    /// Absent if the caller may not have the key, and up to 0.5.0.
+    pub(crate) outline: Option<Outline>,
 }
 
 /// Where an application is.

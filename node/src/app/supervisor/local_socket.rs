@@ -89,6 +89,7 @@ fn describe(node: &NodeState, environment: &Environment, is_trusted: bool) -> De
         admin: admin_address(config),
         key: config.held_key(KeyRole::Admin).filter(|_| is_trusted).map(str::to_owned),
         folders: environment.folders(),
+        outline: is_trusted.then(|| config.outline()),
     }
 }
 

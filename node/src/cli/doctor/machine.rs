@@ -40,6 +40,14 @@ pub(super) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>, r
     Some(check_descriptors(platform::open_file_limit()?, config.limits.connections, running))
 }
 
+/// Checks an instance's limit of open files. Without `limits.connections`, that limit alone bounds its clients.
+pub(super) fn instance_descriptors(limit: u64, connections: Option<usize>) -> Finding {
+    match connections {
+        Some(connections) => check_descriptors(limit, connections, true),
+        None => Finding::ok(DESCRIPTORS, format!("{limit} files may be open, and each connection needs at least one")),
+    }
+}
+
 fn check_descriptors(limit: u64, connections: usize, running: bool) -> Finding {
     let wanted = connections as u64 + BASE_DESCRIPTORS;
     if limit >= wanted {
@@ -56,10 +64,10 @@ fn check_descriptors(limit: u64, connections: usize, running: bool) -> Finding {
 }
 
 /// Checks the kernel's backlog and UDP buffer limits.
-pub(super) fn kernel(config: &Config) -> Vec<Finding> {
+pub(super) fn kernel(has_mesh: bool) -> Vec<Finding> {
     let mut wanted =
         vec![("net.core.somaxconn", u64::from(platform::BACKLOG), "connections are refused when many come at once")];
-    if config.is_clustered() {
+    if has_mesh {
         for name in ["net.core.rmem_max", "net.core.wmem_max"] {
             wanted.push((name, UDP_BUFFER, "bursts between nodes are dropped and retransmitted"));
         }
@@ -81,13 +89,13 @@ fn setting(name: &str, found: u64, wanted: u64, otherwise: &str) -> Finding {
 }
 
 /// Checks that the system clock is plausible.
-pub(super) fn clock(config: &Config) -> Finding {
+pub(super) fn clock(data_directory: Option<&Path>) -> Finding {
     let newest = |dir: &Path| -> Option<u64> {
         let modified = fs::read_dir(dir).ok()?.filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok());
         let since = modified.max()?.duration_since(UNIX_EPOCH).ok()?;
         u64::try_from(since.as_millis()).ok()
     };
-    check_clock(clock::wall_ms(), newest(&config.store.dir).unwrap_or(0))
+    check_clock(clock::wall_ms(), data_directory.and_then(newest).unwrap_or(0))
 }
 
 fn check_clock(now_ms: u64, newest_file_ms: u64) -> Finding {

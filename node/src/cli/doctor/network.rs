@@ -5,6 +5,7 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::path::Path;
 use std::time::Duration;
 
 use super::super::resolve::resolve;
@@ -37,8 +38,6 @@ pub(super) fn is_running(config: &Config) -> bool {
 
 /// Checks that the node can bind its ports.
 pub(super) fn ports(config: &Config, running: bool) -> Vec<Finding> {
-    let tcp = |address: SocketAddr| TcpListener::bind(bindable(address)).map(drop);
-    let udp = |address: SocketAddr| UdpSocket::bind(bindable(address)).map(drop);
     let (server, mesh) = (&config.server, config.cluster.mesh_listen);
     let mut findings = vec![
         port("client port", server.listen, tcp(server.listen), running),
@@ -48,6 +47,21 @@ pub(super) fn ports(config: &Config, running: bool) -> Vec<Finding> {
         findings.push(port("mesh port", mesh, udp(mesh), running));
     }
     findings
+}
+
+/// Checks that an instance can bind the two ports of its cluster.
+pub(super) fn cluster_ports(config: &NodeConfig) -> Vec<Finding> {
+    let mesh = config.cluster.mesh_listen;
+    let workers = config.worker_listen.map(|address| port("worker port", address, tcp(address), false));
+    [port("mesh port", mesh, udp(mesh), false)].into_iter().chain(workers).collect()
+}
+
+fn tcp(address: SocketAddr) -> std::io::Result<()> {
+    TcpListener::bind(bindable(address)).map(drop)
+}
+
+fn udp(address: SocketAddr) -> std::io::Result<()> {
+    UdpSocket::bind(bindable(address)).map(drop)
 }
 
 fn port(about: &'static str, address: SocketAddr, bound: std::io::Result<()>, running: bool) -> Finding {
@@ -70,15 +84,10 @@ fn port(about: &'static str, address: SocketAddr, bound: std::io::Result<()>, ru
     }
 }
 
-/// Checks when each certificate expires. Loading the configuration already checked that they are readable.
-pub(super) fn certificates(config: &NodeConfig) -> Vec<Finding> {
-    let files = [&config.server.tls, &config.admin_tls].into_iter().chain(&config.certificates);
-    let findings = files.filter_map(|files| {
-        let (cert, key) = files.paths()?;
-        let pair = CertificatePair::read(cert, key).ok()?;
-        Some(expiry(&cert.display().to_string(), pair.expires, clock::wall_ms() / 1000))
-    });
-    findings.collect()
+/// Checks when a certificate expires. Loading the configuration already checked that it is readable.
+pub(super) fn certificate(cert: &Path, key: &Path) -> Option<Finding> {
+    let pair = CertificatePair::read(cert, key).ok()?;
+    Some(expiry(&cert.display().to_string(), pair.expires, clock::wall_ms() / 1000))
 }
 
 fn expiry(cert: &str, expires: i64, now: u64) -> Finding {
@@ -116,13 +125,17 @@ pub(super) fn seeds(config: &Config) -> Vec<Finding> {
 }
 
 /// Checks one seed. `own` holds this node's addresses, because the same seed list is usually used on every machine.
-fn seed(name: &str, own: &[Option<SocketAddr>]) -> Finding {
+pub(super) fn seed(name: &str, own: &[Option<SocketAddr>]) -> Finding {
     const ABOUT: &str = "seed";
     let addresses = match resolve(name) {
         Ok(addresses) => addresses,
         Err(error) => {
             let found = format!("{name} cannot be resolved: {error}");
-            return Finding::fail(ABOUT, found, "correct cluster.seeds, or the name servers in /etc/resolv.conf");
+            return Finding::fail(
+                ABOUT,
+                found,
+                "correct STARLING_CLUSTER or cluster.seeds, or the name servers in /etc/resolv.conf",
+            );
         }
     };
     let mut reasons = Vec::new();
@@ -136,7 +149,11 @@ fn seed(name: &str, own: &[Option<SocketAddr>]) -> Finding {
             Err(reason) => reasons.push(format!("{address} {reason}")),
         }
     }
-    if addresses.iter().any(|address| own.contains(&Some(*address))) {
+    let is_own = |address: &SocketAddr| {
+        let covers = |own: &SocketAddr| own.ip().is_unspecified() && own.port() == address.port();
+        own.iter().flatten().any(covers) && mesh::dns::is_local(address.ip())
+    };
+    if addresses.iter().any(|address| own.contains(&Some(*address))) || addresses.iter().all(is_own) {
         return Finding::ok(ABOUT, format!("{name} is this node, which does not run yet"));
     }
     let found = format!("{name} does not answer: {}", reasons.join(", "));

@@ -32,18 +32,26 @@ const SYNC_MAX: Duration = Duration::from_millis(50);
 pub(super) fn directory(config: &Config) -> Vec<Finding> {
     let dir = &config.store.dir;
     if config.store.kind == StoreKind::Memory {
-        return vec![Finding::ok(STORE, "in memory: history ends with the process")];
+        return vec![in_memory()];
     }
-    let Some(existing) = dir.ancestors().map(or_current_dir).find(|path| path.exists()) else {
-        return vec![Finding::fail(DIRECTORY, format!("{} cannot be reached", dir.display()), "set store.dir")];
-    };
-    let mut findings = vec![writable(dir, &existing)];
-    findings.extend(free_space(&existing, config.store.max_bytes.0));
+    let mut findings = file_system(dir, config.store.max_bytes.0);
     if let Err(PreflightError { found, remedy: to_do }) = preflight::volume(&Config::clone(config).into()) {
         findings.push(Finding::fail(DIRECTORY, found, to_do));
     }
     findings.push(store(dir));
     findings
+}
+
+pub(super) fn in_memory() -> Finding {
+    Finding::ok(STORE, "in memory: history ends with the process")
+}
+
+/// Checks that the data directory is writable, and has room for `max_bytes`.
+pub(super) fn file_system(dir: &Path, max_bytes: u64) -> Vec<Finding> {
+    let Some(existing) = dir.ancestors().map(or_current_dir).find(|path| path.exists()) else {
+        return vec![Finding::fail(DIRECTORY, format!("{} cannot be reached", dir.display()), "set store.dir")];
+    };
+    [writable(dir, &existing)].into_iter().chain(free_space(&existing, max_bytes)).collect()
 }
 
 /// Maps the empty path to the current directory.

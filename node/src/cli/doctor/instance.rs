@@ -1,0 +1,77 @@
+//! Checks an application's instances: those that run in this folder, or the one that `STARLING_CLUSTER` describes.
+
+use std::collections::BTreeSet;
+
+use super::{Finding, machine, network, storage};
+use crate::{
+    cli::{ServeArgs, admin_client::AdminArgs, launch::free_addresses, sources, status, target::Endpoint},
+    config::{Launch, Problem, commands, outline::Outline},
+    platform,
+    state::reloads::Description,
+};
+
+const INSTANCE: &str = "instance";
+
+/// The instances have resolved and dialled their own seeds, so their health covers the network.
+pub(super) fn examine_running(instances: Vec<Description>) -> Vec<Finding> {
+    let mut findings: Vec<Finding> = instances.iter().flat_map(health).collect();
+    for Description { outline, port, .. } in instances {
+        findings.extend(outline.as_ref().map_or_else(|| vec![unknown_settings(port)], settings));
+    }
+    let mut seen = BTreeSet::new();
+    findings.retain(|finding| seen.insert((finding.about, finding.found.clone())));
+    findings
+}
+
+/// Checks what `starling start` would find with this process's variables.
+pub(super) fn examine_planned(arguments: &ServeArgs, overrides: &str) -> Result<Vec<Finding>, Vec<Problem>> {
+    let (mut launch, mut gathered) = (Launch { processes: 1, ..Launch::default() }, sources::gather(arguments));
+    commands::add_shared_defaults(commands::START, &mut launch, &mut gathered);
+    let [client, admin] = free_addresses([0, 0]).map_err(|problem| vec![problem])?;
+    let loaded = commands::load_start(launch, [&client, &admin], &gathered, overrides);
+    let config = sources::warn_if_unread(arguments, loaded)?;
+    let outline = Outline { open_files: platform::raise_open_file_limit(), ..config.outline() };
+    let own = [Some(config.cluster.mesh_listen), config.cluster.advertise];
+    let mut findings = vec![Finding::ok(INSTANCE, "a new one of `starling start`, because STARLING_CLUSTER is set")];
+    findings.extend(network::cluster_ports(&config));
+    findings.extend(outline.seeds.iter().map(|name| network::seed(name, &own)));
+    findings.extend(settings(&outline));
+    Ok(findings)
+}
+
+fn health(Description { port, admin, key, outline, .. }: &Description) -> Vec<Finding> {
+    let node = AdminArgs::of(Endpoint { address: format!("http://{admin}"), key: key.clone() });
+    let fail = |what: &str, remedy| Finding::fail(INSTANCE, format!("on port {port}: {what}"), remedy);
+    match status::examine(&node) {
+        Err(error) => vec![fail(&error.to_string(), "run this command as the application's user, and read its log")],
+        Ok((status, _, problems)) if problems.is_empty() => {
+            let size = status.report.members.iter().filter(|member| !member.left).count();
+            let seeds = outline.as_ref().map(|it| it.seeds.join(", ")).filter(|seeds| !seeds.is_empty());
+            let cluster = seeds.map(|seeds| format!(", in a cluster of {size} at {seeds}")).unwrap_or_default();
+            vec![Finding::ok(INSTANCE, format!("on port {port}: healthy{cluster}"))]
+        }
+        Ok((.., problems)) => {
+            problems.iter().map(|it| fail(it, "see `starling status`, and docs/how-to/troubleshooting.md")).collect()
+        }
+    }
+}
+
+fn unknown_settings(port: u16) -> Finding {
+    let found = format!("the settings of the instance on port {port} were not checked");
+    Finding::warn("configuration", found, "run this command as the application's user, with the same release")
+}
+
+fn settings(outline: &Outline) -> Vec<Finding> {
+    let Outline { warnings, seeds, certificates, store, connections, open_files } = outline;
+    let warn = |warning| Finding::warn("configuration", warning, "correct it; starling config env lists every key");
+    let mut findings: Vec<Finding> = warnings.iter().map(warn).collect();
+    findings.extend(certificates.iter().filter_map(|(cert, key)| network::certificate(cert, key)));
+    match store {
+        Some((directory, max_bytes)) => findings.extend(storage::file_system(directory, *max_bytes)),
+        None => findings.push(storage::in_memory()),
+    }
+    findings.extend(open_files.map(|limit| machine::instance_descriptors(limit, *connections)));
+    findings.extend(machine::kernel(!seeds.is_empty()));
+    findings.push(machine::clock(store.as_ref().map(|(directory, _)| directory.as_path())));
+    findings
+}
