@@ -17,7 +17,9 @@ application:
   image: ""
   # Default: that of Kubernetes.
   pullPolicy: null
-  # The image's ENTRYPOINT and CMD together, such as [node, server.js].
+  # The image's entry script, such as [docker-entrypoint.sh]. It runs first, and gets `starling start` as its arguments.
+  entrypoint: []
+  # The command that starts the server, such as [node, server.js].
   command: []
   # The port on which the application listens. The chart does not set PORT.
   port: null
@@ -109,6 +111,10 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+# An existing ServiceAccount for the pods of the nodes and of the workers, as for a cloud's workload identity.
+serviceAccountName: ""
+# Gives those pods its token for the Kubernetes API, which Starling itself does not use.
+automountServiceAccountToken: false
 
 # 5 s of preStop and the drain. Raise it with config.drain.window.
 terminationGracePeriodSeconds: 120

@@ -21,6 +21,8 @@ import { TIMEOUT_MS, waitFor } from "../support/report.mjs";
 
 /** Six pods must fit on one small machine. */
 const RESOURCES = { requests: { cpu: "200m", memory: "128Mi" }, limits: { memory: "1Gi" } };
+/** The trials require that no client misses an event. */
+const FLAGS = ["--recover"];
 
 export class Unedited extends Installation {
   userCount = 30;
@@ -54,7 +56,7 @@ export class Unedited extends Installation {
       env: [{ name: "VERSION", value: version }],
       resources: RESOURCES,
     };
-    return workload === "statefulset" ? this.#applyChart({ ...application, replay }) : this.#applyDeployment(application);
+    return workload === "statefulset" ? this.#applyChart({ ...application, replay, flags: FLAGS }) : this.#applyDeployment(application);
   }
 
   /** @param {object} application The chart's values of that name. */
@@ -73,6 +75,7 @@ export class Unedited extends Installation {
     const { initContainers, containers } = spec.template.spec;
     spec.replicas = this.replicas;
     initContainers[0].image = this.settings.cluster.images.current;
+    containers[0].command.splice(-1, 0, ...FLAGS);
     Object.assign(containers[0], fields, { args: command, env: [...containers[0].env, ...env] });
     return this.apply({ apiVersion: "v1", kind: "List", items });
   }

@@ -19,9 +19,9 @@ earlier chart, so no template relies on a default of `application`.
 {{- define "starling.checkApplication" -}}
 {{- with .Values.application -}}
   {{- if not .image -}}
-    {{- if or .command .port }}{{ fail "application.command and application.port need application.image" }}{{ end -}}
+    {{- if or .entrypoint .command .port }}{{ fail "application.entrypoint, application.command and application.port need application.image" }}{{ end -}}
   {{- else if not .command -}}
-    {{- fail "application.image needs application.command: the image's ENTRYPOINT and CMD, such as [node, server.js]" -}}
+    {{- fail "application.image needs application.command: the command that starts the server, such as [node, server.js]" -}}
   {{- else if not .port -}}
     {{- fail "application.image needs application.port: the port on which the application listens" -}}
   {{- else if has (int .port) (list 17948 17949) -}}
@@ -62,7 +62,7 @@ imagePullPolicy: {{ . }}
 {{- range .replay }}
 {{- $start = append $start (printf "--replay=%s" .) }}
 {{- end }}
-command: {{ concat $start (.flags | default list) (list "--") | toJson }}
+command: {{ concat (.entrypoint | default list) $start (.flags | default list) (list "--") | toJson }}
 args: {{ toJson .command }}
 {{- with .envFrom }}
 envFrom: {{- toYaml . | nindent 2 }}

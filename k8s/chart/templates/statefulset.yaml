@@ -65,7 +65,7 @@ spec:
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       # A service called `starling` would inject STARLING_PORT and the like into every pod of the namespace.
       enableServiceLinks: false
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ .Values.automountServiceAccountToken | default false }}
       {{- if $application }}
       # The application keeps its image's user, whom fsGroup gives access to the volume and the keys.
       securityContext: {{- omit (.Values.podSecurityContext | default dict) "runAsNonRoot" "runAsUser" "runAsGroup" | toYaml | nindent 8 }}
@@ -73,7 +73,7 @@ spec:
       {{- else }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- end }}
-      {{- range $field, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+      {{- range $field, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
       {{- if $value }}
       {{ $field }}: {{- toYaml $value | nindent 8 }}
       {{- end }}

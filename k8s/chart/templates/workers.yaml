@@ -26,9 +26,9 @@ spec:
       {{- end }}
     spec:
       enableServiceLinks: false
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ $.Values.automountServiceAccountToken | default false }}
       securityContext: {{- toYaml .podSecurityContext | nindent 8 }}
-      {{- range $field, $value := merge (pick . "nodeSelector" "tolerations") (pick $.Values "imagePullSecrets") }}
+      {{- range $field, $value := merge (pick . "nodeSelector" "tolerations") (pick $.Values "imagePullSecrets" "serviceAccountName") }}
       {{- if $value }}
       {{ $field }}: {{- toYaml $value | nindent 8 }}
       {{- end }}

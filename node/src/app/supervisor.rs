@@ -11,6 +11,7 @@
 //! | `claims` | Which of its Node.js processes are the application |
 //! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
 //! | `adapter` | Checks and reports how its rooms are shared |
+//! | `privileges` | Warns if only the node runs as root |
 //! | `storage` | Chooses and reports where its history lies |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
 //! | `deploy`, `replacement` | A restart or a reload, of all slots and of one |
@@ -41,6 +42,7 @@ mod members;
 mod output;
 mod ports;
 mod preload;
+mod privileges;
 mod replacement;
 mod returns;
 mod signals;

@@ -113,8 +113,9 @@ macro_rules! checks {
                     system::group_members(rustix::process::getpgrp().as_raw_pid()).contains(&pid),
                     system::program_and_variable(pid, "PATH").map(|found| found.1) == std::env::var_os("PATH"),
                     system::ignores_hangup().is_some(),
+                    system::user_of(pid) == Some(rustix::process::geteuid().as_raw()),
                 ];
-                assert_eq!(found, [$is_complete; 6]);
+                assert_eq!(found, [$is_complete; 7]);
                 assert!(!files.contains(&OpenFile::Locked(shared.path().canonicalize().unwrap())));
                 assert!(!system::ended_children().contains(&pid));
             }

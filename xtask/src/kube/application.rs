@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 const PLAIN: &str = "the guide's application";
 const COMPLETE: &str = "an application with all options";
 const OPTIONS: &str = "--set autoscaling.enabled=true,networkPolicy.enabled=true,tls.secretName=tls \
-    --set ingress.enabled=true,ingress.host=chat.example.com,application.envFrom[0].secretRef.name=chat";
+    --set ingress.enabled=true,ingress.host=chat.example.com,application.envFrom[0].secretRef.name=chat \
+    --set application.entrypoint={entry.sh},serviceAccountName=chat,automountServiceAccountToken=true";
 
 pub(super) fn render(renderer: &Renderer) -> Result<Installations> {
     let values = renderer.guide_file("application.yaml");
@@ -32,6 +33,9 @@ pub(super) fn check(all: &Installations, files: &pod::Files, report: &mut Report
     let own_pods = spec("NetworkPolicy", "podSelector");
     for (subject, found, expected) in [
         ("command", pod(PLAIN, "containers/0/args"), json!(["node", "server.js"])),
+        ("entry script", pod(COMPLETE, "containers/0/command/0"), json!("entry.sh")),
+        ("service account", pod(COMPLETE, "serviceAccountName"), json!("chat")),
+        ("API token", pod(COMPLETE, "automountServiceAccountToken"), json!(true)),
         ("port", pod(PLAIN, "containers/0/ports/0/containerPort"), json!(8080)),
         ("user", pod(PLAIN, "securityContext/runAsUser"), Value::Null),
         ("restrictions", pod(PLAIN, "containers/0/securityContext"), json!({})),

@@ -12,7 +12,7 @@ use super::{
     ending::{ApplicationExit, Ending},
     exclusive::Holdings,
     instance::{Instance, Launcher, Occasion},
-    ports, preload,
+    ports, preload, privileges,
     vitals::{State, Troubles, Vitals},
     workers::POLL_INTERVAL,
 };
@@ -181,6 +181,8 @@ impl<'a> Slot<'a> {
         let Some(instance) = &self.current else { return };
         if self.findings.holdings.is_none() && self.vitals.has_been(State::Serving, STARTED_AFTER, now) {
             (self.findings.holdings, self.has_served) = (Some(instance.holdings().await), true);
+            // An application may change its user only after it listens.
+            privileges::warn_if_only_node_is_root(instance.processes(), instance.workers().members()).await;
         }
         if self.vitals.has_hung_too_long(now) && !node.settings().config.development {
             self.stop(Occasion::Restart).await;
@@ -199,6 +201,7 @@ impl<'a> Slot<'a> {
             let (node, site) = (self.launcher.node(), workers.members().site());
             self.port = site.bindings().first().map(|binding| binding.address.port());
             self.launcher.ports().close_unused().await;
+            privileges::warn_if_only_node_is_root(instance.processes(), workers.members()).await;
             adapter::compare_with_peers(node).await;
             return tracing::info!(pid, url = %ports::urls(node, site), "the application serves");
         };

@@ -42,6 +42,11 @@ pub(crate) fn program_and_variable(pid: u32, name: &str) -> Option<(PathBuf, OsS
     Some((process.exe().ok()?, process.environ().ok()?.remove(OsStr::new(name)).unwrap_or_default()))
 }
 
+/// The effective user of a process.
+pub(crate) fn user_of(pid: u32) -> Option<u32> {
+    Some(Process::new(pid.cast_signed()).ok()?.status().ok()?.euid)
+}
+
 /// The listening sockets and the locked files that some processes have for themselves.
 pub(crate) fn open_files(pids: &[u32]) -> Vec<OpenFile> {
     let (mut files, mut inodes) = (Vec::new(), HashSet::new());
