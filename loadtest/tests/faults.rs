@@ -91,9 +91,16 @@ fn a_good_server_passes_and_everything_is_in_the_report() {
 
 #[test]
 fn a_lost_message_is_found_and_makes_another_order() {
-    let (code, json) = run(Fault::Lose, "");
+    let (code, json) = run(Fault::Lose, "--settle 2s");
     assert_eq!((code, failed(&json)), (99, vec!["lost==0", "orders<=1"]));
     assert_eq!(json["steps"][0]["lost"], 1);
+}
+
+#[test]
+fn a_loss_counts_although_its_member_reconnects_later() {
+    let options = "--members 2 --rate 40 --duration 2s --storm 100%@1500ms --reconnect at-once --json -";
+    let (code, json) = report(&broadcast(Fault::Lose, options).output().unwrap());
+    assert_eq!((code, counts(&json, ["stayed", "lost"])), (99, [0, 1]));
 }
 
 #[test]
@@ -120,7 +127,7 @@ fn a_refused_message_does_not_count_as_lost() {
 
 #[test]
 fn an_unacked_message_does_not_count_as_lost() {
-    let (code, json) = run(Fault::NoAck, "");
+    let (code, json) = run(Fault::NoAck, "--settle 3s");
     assert_eq!((code, failed(&json)), (99, vec!["refused==0"]));
     assert_eq!(counts(&json, ["lost", "unanswered"]), [0, 1]);
 }
@@ -148,7 +155,7 @@ fn several_workers_and_publishers_see_one_order() {
 
 #[test]
 fn faults_are_found_across_workers_too() {
-    let (code, json) = run(Fault::Lose, "--procs 3");
+    let (code, json) = run(Fault::Lose, "--procs 3 --settle 2s");
     assert_eq!((code, json["steps"][0]["lost"].as_u64()), (99, Some(1)));
 }
 

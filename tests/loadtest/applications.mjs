@@ -28,7 +28,8 @@ async function check(file, url) {
   const group = Number(/^group = (\d+)/m.exec(readFileSync(file, "utf8"))?.[1] ?? 1);
   const { steps: [step] } = await loadtest("run", [url], [file, "--members", String(2 * group), "--duration", "5s"]);
   assert.deepEqual(step.journey.steps.filter(({ done }) => done === 0), []);
-  assert.equal(step.delivered, step.sent * group);
+  const receivers = readFileSync(file, "utf8").includes('to = "all"') ? 2 * group : group;
+  assert.deepEqual([step.delivered, step.foreign], [step.sent * receivers, 0]);
 }
 
 copyExamples();

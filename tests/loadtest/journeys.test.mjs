@@ -117,7 +117,66 @@ describe("a journey", { concurrency: 3 }, () => {
     io.on("connection", (socket) => socket.on("faulty", (probe) => probes.push(probe) === 4 && [1, 0, 2, 2].forEach((at) => io.emit("m", probes[at]))));
     const { code, output, step } = await run("try --group 2", `${JOIN}, { repeat = 4, seat = 0, steps = [{ emit = ["faulty", "{probe}"], to = "group" }] }, { emit = ["join", 0], ack = true }`);
     assert.deepEqual([code, step.lost, step.duplicated, step.reordered], [99, 2, 2, 2], output);
+    assert.match(output, /warning +2 deliveries arrived after a later message/);
   });
+
+  test("counts the loss in a second session apart from what the user missed before it", async (t) => {
+    const { io, run } = await chat(t);
+    let [first, sent] = [undefined, 0];
+    const [missed, returned] = [once(io.engine, "missed"), once(io.engine, "returned")];
+    io.use((socket, next) => (first && socket.handshake.auth.seat === 1 ? missed.then(() => next()) : next()));
+    io.on("connection", (socket) => {
+      if (socket.handshake.auth.seat === 1) first ??= socket;
+      socket.on("active", () => socket !== first && io.engine.emit("returned"));
+      socket.on("drop", (ack) => first.on("disconnect", ack).conn.close());
+      socket.on("admit", (ack) => io.engine.emit("missed") && returned.then(ack));
+      // The second session lacks its first, third and last probe.
+      socket.on("faulty", (probe) => ++sent % 2 === 0 && socket.broadcast.emit("m", probe));
+    });
+    const send = (times) => `{ repeat = ${times}, seat = 0, steps = [{ emit = ["faulty", "{probe}"], to = "others" }] }`;
+    const { code, output, step } = await run("run --group 2 --members 2 --duration 4s --settle 1s --reconnect at-once --expect disconnects==1", `
+      { connect = "/", auth = { seat = "{seat}" } }, { repeat = 1, steps = [{ emit = "active", seat = 1 }, { emit = "drop", ack = true, seat = 0 }] },
+      ${send(2)}, { emit = "admit", ack = true, seat = 0 }, ${send(5)}`);
+    assert.deepEqual([code, step.delivered, step.lost, step.missed], [99, 2, 3, 2], output);
+    assert.match(output, /loss +3 within sessions, sent at [\d.]+-[\d.]+ s \(3\)\n +missed +2 between sessions/);
+  });
+
+  test("waits for a delivery that stalls beyond the hold, up to its limit", async (t) => {
+    const { io, run } = await chat(t);
+    io.on("connection", (socket) => socket.on("slow", (probe) => setTimeout(() => socket.emit("m", probe), 6000)));
+    const steps = `${JOIN}, { emit = ["slow", "{probe}"] }`;
+    const runs = [await run("run --members 1 --duration 1s --settle 200ms", steps), await run("run --members 1 --duration 1s", steps)];
+    assert.deepEqual(runs.map(({ step }) => [step.delivered, step.lost]), [[0, 1], [1, 0]]);
+  });
+
+  test("checks a probe for all users on every generator, and warns of one that is only owed to a group", async (t) => {
+    const { io, run } = await chat(t);
+    io.on("connection", (socket) => {
+      socket.on("all", (probe, user) => (user === 0 ? io.except("room 1") : io).emit("m", probe));
+      socket.on("others", (probe) => socket.broadcast.emit("m", probe));
+    });
+    const command = "run --group 2 --members 6 --procs 2 --duration 1s --settle 2s";
+    const all = await run(command, `${JOIN}, { emit = ["all", "{probe}", "{user}"], to = "all" }, ${SEND}, { emit = ["others", "{probe}"], to = "all-others" }`);
+    assert.deepEqual([all.step.delivered, all.step.lost, all.step.foreign], [34 + 12 + 30, 2, 0], all.output);
+    const steps = `${JOIN}, { emit = ["all", "{probe}"] }, { emit = ["join", "{group}"], ack = true }`;
+    assert.match((await run(command, steps)).output, /warning +24 foreign deliveries .* add `to = "all"`/);
+    assert.match((await run(`${command} --expect foreign==0`, steps)).output, /FAIL: foreign==0/);
+  });
+
+  for (const [flag, parser] of [["--transport websocket"], ["--transport polling"], ["--msgpack", msgpack]]) {
+    test(`sends binary arguments with ${flag}`, async (t) => {
+      const [{ io, run }, seen] = [await chat(t, { options: { parser } }), []];
+      io.on("connection", (socket) => socket.on("file", (head, { body }, ack) => {
+        socket.emit("other", body);
+        socket.emit("file", head, body, (reply) => seen.push(head, reply));
+        ack(body);
+      }));
+      const { code, output, step } = await run(`try ${flag}`, `${JOIN},
+        { emit = ["file", { "$base64" = "AP8=" }, { body = { "$bytes" = "{probe}" } }], ack = true, received = "file" },
+        { wait = "file", reply = [{ "$bytes" = "é{user}" }] }, { emit = ["join", 0], ack = true }`);
+      assert.deepEqual([code, step.delivered, seen], [0, 1, [Buffer.from([0, 255]), Buffer.from("é0")]], output);
+    });
+  }
 
   test("reports a refusal by its line, without the credential that the server repeats", async (t) => {
     const { io, cwd, run } = await chat(t);

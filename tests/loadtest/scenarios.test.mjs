@@ -143,7 +143,7 @@ onClusters([1], "the load generator's scenarios", (nodes) => {
 onClusters([3], "the load generator's view of servers", (nodes) => {
   test("every node has its figures, and one that stops is in the list of what happened", async () => {
     const running = run(nodes(), "broadcast", "--members", "30", "--publishers", "3", "--duration", "8s",
-      "--expect", "disconnects<1000", "--expect", "lost<1000000", "--expect", "refused<1000", "--expect", "orders<1000", "--expect", "reordered<1000");
+      "--settle", "2s", "--expect", "disconnects<1000", "--expect", "lost<1000000", "--expect", "refused<1000", "--expect", "orders<1000", "--expect", "reordered<1000");
     await new Promise((done) => setTimeout(done, 3_000));
     const delivered = () => Promise.all(nodes().map((node) => node.metric("starling_deliveries_total")));
     await until(async () => (await delivered()).every((count) => count > 0), 20_000, () => "the measurement to begin");

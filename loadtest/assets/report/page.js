@@ -52,6 +52,7 @@ function showFigures() {
     ["median latency, ms", range(heard.map(({ p50_ms }) => p50_ms), short)],
     ["99 of 100 within, ms", range(heard.map(({ p99_ms }) => p99_ms), short)],
     ["lost · twice · out of order", faults.map(short).join(" · "), sum(faults) > 0],
+    ["missed between sessions", steps.some(({ missed }) => missed) ? short(sum(of(({ missed }) => missed))) : undefined],
     ["server, cores", range(of((step) => step.server?.cores), short)],
     ["server memory a connection", range(of((step) => step.server?.rss_bytes_per_connection), bytes)],
   ];
@@ -86,6 +87,14 @@ const spans = steps.map(({ span_s }) => span_s);
 const common = { marks: timeline.marks, spans };
 const over = (pick) => seconds.map((second) => [second.at_s, pick(second)]);
 
+/** @param {"lost" | "missed"} kind */
+function undelivered(kind) {
+  return steps.flatMap(({ span_s: [start, end], losses }) => {
+    const counts = new Map(losses.map((second) => [Math.round(second.at_s - start), second[kind]]));
+    return Array.from({ length: Math.ceil(end - start) }, (_, second) => [start + second, counts.get(second) ?? 0]);
+  });
+}
+
 function showTime() {
   fill("time",
     plot("Members", [
@@ -94,6 +103,10 @@ function showTime() {
     ], common),
     plot("Messages a second", [
       { name: "reached members", color: "s3", points: over(({ delivered }) => delivered) },
+    ], common),
+    steps.some(({ losses }) => losses?.length) && plot("Missing deliveries, by the time of sending", [
+      { name: "lost within a session", color: "bad", points: undelivered("lost") },
+      { name: "missed between sessions", color: "doubt", points: undelivered("missed") },
     ], common),
     plot("Latency, ms", [
       { name: "slowest", color: "max", points: over(({ max_ms }) => max_ms) },

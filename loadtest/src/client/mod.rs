@@ -24,7 +24,7 @@ mod websocket;
 pub(crate) use cookies::Cookies;
 pub(crate) use dialect::{Ack, Dialect, JoinOptions, PublishTemplate, prefix};
 pub(crate) use endpoint::{Compression, DEFAULT_PATH, Endpoint};
-pub(crate) use packet::ServerEvent;
+pub(crate) use packet::{ServerEvent, attachment_count};
 pub(crate) use request::{Call, Extras, Request, Response, encode_form, encode_value};
 pub(crate) use session::{RecoveryState, Script};
 pub(crate) use websocket::{MASK, upgrade_request};
@@ -247,26 +247,26 @@ impl Client {
     /// The request cannot be encoded.
     pub(crate) fn join(&mut self, script: Rc<Script>) -> Result<(), ClientError> {
         self.session.start_joining(script);
-        self.session.pending_join().map_or(Ok(()), |join| self.send(&[&join], None))
+        self.session.pending_join().map_or(Ok(()), |join| self.send(&[&join], &[]))
     }
 
-    /// Sends one packet, the concatenation of `parts`, and its attachment.
+    /// Sends one packet, the concatenation of `parts`, and its attachments.
     ///
     /// # Errors
     /// The packet cannot be encoded; nothing was sent.
-    pub(crate) fn send(&mut self, parts: &[&[u8]], attachment: Option<&[u8]>) -> Result<(), ClientError> {
+    pub(crate) fn send(&mut self, parts: &[&[u8]], attachments: &[&[u8]]) -> Result<(), ClientError> {
         let Client { session, wire } = self;
         match wire {
-            Wire::WebSocket(websocket) => session.send(websocket.outbox(), parts, attachment),
-            Wire::Polling(polling) => session.send(polling.outbox(), parts, attachment).map(|()| polling.flush()),
-            Wire::Upgrading(both) => session.send(both.outbox(), parts, attachment).map(|()| both.flush()),
-            Wire::Nats(nats) => session.send(nats.outbox(), parts, attachment),
+            Wire::WebSocket(websocket) => session.send(websocket.outbox(), parts, attachments),
+            Wire::Polling(polling) => session.send(polling.outbox(), parts, attachments).map(|()| polling.flush()),
+            Wire::Upgrading(both) => session.send(both.outbox(), parts, attachments).map(|()| both.flush()),
+            Wire::Nats(nats) => session.send(nats.outbox(), parts, attachments),
         }
     }
 
     /// Resends the join request if its ack is still missing. Returns whether it was resent.
     pub(crate) fn resend_join(&mut self) -> bool {
-        self.session.pending_join().is_some_and(|join| self.send(&[&join], None).is_ok())
+        self.session.pending_join().is_some_and(|join| self.send(&[&join], &[]).is_ok())
     }
 
     /// The channels on which this client may have output.

@@ -15,11 +15,11 @@ pub(super) fn is_event(packed: &[u8]) -> bool {
     matches!(packed, [0x80..=0x8f, 0xa4, b't', b'y', b'p', b'e', 2, ..])
 }
 
-/// Encodes a text packet (the concatenation of `parts`) and its attachment as one msgpack message.
-pub(super) fn pack(parts: &[&[u8]], attachment: Option<&[u8]>) -> Result<Bytes, ClientError> {
+/// Encodes a text packet (the concatenation of `parts`) and its attachments as one msgpack message.
+pub(super) fn pack(parts: &[&[u8]], attachments: &[&[u8]]) -> Result<Bytes, ClientError> {
     let text = ByteString::try_from(Bytes::from(parts.concat()).slice(1..)).map_err(|_| ClientError::Packet)?;
-    let attachment = attachment.map(|bytes| Message::Binary(Bytes::copy_from_slice(bytes)));
-    match decode(Parser::Json, [Message::Text(text)].into_iter().chain(attachment))?.encode_as(Parser::MsgPack).head {
+    let attachments = attachments.iter().map(|bytes| Message::Binary(Bytes::copy_from_slice(bytes)));
+    match decode(Parser::Json, [Message::Text(text)].into_iter().chain(attachments))?.encode_as(Parser::MsgPack).head {
         Message::Binary(packed) => Ok(packed),
         Message::Text(_) => Err(ClientError::Packet),
     }
@@ -53,10 +53,10 @@ mod tests {
             (r#"42["m","a"]"#, None, true),
             (binary, Some(&b"\0\xff"[..]), true),
         ] {
-            let packed = pack(&[text.as_bytes()], attachment).unwrap();
+            let packed = pack(&[text.as_bytes()], attachment.as_slice()).unwrap();
             let attachments = attachment.into_iter().map(Bytes::from_static).collect();
             assert_eq!((unpack(&packed).unwrap(), is_event(&packed)), ((text.into(), attachments), event));
         }
-        assert!(pack(&[binary.as_bytes()], None).is_err() && unpack(b"\x01").is_err());
+        assert!(pack(&[binary.as_bytes()], &[]).is_err() && unpack(b"\x01").is_err());
     }
 }

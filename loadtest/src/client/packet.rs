@@ -26,6 +26,15 @@ impl ServerEvent<'_> {
     }
 }
 
+/// The number of attachments that follow an event; `None` for any other packet.
+pub(crate) fn attachment_count(packet: &[u8]) -> Option<usize> {
+    match packet {
+        [b'4', b'2', ..] => Some(0),
+        [b'4', b'5', rest @ ..] => std::str::from_utf8(&rest[..memchr::memchr(b'-', rest)?]).ok()?.parse().ok(),
+        _ => None,
+    }
+}
+
 /// Splits an event or ack, `4TYPE[attachments-][/namespace,][id][…]`, into its id and its list.
 pub(super) fn split(packet: &[u8]) -> Option<(Option<u64>, &[u8])> {
     let rest = match packet {

@@ -150,23 +150,18 @@ impl Session {
         self.script.join.clone().filter(|_| self.stage == Stage::Joining)
     }
 
-    /// Encodes a Socket.IO packet (the concatenation of `parts`) and its attachment into `outbox`.
+    /// Encodes a Socket.IO packet (the concatenation of `parts`) and its attachments into `outbox`.
     ///
     /// # Errors
     /// The packet cannot be encoded; nothing was appended.
-    pub(super) fn send(
-        &self,
-        outbox: Outbox<'_>,
-        parts: &[&[u8]],
-        attachment: Option<&[u8]>,
-    ) -> Result<(), ClientError> {
+    pub(super) fn send(&self, outbox: Outbox<'_>, parts: &[&[u8]], attachments: &[&[u8]]) -> Result<(), ClientError> {
         let Outbox { out, put, put_binary } = outbox;
         if self.script.msgpack {
-            put_binary(out, &msgpack::pack(parts, attachment)?);
+            put_binary(out, &msgpack::pack(parts, attachments)?);
             return Ok(());
         }
         put(out, parts);
-        attachment.into_iter().for_each(|bytes| put_binary(out, bytes));
+        attachments.iter().for_each(|bytes| put_binary(out, bytes));
         Ok(())
     }
 
@@ -217,8 +212,8 @@ impl Session {
             [b'0', ..] if self.stage == Stage::Opening => {
                 self.stage = Stage::Connecting;
                 match &self.recovery {
-                    Some(recovery) => self.send(outbox, &[&recovery.connect_packet(&self.script.connect)], None)?,
-                    None => self.send(outbox, &[&self.script.connect], None)?,
+                    Some(recovery) => self.send(outbox, &[&recovery.connect_packet(&self.script.connect)], &[])?,
+                    None => self.send(outbox, &[&self.script.connect], &[])?,
                 }
             }
             [b'4', b'0', ..] if self.stage == Stage::Connecting => {
@@ -226,7 +221,7 @@ impl Session {
                 on_event(Event::Connected { recovered });
                 self.stage = match &self.script.join {
                     Some(join) if !recovered => {
-                        self.send(outbox, &[join], None)?;
+                        self.send(outbox, &[join], &[])?;
                         Stage::Joining
                     }
                     None if self.script.is_member && !recovered => {

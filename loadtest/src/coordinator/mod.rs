@@ -8,10 +8,12 @@ pub(crate) mod find;
 mod fleet;
 mod mark_file;
 mod setup;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -89,6 +91,7 @@ pub(crate) async fn run(
                 }
             }
         }
+        coordinator.await_turn().await?;
         if coordinator.is_interrupted() {
             break;
         }
@@ -118,6 +121,9 @@ pub(crate) struct Coordinator<'a> {
     ramp: Ramp,
     arrival: RampTotals,
     next_run: u32,
+    /// The lines of `--stepwise`.
+    turns: Option<mpsc::Receiver<()>>,
+    awaits_turn: bool,
 }
 
 /// A linear change in the number of members, from which the planned number at any time follows.
@@ -188,6 +194,8 @@ impl<'a> Coordinator<'a> {
             ramp: Ramp::default(),
             arrival: RampTotals::default(),
             next_run: run_id(),
+            turns: settings.stepwise.then(turns::read_lines),
+            awaits_turn: false,
         })
     }
 
@@ -199,6 +207,18 @@ impl<'a> Coordinator<'a> {
     /// Whether the server ignores or refuses all messages, so that further measurements are pointless.
     pub(crate) fn nothing_arrives(&self) -> bool {
         self.alerts.contains(&Alert::NothingArrives)
+    }
+
+    /// With `--stepwise`, waits for a line or for the end of the input. The clients stay connected meanwhile.
+    async fn await_turn(&mut self) -> Result<(), RunError> {
+        self.awaits_turn = self.turns.is_some();
+        if self.awaits_turn {
+            self.view.note("paused: press Enter to continue");
+        }
+        while self.awaits_turn && !self.is_interrupted() {
+            self.handle_next(|_, _| {}).await?;
+        }
+        Ok(())
     }
 
     /// Adds or removes members until there are `to`.
@@ -284,23 +304,27 @@ impl<'a> Coordinator<'a> {
         let published: Vec<Box<PublishResult>> = self
             .gather(|event| if let WorkerEvent::Published(published) = event { Some(published) } else { None })
             .await?;
+        let probes: BTreeMap<_, _> = published.iter().flat_map(|one| one.probes_for_all.clone()).collect();
+        if !probes.is_empty() {
+            self.fleet.send_all(&WorkerCommand::ProbesForAll(probes)).await?;
+        }
         let accounts = published.iter().flat_map(|one| one.accounts.iter().cloned()).collect();
         self.fleet.send_all(&WorkerCommand::Settle(accounts)).await?;
         let settled: Vec<Box<ReceiveResult>> =
             self.gather(|event| if let WorkerEvent::Settled(settled) = event { Some(settled) } else { None }).await?;
         let after = self.servers.usage().ok().flatten();
-        let now_ns = clock::now_ns();
+        let end_ns = settled.iter().filter_map(|one| one.end_ns).max().unwrap_or_else(clock::now_ns);
         Ok(Step::new(
             self.settings,
             Measured {
                 members: self.ramp.to,
                 pace,
-                span_s: (self.recorder.seconds_at(start_ns), self.recorder.seconds_at(now_ns)),
+                span_s: (self.recorder.seconds_at(start_ns), self.recorder.seconds_at(end_ns)),
                 arrival,
                 published: published.iter().map(AsRef::as_ref).collect(),
                 settled: settled.iter().map(AsRef::as_ref).collect(),
                 usage: (self.idle, before, after),
-                seconds: now_ns.saturating_sub(start_ns) as f64 / 1e9,
+                seconds: end_ns.saturating_sub(start_ns) as f64 / 1e9,
             },
         ))
     }
@@ -337,7 +361,7 @@ impl<'a> Coordinator<'a> {
 
     /// Handles one worker event, timer or interrupt. Worker events other than progress ticks are passed to `take`.
     async fn handle_next(&mut self, take: impl FnOnce(usize, WorkerEvent)) -> Result<(), RunError> {
-        // Every arm is cancel-safe: a channel, timers and a token.
+        // Every arm is cancel-safe: channels, timers and a token.
         tokio::select! {
             received = self.fleet.next() => {
                 let (worker, event) = received?;
@@ -353,6 +377,7 @@ impl<'a> Coordinator<'a> {
                     | WorkerEvent::Fatal(_)) => take(worker, event),
                 }
             }
+            _ = async { self.turns.as_mut()?.recv().await }, if self.awaits_turn => self.awaits_turn = false,
             _ = self.seconds.tick() => self.close_second(),
             _ = self.frames.tick(), if self.view.is_live() => {
                 if self.view.frame(self.recorder.timeline()) {

@@ -53,6 +53,7 @@ pub(super) fn spec(settings: &Settings, worker: u32) -> Spec {
         churn_s: settings.churn_s,
         storm: settings.storm,
         reconnect: settings.reconnect,
+        settle_ns: u64::try_from(settings.settle.as_nanos()).unwrap_or(u64::MAX),
         journey: settings.journey.as_ref().map(|journey| journey.source.clone()),
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::client::advice::{self, PUBLISH_REFUSED};
 use crate::results::step::Step;
+use crate::scenario::expect::{Counter, Metric};
 use crate::scenario::plan::Pace;
 use crate::settings::Settings;
 
@@ -17,7 +18,10 @@ pub(super) fn causes(settings: &Settings, step: &Step) -> Vec<String> {
         causes.push(settings.dialect.undelivered_error());
     }
     if settings.journey.is_some() && step.delivered > 0 && step.lost == step.sent {
-        causes.push("each probe is missing once; if its sender gets no copy, add `to = \"others\"`".to_owned());
+        causes.push(
+            "each probe is missing once; if its sender gets no copy, set `to` to \"others\" or \"all-others\""
+                .to_owned(),
+        );
     }
     let mut steps = step.journey.iter().filter(|journey| journey.failed == 0).flat_map(|journey| &journey.steps);
     // Without a ramp before it, a measurement has no arrivals.
@@ -26,6 +30,27 @@ pub(super) fn causes(settings: &Settings, step: &Step) -> Vec<String> {
     }
     causes.extend(rate_limit(settings, step));
     causes
+}
+
+/// One sentence for each irregularity of `step` that no expectation checks.
+pub(super) fn warnings(settings: &Settings, step: &Step) -> Vec<String> {
+    let is_unchecked = |counter| settings.expectations.iter().all(|it| it.metric != Metric::Count(counter));
+    let mut warnings = Vec::new();
+    if step.foreign > 0 && is_unchecked(Counter::Foreign) {
+        let advice = if settings.journey.is_some() { "if all users get a probe, add `to = \"all\"`; " } else { "" };
+        warnings.push(format!(
+            "{} foreign deliveries were not owed to their receivers, and are not measured; {advice}--expect \
+             'foreign==0' fails such a run",
+            step.foreign
+        ));
+    }
+    if step.reordered > 0 && is_unchecked(Counter::Reordered) {
+        warnings.push(format!(
+            "{} deliveries arrived after a later message of their sender; --expect 'reordered==0' fails such a run",
+            step.reordered
+        ));
+    }
+    warnings
 }
 
 /// A node delays a connection's messages beyond its limits without refusing them, so only the timing shows it: the

@@ -6,6 +6,7 @@ mod figures;
 mod files;
 mod journey;
 mod json;
+mod losses;
 mod preview;
 mod text;
 

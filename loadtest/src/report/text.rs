@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::causes::causes;
+use super::causes::{causes, warnings};
 use super::figures::{CPU, MEMORY, RATE};
 use crate::monitor::machine::machine;
 use crate::results::outcome::{Found, Run, Verdict};
@@ -182,6 +182,7 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
         step.foreign,
         step.disconnects,
     )?;
+    super::losses::write_text(out, step)?;
     if step.gaps > 0 {
         let (notices, announced, silent) = (step.gaps, step.lost_announced, step.lost_silently());
         writeln!(
@@ -190,7 +191,7 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
         )?;
     }
     let order = match step.orders {
-        0 => "nothing was received".to_owned(),
+        0 => "not compared, because no member kept its session".to_owned(),
         1 => "one identical order at every member".to_owned(),
         different => format!("{different} DIFFERENT ORDERS in one room"),
     };
@@ -222,6 +223,7 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
     write!(out, "  generator   {} cores  slip p99 {} ms", cores.join(" + "), milliseconds(step.generator.slip.p99_ms))?;
     writeln!(out, "{}", if step.stalls > 0 { format!("  stalls {}", step.stalls) } else { String::new() })?;
     write_checks(out, step)?;
+    warnings(settings, step).iter().try_for_each(|warning| writeln!(out, "  warning     {warning}"))?;
     causes(settings, step).iter().try_for_each(|cause| writeln!(out, "  cause       {cause}"))
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct Step {
     /// The publish rate or closed-loop window. For a journey, it is the achieved rate of probes.
     pub(crate) pace: Pace,
     pub(crate) members: u32,
-    /// Members that stayed for the whole measurement. Lost messages are counted only for these.
+    /// Members that kept their session for the whole measurement. `orders` compares only these.
     pub(crate) stayed: u32,
     /// Members that were joined at the start.
     pub(crate) present: u32,
@@ -85,7 +85,14 @@ pub(crate) struct Step {
     pub(crate) deliveries_per_second: f64,
     /// Bytes that members read from their sockets per delivery, including framing and TLS; null without deliveries.
     pub(crate) bytes_per_delivery: Option<f64>,
+    /// Missing deliveries whose message was sent during one of the member's sessions.
     pub(crate) lost: u64,
+    /// Missing deliveries whose message was sent while the member had no session, or was in flight when one ended.
+    #[serde(default)]
+    pub(crate) missed: u64,
+    /// The seconds in which lost or missed messages were sent.
+    #[serde(default)]
+    pub(crate) losses: Vec<LossSecond>,
     /// The part of `lost` in whose place the member received `room:gap`.
     #[serde(default)]
     pub(crate) lost_announced: u64,
@@ -126,6 +133,15 @@ pub(crate) struct Step {
     pub(crate) spectrum: BTreeMap<&'static str, Vec<(f64, f64)>>,
     #[serde(skip)]
     series: BTreeMap<&'static str, Latency>,
+}
+
+/// The missing deliveries of the messages of one second.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct LossSecond {
+    /// The start of that second, in seconds since the run began.
+    pub(crate) at_s: f64,
+    pub(crate) lost: u64,
+    pub(crate) missed: u64,
 }
 
 /// Summaries of a step's latency distributions.
@@ -244,6 +260,8 @@ impl Step {
             deliveries_per_second: published.iter().map(|one| per_second(one.delivered, one.window_ns)).sum(),
             bytes_per_delivery: (delivered > 0).then(|| sum_settled(|one| one.bytes) as f64 / delivered as f64),
             lost: sum_settled(|one| one.lost),
+            missed: sum_settled(|one| one.undelivered.values().map(|second| second.missed).sum()),
+            losses: merge::losses(&settled, span_s.0),
             lost_announced: sum_settled(|one| one.lost_announced),
             gaps: sum_settled(|one| one.gaps),
             duplicated: sum_settled(|one| one.duplicated),
@@ -304,6 +322,8 @@ impl Step {
             Metric::Latency(series, quantile) => self.quantile(series, quantile),
             Metric::Count(Counter::Lost) => count(self.lost),
             Metric::Count(Counter::LostSilently) => count(self.lost_silently()),
+            Metric::Count(Counter::Missed) => count(self.missed),
+            Metric::Count(Counter::Foreign) => count(self.foreign),
             Metric::Count(Counter::Gaps) => count(self.gaps),
             Metric::Count(Counter::Duplicated) => count(self.duplicated),
             Metric::Count(Counter::Reordered) => count(self.reordered),

@@ -77,6 +77,10 @@ pub(crate) enum Quantile {
 pub(crate) enum Counter {
     Lost,
     LostSilently,
+    /// Deliveries whose message was sent while the member had no session.
+    Missed,
+    /// Deliveries that were not owed to their receiver.
+    Foreign,
     Gaps,
     Duplicated,
     Reordered,
@@ -152,9 +156,11 @@ const QUANTILES: [(&str, Quantile); 6] = [
     ("max", Quantile::Max),
 ];
 
-const COUNTERS: [(&str, Counter); 15] = [
+const COUNTERS: [(&str, Counter); 17] = [
     ("lost", Counter::Lost),
     ("lost_silently", Counter::LostSilently),
+    ("missed", Counter::Missed),
+    ("foreign", Counter::Foreign),
     ("gaps", Counter::Gaps),
     ("duplicated", Counter::Duplicated),
     ("reordered", Counter::Reordered),

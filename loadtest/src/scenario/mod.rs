@@ -23,6 +23,9 @@ use crate::client::{Compression, Dialect};
 
 pub(crate) use self::values::{Auth, Steps};
 
+/// The default of `--settle`.
+pub(crate) const SETTLE: Duration = Duration::from_secs(30);
+
 /// The presets, by name.
 pub(crate) const PRESETS: [(&str, &str); 12] = [
     ("baseline", include_str!("../../scenarios/baseline.toml")),
@@ -160,6 +163,10 @@ pub(crate) struct Load {
     #[arg(long, value_enum, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub(crate) reconnect: Option<Reconnect>,
+    /// After a hold, missing deliveries count as lost once nothing has arrived for this long [30s; 2s for `try`].
+    #[arg(long, value_name = "TIME", value_parser = crate::util::input::duration)]
+    #[serde(deserialize_with = "duration")]
+    pub(crate) settle: Option<Duration>,
     /// A condition that every measurement must meet, such as "deliver.p99<50ms" or "lost==0"; repeatable.
     #[arg(long, value_name = "EXPR")]
     pub(crate) expect: Vec<Expectation>,
@@ -236,6 +243,7 @@ impl Load {
             churn: self.churn.or(base.churn),
             storm: self.storm.or(base.storm),
             reconnect: self.reconnect.or(base.reconnect),
+            settle: self.settle.or(base.settle),
             expect: kept.chain(self.expect).collect(),
         }
     }

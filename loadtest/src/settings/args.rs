@@ -57,6 +57,9 @@ pub(crate) struct RunArgs {
     /// Print one line per second instead of showing the live view.
     #[arg(long, help_heading = "Output")]
     pub(crate) plain: bool,
+    /// Pause `run` after each ramp and hold until a line is entered, so that a script can alternate between servers.
+    #[arg(long, requires = "plain", help_heading = "Generator")]
+    pub(crate) stepwise: bool,
     /// Serve live Prometheus metrics at this address: 127.0.0.1:9100, or :9100 for all interfaces.
     #[arg(long, value_name = "ADDR", value_parser = parse_address, help_heading = "Output")]
     pub(crate) prometheus: Option<SocketAddr>,

@@ -20,10 +20,10 @@ pub(crate) use self::error::UsageError;
 use self::journey::JourneySettings;
 use self::limits::{check_ports, local_ports, port_capacity, process_count, users_per_process};
 use crate::client::{Compression, DEFAULT_PATH, Dialect, Endpoint};
-use crate::scenario::Load;
 use crate::scenario::behavior::{Content, Reconnect, Slow, Storm, TransportMix};
 use crate::scenario::expect::{self, Expectation};
 use crate::scenario::plan::{Pace, Plan};
+use crate::scenario::{Load, SETTLE};
 
 /// Maximum number of publishers. It is low enough that every publisher index fits in the payload's marker, and that
 /// their connections fit alongside those of the members.
@@ -31,6 +31,7 @@ const PUBLISHERS_MAX: u16 = 10_000;
 const MEMBERS: u32 = 1000;
 const ARRIVALS: u32 = 1000;
 const DURATION: Duration = Duration::from_secs(30);
+const TRY_SETTLE: Duration = Duration::from_secs(2);
 const RATE: f64 = 10.0;
 const PAYLOAD: usize = 128;
 const ROOM: &str = "loadtest";
@@ -114,6 +115,8 @@ pub(crate) struct Settings {
     pub(crate) storm: Option<Storm>,
     #[schemars(with = "String")]
     pub(crate) reconnect: Reconnect,
+    #[serde(skip)]
+    pub(crate) settle: Duration,
     #[serde(serialize_with = "as_texts")]
     #[schemars(with = "Vec<String>")]
     pub(crate) expectations: Vec<Expectation>,
@@ -122,6 +125,8 @@ pub(crate) struct Settings {
     pub(crate) admins: Vec<SocketAddr>,
     #[serde(skip)]
     pub(crate) marks: Option<PathBuf>,
+    #[serde(skip)]
+    pub(crate) stepwise: bool,
 }
 
 impl Settings {
@@ -206,15 +211,19 @@ impl RunArgs {
             churn_s: load.churn.map(|stay| stay.as_secs_f64()),
             storm: load.storm,
             reconnect: load.reconnect.unwrap_or_default(),
+            settle: load.settle.unwrap_or(SETTLE),
             server_pids: self.server_pids,
             admins,
             marks: self.marks,
+            stepwise: self.stepwise,
         })
     }
 
     /// The settings of `loadtest try`: one group, whatever the scenario's plan, faults and expectations are.
     pub(crate) fn check_try(mut self, open_files: u64) -> Result<Settings, UsageError> {
-        let group = self.load.group.or(Load::read(&self.scenario)?.group).unwrap_or(1);
+        let scenario = Load::read(&self.scenario)?;
+        let group = self.load.group.or(scenario.group).unwrap_or(1);
+        self.load.settle = self.load.settle.or(scenario.settle).or(Some(TRY_SETTLE));
         self.load.plan = Some(Plan::stairs(&[group], ARRIVALS, self.load.duration.take().unwrap_or(DURATION)));
         self.load.members = None;
         let mut settings = self.check(open_files)?;

@@ -54,7 +54,7 @@ impl Worker {
         });
         if let Some(users) = &mut self.users {
             users.add(index);
-            placement.room = index / self.spec.group();
+            placement.room = users.room(index);
         }
         if placement.slow {
             self.slow.push(self.peers.len());

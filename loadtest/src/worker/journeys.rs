@@ -72,7 +72,10 @@ impl Worker {
                 peer.connect(&self.epoll).map_err(|error| error.to_string())?;
             }
             Effect::ConnectTimedOut => return Err("handshake took too long".to_owned()),
-            Effect::Send(packet) => peer.send(&self.epoll, &[packet.as_bytes()], None).map_err(|it| it.to_string())?,
+            Effect::Send { packet, attachments } => {
+                let attachments: Vec<&[u8]> = attachments.iter().map(Vec::as_slice).collect();
+                peer.send(&self.epoll, &[packet.as_bytes()], &attachments).map_err(|it| it.to_string())?;
+            }
             Effect::Paused => ramp.into_iter().for_each(|ramp| ramp.set_paused(index, true)),
             // A recovered session has been ready since its handshake.
             Effect::Arrived if peer.state != State::Joining => {}

@@ -10,10 +10,13 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::send_times::SendTimes;
 use crate::client::{Dialect, Endpoint};
+use crate::scenario::SETTLE;
 use crate::scenario::behavior::{Content, Reconnect, Slow, Storm, TransportMix};
 use crate::scenario::journey::Source;
 use crate::scenario::plan::Pace;
+use crate::util::clock::seconds_to_ns;
 use crate::util::stats::Latency;
 
 /// A message from the coordinator to a worker.
@@ -43,6 +46,8 @@ pub(crate) enum WorkerCommand {
     Halt,
     /// Publishing has ended: wait for remaining deliveries, then compare them with what each publisher sent.
     Settle(Vec<PublisherTotals>),
+    /// The [`PublishResult::probes_for_all`] of all workers. It precedes `Settle` if there are any.
+    ProbesForAll(BTreeMap<usize, PublisherTotals>),
 }
 
 /// A message from a worker to the coordinator.
@@ -138,6 +143,13 @@ pub(crate) struct Spec {
     /// The journey that the members follow, if any.
     #[serde(default)]
     pub(crate) journey: Option<Source>,
+    /// How long the end of a measurement waits for an ack or a delivery that the server owes.
+    #[serde(default = "default_settle_ns")]
+    pub(crate) settle_ns: u64,
+}
+
+fn default_settle_ns() -> u64 {
+    seconds_to_ns(SETTLE.as_secs_f64())
 }
 
 impl Spec {
@@ -252,7 +264,7 @@ pub(crate) struct Tick {
 }
 
 /// The messages that one publisher sent in a measurement.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PublisherTotals {
     /// The publisher's index across all workers.
     pub(crate) publisher: u16,
@@ -260,6 +272,25 @@ pub(crate) struct PublisherTotals {
     pub(crate) sent: u32,
     /// Sequence numbers that were refused or never acked, ascending. Members are not expected to receive them.
     pub(crate) refused: Vec<u32>,
+    #[serde(default)]
+    pub(crate) times: SendTimes,
+}
+
+impl PublisherTotals {
+    /// Counts the next message of one of `senders`.
+    pub(crate) fn record(&mut self, intended_ns: u64, senders: usize) {
+        self.times.record(self.sent, intended_ns, senders);
+        self.sent += 1;
+    }
+}
+
+/// Deliveries that did not happen.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Undelivered {
+    /// The message was sent during a session of the member.
+    pub(crate) lost: u64,
+    /// The message was sent while the member had no session.
+    pub(crate) missed: u64,
 }
 
 /// One worker's publishing results for a measurement.
@@ -267,6 +298,9 @@ pub(crate) struct PublisherTotals {
 pub(crate) struct PublishResult {
     /// The totals of each of this worker's publishers.
     pub(crate) accounts: Vec<PublisherTotals>,
+    /// The probes of a journey that are also owed to the users of other workers, by the rank of their sequence.
+    #[serde(default)]
+    pub(crate) probes_for_all: BTreeMap<usize, PublisherTotals>,
     /// The load generator's send delay: from the intended to the actual send time.
     pub(crate) slip: Latency,
     /// Latency from the intended send time to the publish ack.
@@ -339,8 +373,14 @@ pub(crate) struct ReceiveResult {
     pub(crate) members: u32,
     /// Messages that members received, excluding duplicates.
     pub(crate) delivered: u64,
-    /// Messages that never arrived, summed over the members that stayed.
+    /// Messages that were sent during a member's session and never arrived, summed over the members.
     pub(crate) lost: u64,
+    /// The missing deliveries, by the second of the measurement in which their messages were sent.
+    #[serde(default)]
+    pub(crate) undelivered: BTreeMap<u64, Undelivered>,
+    /// When the measurement ended, without a final wait in which nothing arrived.
+    #[serde(default)]
+    pub(crate) end_ns: Option<u64>,
     /// The part of `lost` in whose place the member received `room:gap`.
     #[serde(default)]
     pub(crate) lost_announced: u64,

@@ -3,7 +3,7 @@
 //! - One non-blocking loop serves members, publishers and the coordinator's commands.
 //! - The publish schedule is checked between socket reads, so that a large incoming fan-out does not delay publishing.
 //! - The state machines (`Ramp`, `Churn`, `Publishing`, `Receiving`, `Client`) have no clock and do no I/O. `clients`
-//!   creates the peers, `traffic` moves bytes, and `timers` runs timed work.
+//!   creates the peers, `traffic` moves bytes, `timers` runs timed work, and `settling` ends a measurement.
 //! - With a journey there are no publishers. Each member is one of `Users`, whose I/O is in `journeys`.
 
 mod alerts;
@@ -12,6 +12,7 @@ mod clients;
 mod content;
 mod journeys;
 mod link;
+mod losses;
 mod marker;
 pub(crate) mod messages;
 mod peer;
@@ -19,6 +20,9 @@ mod publishing;
 mod ramp;
 mod receiving;
 pub(crate) mod remote;
+mod send_times;
+mod sessions;
+mod settling;
 mod stream;
 mod timers;
 mod tls;
@@ -39,11 +43,12 @@ use rustix::event::epoll;
 use self::alerts::Alerts;
 use self::churn::Churn;
 use self::link::CommandReader;
-use self::messages::{Phase, PublisherTotals, Spec, WorkerCommand, WorkerEvent};
+use self::messages::{Phase, Spec, WorkerCommand, WorkerEvent};
 use self::peer::{Peer, State};
 use self::publishing::Publishing;
 use self::ramp::Ramp;
 use self::receiving::Receiving;
+use self::settling::Settling;
 use self::stream::Stream;
 use self::users::Users;
 use crate::client::{Ack, Call, Endpoint, PublishTemplate, Script};
@@ -75,6 +80,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
             | WorkerCommand::Begin(_)
             | WorkerCommand::Go { .. }
             | WorkerCommand::Halt
+            | WorkerCommand::ProbesForAll(_)
             | WorkerCommand::Settle(_) => {
                 anyhow::bail!("the first command must be the setup")
             }
@@ -122,6 +128,10 @@ struct Worker {
     publishing: Option<Publishing>,
     receiving: Receiving,
     settling: Option<Settling>,
+    /// When the current measurement began.
+    start_ns: u64,
+    /// Whether the coordinator has ended the current measurement early.
+    is_halted: bool,
     /// Members that were joined when the measurement began.
     present: u32,
     /// The processor time when the current ramp or measurement began.
@@ -129,12 +139,6 @@ struct Worker {
     disconnects: u64,
     next_tick_ns: u64,
     next_housekeeping_ns: u64,
-}
-
-/// The state at the end of a measurement, while the worker waits for the remaining deliveries.
-struct Settling {
-    accounts: Vec<PublisherTotals>,
-    since_ns: u64,
 }
 
 /// A client event other than a message, queued until the read returns.
@@ -173,6 +177,8 @@ impl Worker {
             publishing: None,
             receiving: Receiving::default(),
             settling: None,
+            start_ns: 0,
+            is_halted: false,
             present: 0,
             cpu_at_start_ns: 0,
             disconnects: 0,
@@ -229,9 +235,11 @@ impl Worker {
                 }
                 WorkerCommand::Go { start_ns } => self.go(start_ns),
                 WorkerCommand::Halt => self.halt(now_ns)?,
-                WorkerCommand::Settle(accounts) => {
-                    self.churn.halt();
-                    self.settling = Some(Settling { accounts, since_ns: now_ns });
+                WorkerCommand::Settle(accounts) => self.start_settling(accounts, now_ns),
+                WorkerCommand::ProbesForAll(probes) => {
+                    if let Some(users) = &mut self.users {
+                        users.expect_probes(probes);
+                    }
                 }
             }
         }
@@ -246,13 +254,16 @@ impl Worker {
         while self.peers.len() < to {
             self.add_member();
         }
-        self.users.iter_mut().for_each(|users| users.plan(to));
+        self.users.iter_mut().for_each(|users| users.plan(to, members));
         self.cpu_at_start_ns = clock::cpu_ns();
         self.ramp = Some(Ramp::new(from, to, over_ns, now_ns));
     }
 
     fn begin(&mut self, phase: Phase) {
-        let publishers = self.users.as_mut().map_or(self.spec.publishers_per_room(), |users| users.begin(phase.run));
+        let publishers = self
+            .users
+            .as_mut()
+            .map_or(self.spec.publishers_per_room(), |users| users.begin(phase.run, clock::now_ns()));
         let mut audience: BTreeMap<u32, u32> = BTreeMap::new();
         self.present = self.joined();
         for peer in self.peers.iter_mut().skip(self.own_publishers) {
@@ -265,12 +276,13 @@ impl Worker {
         self.publishing =
             Some(Publishing::new(&self.spec, phase, acked, |room| audience.get(&room).copied().unwrap_or(0)));
         self.receiving = Receiving::new(Some(phase.run), open);
-        self.settling = None;
+        (self.settling, self.is_halted) = (None, false);
         self.alerts.begin_measurement();
         drop(self.churn.take_stats());
     }
 
     fn go(&mut self, start_ns: u64) {
+        self.start_ns = start_ns;
         self.cpu_at_start_ns = clock::cpu_ns();
         if let Some(publishing) = &mut self.publishing {
             publishing.start(start_ns);
@@ -280,6 +292,7 @@ impl Worker {
     }
 
     fn halt(&mut self, now_ns: u64) -> io::Result<()> {
+        self.is_halted = true;
         self.churn.halt();
         self.publishing.iter_mut().for_each(|publishing| publishing.halt(now_ns));
         self.users.iter_mut().for_each(Users::halt);
@@ -334,6 +347,7 @@ mod tests {
             storm: None,
             reconnect: Reconnect::Official,
             journey: None,
+            settle_ns: 30_000_000_000,
         }
     }
 

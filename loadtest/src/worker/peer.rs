@@ -57,7 +57,7 @@ pub(super) struct Peer {
     pub(super) since_ns: u64,
     /// Connection attempts since the peer was last in [`State::Ready`].
     pub(super) attempts: u32,
-    /// Whether the member has kept its session since the measurement began, so that it must receive every message.
+    /// Whether the member has kept its session since the measurement began.
     pub(super) stayed: bool,
     /// Tracks the sequence numbers received in the current measurement.
     pub(super) tracker: Tracker,
@@ -121,6 +121,9 @@ impl Peer {
     pub(super) fn enter(&mut self, state: State, now_ns: u64) {
         self.state = state;
         self.since_ns = now_ns;
+        if state == State::Ready {
+            self.tracker.sessions().handle_ready(now_ns);
+        }
     }
 
     /// Starts connecting, and tries to recover the lost session if there is one.
@@ -161,13 +164,10 @@ impl Peer {
         !self.route.target.compression.is_off() && self.client.as_ref().is_some_and(Client::is_uncompressed)
     }
 
-    /// Handles the CONNECT reply. A new session is not expected to receive earlier messages.
+    /// Handles the CONNECT reply.
     pub(super) fn handle_connected(&mut self, recovered: bool) {
         self.recovery = None;
-        if !recovered {
-            self.stayed = false;
-            self.tracker.skip_gap();
-        }
+        self.stayed &= recovered;
     }
 
     /// Handles a lost connection. A member whose session is recoverable is still expected to receive every message.
@@ -195,6 +195,7 @@ impl Peer {
 
     /// Closes all sockets and drops the session. Epoll events still queued for the peer are ignored.
     pub(super) fn close(&mut self) {
+        self.tracker.sessions().handle_closed(clock::now_ns());
         self.streams = [None, None, None];
         self.client = None;
         self.state = State::Disconnected;
@@ -202,15 +203,10 @@ impl Peer {
         self.recovery = None;
     }
 
-    /// Sends one packet and its attachment.
-    pub(super) fn send(
-        &mut self,
-        epoll: &OwnedFd,
-        parts: &[&[u8]],
-        attachment: Option<&[u8]>,
-    ) -> Result<(), ClientError> {
+    /// Sends one packet and its attachments.
+    pub(super) fn send(&mut self, epoll: &OwnedFd, parts: &[&[u8]], attachments: &[&[u8]]) -> Result<(), ClientError> {
         let Some(client) = &mut self.client else { return Err(ClientError::Closed) };
-        client.send(parts, attachment)?;
+        client.send(parts, attachments)?;
         self.flush(epoll)
     }
 

@@ -16,7 +16,7 @@ use crate::util::clock::seconds_to_ns;
 
 /// How long a closed loop waits for a message before abandoning it.
 const STALL_NS: u64 = 2_000_000_000;
-/// How long to wait for acks after publishing has ended.
+/// How long to wait for acks after a halt, or if some can no longer arrive.
 const ACK_TIMEOUT_NS: u64 = 5_000_000_000;
 /// Maximum number of in-flight messages tracked per publisher; older ones count as unanswered.
 const IN_FLIGHT_MAX: usize = 65_536;
@@ -40,6 +40,8 @@ pub(super) struct Publishing {
     phase: Phase,
     start_ns: u64,
     end_ns: u64,
+    /// How long to wait for acks after `end_ns`.
+    wait_ns: u64,
     workers: u32,
     worker: u32,
     publishers: u16,
@@ -53,13 +55,11 @@ pub(super) struct Publishing {
 
 #[derive(Debug, Default)]
 struct Publisher {
-    publisher: u16,
+    totals: PublisherTotals,
     /// The number of this worker's members in the publisher's room.
     audience: u32,
-    sent: u32,
     /// Messages with consecutive sequence numbers, starting at the oldest that still awaits an ack or a delivery.
     in_flight: VecDeque<InFlight>,
-    refused: Vec<u32>,
     position: Option<(String, u64)>,
 }
 
@@ -79,7 +79,7 @@ impl Publishing {
     pub(super) fn new(spec: &Spec, phase: Phase, acked: bool, audience: impl Fn(u32) -> u32) -> Publishing {
         let own = (0..spec.publishers).filter(|id| u32::from(*id) % spec.workers == spec.worker);
         let index = |publisher| Publisher {
-            publisher,
+            totals: PublisherTotals { publisher, ..PublisherTotals::default() },
             audience: audience(spec.room_of_publisher(publisher)),
             ..Publisher::default()
         };
@@ -87,6 +87,7 @@ impl Publishing {
             phase,
             start_ns: u64::MAX,
             end_ns: u64::MAX,
+            wait_ns: spec.settle_ns,
             workers: spec.workers,
             worker: spec.worker,
             publishers: spec.publishers,
@@ -115,6 +116,12 @@ impl Publishing {
     pub(super) fn halt(&mut self, now_ns: u64) {
         self.start_ns = self.start_ns.min(now_ns);
         self.end_ns = self.end_ns.min(now_ns);
+        self.shorten_wait();
+    }
+
+    /// Limits the final wait for acks, as when a publisher has lost its connection.
+    pub(super) fn shorten_wait(&mut self) {
+        self.wait_ns = self.wait_ns.min(ACK_TIMEOUT_NS);
     }
 
     /// The end of the schedule.
@@ -130,7 +137,7 @@ impl Publishing {
     /// Whether no ack has arrived although one is due, or no delivery although this worker has a member that should
     /// have one. `delivered` is the worker's count of deliveries.
     pub(super) fn is_unanswered(&self, delivered: u64) -> bool {
-        let has_audience = self.own_publishers.iter().any(|entry| entry.sent > 0 && entry.audience > 0);
+        let has_audience = self.own_publishers.iter().any(|entry| entry.totals.sent > 0 && entry.audience > 0);
         delivered == 0 && (has_audience || (self.acked && self.result.publish.count() == 0))
     }
 
@@ -168,8 +175,8 @@ impl Publishing {
         self.result.slip.record_ns(now_ns - intended_ns);
         let (acked, awaits) = (self.acked, self.awaits_deliveries());
         let entry = &mut self.own_publishers[index];
-        let publication = Publication { index, publisher: entry.publisher, seq: entry.sent, intended_ns };
-        entry.sent += 1;
+        let publication = Publication { index, publisher: entry.totals.publisher, seq: entry.totals.sent, intended_ns };
+        entry.totals.record(intended_ns, self.publishers.into());
         if acked || awaits {
             let awaited = if awaits { entry.audience } else { 0 };
             let in_flight = InFlight { seq: publication.seq, intended_ns, awaits_ack: acked, awaited, released: false };
@@ -188,7 +195,7 @@ impl Publishing {
             *in_flight = InFlight { awaits_ack: false, awaited: 0, released: true, ..*in_flight };
             entry.forget_released();
         }
-        entry.refused.push(publication.seq);
+        entry.totals.refused.push(publication.seq);
         self.result.unanswered += 1;
     }
 
@@ -204,7 +211,7 @@ impl Publishing {
         match ack.refusal {
             Some(code) => {
                 in_flight.awaited = 0;
-                entry.refused.push(seq);
+                entry.totals.refused.push(seq);
                 *self.result.codes.entry(code).or_default() += 1;
             }
             None => self.check_position(index, ack.epoch, ack.offset),
@@ -247,7 +254,7 @@ impl Publishing {
     /// Whether the schedule has ended and all in-flight messages have completed or timed out.
     pub(super) fn is_finished(&self, now_ns: u64) -> bool {
         let ended = now_ns >= self.end_ns;
-        let deadline = self.end_ns.saturating_add(ACK_TIMEOUT_NS);
+        let deadline = self.end_ns.saturating_add(self.wait_ns);
         ended && (now_ns >= deadline || self.own_publishers.iter().all(|index| index.in_flight.is_empty()))
     }
 
@@ -259,9 +266,9 @@ impl Publishing {
                 self.own_publishers[index].in_flight.pop_front();
             }
         }
-        let account = |mut index: Publisher| {
-            index.refused.sort_unstable();
-            PublisherTotals { publisher: index.publisher, sent: index.sent, refused: index.refused }
+        let account = |Publisher { mut totals, .. }| {
+            totals.refused.sort_unstable();
+            totals
         };
         PublishResult {
             accounts: self.own_publishers.into_iter().map(account).collect(),
@@ -280,7 +287,7 @@ impl Publishing {
         let own = self.own_publishers.len() as u64;
         let index = usize::try_from(self.published.checked_rem(own)?).ok()?;
         let message =
-            self.published / own * u64::from(self.publishers) + u64::from(self.own_publishers[index].publisher);
+            self.published / own * u64::from(self.publishers) + u64::from(self.own_publishers[index].totals.publisher);
         Some((index, self.start_ns.saturating_add(seconds_to_ns(message as f64 / per_second))))
     }
 
@@ -312,7 +319,7 @@ impl Publishing {
         if std::mem::take(&mut oldest.awaits_ack) {
             let seq = oldest.seq;
             self.result.unanswered += 1;
-            entry.refused.push(seq);
+            entry.totals.refused.push(seq);
         }
     }
 

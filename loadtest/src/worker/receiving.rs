@@ -6,8 +6,9 @@
 
 use memchr::memmem;
 
+use super::losses::Losses;
 use super::marker::{Finder, Marker};
-use super::messages::{PublisherTotals, ReceiveResult, Spec};
+use super::messages::{ReceiveResult, Spec};
 use super::ramp::count_reason;
 use super::tracker::{Receipt, Tracker};
 use crate::util::stats::Latency;
@@ -75,7 +76,7 @@ impl Receiving {
             }
             return None;
         };
-        match tracker.observe(spec.rank_in_room(marker.publisher), marker.publisher, marker.seq) {
+        match tracker.observe(spec.rank_in_room(marker.publisher), &marker) {
             Some(Receipt::Duplicate) => self.count_duplicate(now_ns),
             None => self.count_foreign(),
             Some(receipt) => {
@@ -162,21 +163,17 @@ impl Receiving {
         std::mem::take(&mut self.recent)
     }
 
-    /// Returns the results of the measurement, comparing each member that `stayed` with what the publishers sent.
+    /// Returns the results of the measurement. Only the members that `stayed` can agree on an order.
     /// The caller adds the other member counts and the churn statistics.
     pub(super) fn settle<'a>(
         self,
-        spec: &Spec,
         stayed: impl Iterator<Item = (Placement, &'a Tracker)>,
-        accounts: &[PublisherTotals],
+        losses: Losses,
     ) -> ReceiveResult {
         let mut result = self.result;
+        losses.finish(&mut result);
         for (placement, tracker) in stayed {
             result.members += 1;
-            result.lost += missing(spec, placement, tracker, accounts);
-            result.lost_announced += publishers(spec, placement, accounts)
-                .map(|(rank, it)| tracker.announced(rank, it.sent, &it.refused))
-                .sum::<u64>();
             *result.orders.entry(placement.room).or_default().entry(tracker.order()).or_default() += 1;
         }
         result
@@ -200,21 +197,6 @@ impl Receiving {
         }
         messages[index] = messages[index].max(microseconds);
     }
-}
-
-/// The number of expected messages that a member has not received.
-pub(super) fn missing(spec: &Spec, placement: Placement, tracker: &Tracker, accounts: &[PublisherTotals]) -> u64 {
-    publishers(spec, placement, accounts).map(|(rank, it)| tracker.lost(rank, it.sent, &it.refused)).sum()
-}
-
-/// The totals of the publishers in a member's room, each with its rank there.
-fn publishers<'a>(
-    spec: &Spec,
-    placement: Placement,
-    accounts: &'a [PublisherTotals],
-) -> impl Iterator<Item = (usize, &'a PublisherTotals)> {
-    let of_room = accounts.iter().filter(move |account| spec.room_of_publisher(account.publisher) == placement.room);
-    of_room.map(|account| (spec.rank_in_room(account.publisher), account))
 }
 
 #[cfg(test)]

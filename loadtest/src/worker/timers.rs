@@ -1,13 +1,11 @@
-//! A worker's timed work: connecting and replacing members, timeouts, slow reading, the final count of a measurement,
-//! and progress reports.
+//! A worker's timed work: connecting and replacing members, timeouts, slow reading and progress reports.
 
 use super::alerts::{SILENCE_MAX_NS, SILENCE_WARNING_NS};
 use super::churn::ChurnAction;
 use super::messages::{Alert, PublisherTotals, Tick, WorkerEvent};
-use super::peer::{Peer, Reason, State};
+use super::peer::{Reason, State};
 use super::publishing::Publishing;
 use super::ramp::{Ramp, RampAction};
-use super::receiving::missing;
 use super::users::Users;
 use super::{Worker, link};
 use crate::util::clock;
@@ -21,12 +19,6 @@ const TICK_NS: u64 = 1_000_000_000;
 const HANDSHAKE_NS: u64 = 10_000_000_000;
 /// An unacked join is resent after this long.
 const JOIN_RESEND_NS: u64 = 2_000_000_000;
-/// Idle time to wait for duplicates once all messages have arrived.
-const QUIET_COMPLETE_NS: u64 = 150_000_000;
-/// Idle time after which missing messages count as lost, in addition to twice the longest latency so far.
-const QUIET_INCOMPLETE_NS: u64 = 2_000_000_000;
-/// This long after publishing has ended, the worker stops waiting for duplicates before it reports its final counts.
-const SETTLE_MAX_NS: u64 = 60_000_000_000;
 /// Maximum number of random picks to find a joined member to replace; after that, the replacement is skipped.
 const PICKS_MAX: usize = 16;
 /// The most reconnects and replacements between two polls of the sockets. When a server fails, thousands are due at
@@ -163,14 +155,15 @@ impl Worker {
             let cpu_ns = clock::cpu_ns().saturating_sub(self.cpu_at_start_ns);
             let mut published = publishing.finish(cpu_ns, self.receiving.counts().delivered, now_ns);
             if let Some(users) = &mut self.users {
-                // The coordinator needs only the sum, because this worker holds all receivers of these probes.
+                // The coordinator needs only the sum of the probes that stay within a group.
                 let sent = u32::try_from(users.sent()).unwrap_or(u32::MAX);
-                published.accounts = vec![PublisherTotals { publisher: 0, sent, refused: Vec::new() }];
+                published.accounts = vec![PublisherTotals { sent, ..PublisherTotals::default() }];
+                published.probes_for_all = users.probes_for_all();
                 published.slip = users.take_slip();
             }
             link::send(&WorkerEvent::Published(Box::new(published)))?;
         }
-        self.settle_when_quiet(now_ns)
+        Ok(self.settle_when_quiet(now_ns)?)
     }
 
     /// Retries handshakes and resends joins that have timed out.
@@ -202,40 +195,6 @@ impl Worker {
                 State::Disconnected | State::Connecting | State::Joining | State::Ready => {}
             }
         }
-    }
-
-    fn settle_when_quiet(&mut self, now_ns: u64) -> anyhow::Result<()> {
-        let Some(settling) = &self.settling else { return Ok(()) };
-        let quiet = now_ns.saturating_sub(self.receiving.last_ns().max(settling.since_ns));
-        if quiet < QUIET_COMPLETE_NS && now_ns.saturating_sub(settling.since_ns) < SETTLE_MAX_NS {
-            return Ok(());
-        }
-        // A disconnected member may still recover its session, so it counts as away instead of as having lost messages.
-        let is_ready = |peer: &&Peer| peer.stayed && peer.state == State::Ready;
-        let stayed = || self.peers.iter().filter(is_ready).map(|peer| (peer.placement, &peer.tracker));
-        let accounts = if self.users.is_some() { &[][..] } else { &settling.accounts };
-        let missing_probes: u64 = self.users.as_ref().map_or(0, |users| {
-            let stayed = self.peers.iter().enumerate().filter(|(_, peer)| is_ready(peer));
-            stayed.map(|(index, peer)| users.missing(index, &peer.tracker)).sum()
-        });
-        let complete = missing_probes == 0
-            && stayed().all(|(placement, tracker)| missing(&self.spec, placement, tracker, accounts) == 0);
-        let limit = QUIET_INCOMPLETE_NS.saturating_add(self.receiving.slowest_ns().saturating_mul(2));
-        if !complete && quiet < limit.min(SETTLE_MAX_NS) {
-            return Ok(());
-        }
-        let away = self.peers.iter().skip(self.own_publishers).filter(|peer| peer.wanted && peer.state != State::Ready);
-        let slow = self.slow.iter().filter(|index| self.peers[**index].wanted);
-        let mut settled = std::mem::take(&mut self.receiving).settle(&self.spec, stayed(), accounts);
-        settled.lost += missing_probes;
-        settled.journey = self.users.as_mut().map(Users::take_result).unwrap_or_default();
-        settled.present = self.present;
-        settled.away = u32::try_from(away.count()).unwrap_or(u32::MAX);
-        settled.slow.members = u32::try_from(slow.count()).unwrap_or(u32::MAX);
-        settled.moves = self.churn.take_stats();
-        self.settling = None;
-        link::send(&WorkerEvent::Settled(Box::new(settled)))?;
-        Ok(())
     }
 
     fn tick(&mut self, now_ns: u64) -> Tick {

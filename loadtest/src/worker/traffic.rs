@@ -7,7 +7,7 @@ use rustix::event::epoll::EventFlags;
 use super::marker::Marker;
 use super::messages::Alert;
 use super::peer::{ReadMode, Reason, State};
-use super::publishing::Publication;
+use super::publishing::{Publication, Publishing};
 use super::{Outcome, Worker, content};
 use crate::client::advice::PUBLISH_REFUSED;
 use crate::client::{Channel, ClientError, Event};
@@ -53,7 +53,9 @@ impl Worker {
         let read =
             peer.read(channel, mode, &mut scratch[..length], |tracker, event, now_ns| match (event, &mut *users) {
                 (Event::Message(packet), Some(users)) => {
-                    users.receive_probes(index, packet, spec, tracker, receiving, now_ns);
+                    if let Some(event) = users.assemble(index, packet) {
+                        users.receive_probes(index, &event, spec, tracker, receiving, now_ns);
+                    }
                     users.handle_event(index, packet, now_ns);
                 }
                 // A publisher in a room receives messages too, but only those of members are measured.
@@ -65,6 +67,7 @@ impl Worker {
                     }
                 }
                 (Event::Connected { recovered }, users) => {
+                    tracker.sessions().handle_connected(recovered, now_ns);
                     outcomes.push(Outcome::Connected(now_ns, recovered));
                     users.iter_mut().for_each(|users| users.handle_connected(index, recovered, now_ns));
                 }
@@ -114,6 +117,9 @@ impl Worker {
             self.disconnects += u64::from(!peer.placement.slow);
             self.receiving.handle_disconnect(peer.placement, reason);
             peer.handle_lost(now_ns);
+            if index < self.own_publishers {
+                self.publishing.iter_mut().for_each(Publishing::shorten_wait);
+            }
             return self.churn.handle_lost(index, 0, now_ns);
         }
         // Keep the recovery state for the next attempt.
@@ -212,6 +218,6 @@ impl Worker {
         let (payload, attachment) =
             if template.binary { (&[][..], Some(&*self.payload)) } else { (&*self.payload, None) };
         let parts = [&template.head, id.as_bytes(), &template.middle, payload, &template.tail];
-        self.peers[slot].send(&self.epoll, &parts, attachment)
+        self.peers[slot].send(&self.epoll, &parts, attachment.as_slice())
     }
 }

@@ -1,8 +1,8 @@
-//! Merges the workers' latency distributions and order hashes.
+//! Merges the workers' latency distributions, losses and order hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::RampTotals;
+use super::{LossSecond, RampTotals};
 use crate::util::stats::Latency;
 use crate::worker::messages::{PublishResult, ReceiveResult};
 
@@ -48,6 +48,17 @@ fn last(settled: &[&ReceiveResult]) -> Latency {
     let received = slowest.values().flatten().filter(|microseconds| **microseconds > 0);
     received.for_each(|microseconds| latency.record_ns(u64::from(*microseconds) * 1000));
     latency
+}
+
+/// The seconds with missing deliveries, in a measurement that began at `start_s`.
+pub(super) fn losses(settled: &[&ReceiveResult], start_s: f64) -> Vec<LossSecond> {
+    let mut seconds = BTreeMap::new();
+    for (second, undelivered) in settled.iter().flat_map(|one| &one.undelivered) {
+        let sum = seconds.entry(second).or_insert(LossSecond { at_s: start_s + *second as f64, lost: 0, missed: 0 });
+        sum.lost += undelivered.lost;
+        sum.missed += undelivered.missed;
+    }
+    seconds.into_values().collect()
 }
 
 /// The highest number of distinct message orders that the members of any one room observed.

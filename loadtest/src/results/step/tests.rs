@@ -17,7 +17,7 @@ fn latency(milliseconds: &[u64]) -> Latency {
 
 fn published() -> PublishResult {
     PublishResult {
-        accounts: vec![PublisherTotals { publisher: 0, sent: 10, refused: Vec::new() }],
+        accounts: vec![PublisherTotals { sent: 10, ..PublisherTotals::default() }],
         slip: latency(&[1]),
         publish: latency(&[2]),
         cpu_ns: 500_000_000,

@@ -3,7 +3,7 @@
 use toml::{Spanned, Table, Value};
 
 use super::pick::Pick;
-use super::steps::{Action, Body, Fields, Http, Journey, Lane, Step};
+use super::steps::{Action, Audience, Body, Fields, Http, Journey, Lane, Step};
 use super::syntax::{File, Kind, Written, nanoseconds};
 use super::template::{Json, Scope};
 
@@ -147,10 +147,10 @@ impl Compiler<'_> {
                     _ => return Err("`emit` is a list of the event's name and its arguments".to_owned()),
                 };
                 let ack = written.value("ack").filter(|ack| ack.as_bool() != Some(false));
-                Action::Emit { event: self.scope.json(&event)?, acked: ack.or(written.value("match")).is_some() }
+                Action::Emit { event: self.scope.arguments(&event)?, acked: ack.or(written.value("match")).is_some() }
             }
             Kind::Wait => {
-                let reply = written.read("reply")?.map(|list| self.scope.json(&Value::Array(list))).transpose()?;
+                let reply = written.read("reply")?.map(|list| self.scope.arguments(&Value::Array(list))).transpose()?;
                 Action::Wait { event: self.scope.text(&written.or_default::<String>(key)?)?, reply }
             }
             Kind::Think => Action::Think(written.pause()?),
@@ -208,15 +208,12 @@ impl Compiler<'_> {
             return Err("only an `emit` or a request after `connect` can send `{probe}`".to_owned());
         }
         let lane = Lane { audience: written.or_default("to")?, event: written.read("received")? };
-        if group == 1 && !lane.audience.includes(true) {
+        if group == 1 && lane.audience == Audience::Others {
             return Err("`to = \"others\"` needs a `group` of at least 2".to_owned());
         }
         let lanes = &mut self.journey.lanes;
         if !lanes.contains(&lane) {
             lanes.push(lane.clone());
-        }
-        if lanes.len() * group > usize::from(u16::MAX) {
-            return Err("the group is too large for this many combinations of `to` and `received`".to_owned());
         }
         Ok(lanes.iter().position(|known| *known == lane))
     }

@@ -103,22 +103,30 @@ pub(crate) struct Lane {
     pub(crate) event: Option<String>,
 }
 
-/// The users of the sender's group that must receive a probe.
+/// The users that must receive a probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Audience {
     #[default]
     Group,
+    /// The group without the sender.
     Others,
     Sender,
+    All,
+    AllOthers,
 }
 
 impl Audience {
-    /// Whether a probe is owed to its sender, or else to another user of the group.
+    /// Whether a probe is also owed to the users of other groups.
+    pub(crate) fn spans_groups(self) -> bool {
+        matches!(self, Audience::All | Audience::AllOthers)
+    }
+
+    /// Whether a probe is owed to its sender, or else to another user.
     pub(crate) fn includes(self, is_sender: bool) -> bool {
         match self {
-            Audience::Group => true,
-            Audience::Others => !is_sender,
+            Audience::Group | Audience::All => true,
+            Audience::Others | Audience::AllOthers => !is_sender,
             Audience::Sender => is_sender,
         }
     }

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use base64::Engine as _;
+use serde_json::{Value, json};
 
 /// Parts of the keys whose values are treated as credentials.
 const SECRET_KEYS: [&str; 9] =
@@ -60,6 +61,11 @@ pub(crate) enum Json {
     Text(Text),
     List(Vec<Json>),
     Object(Vec<(Text, Json)>),
+    /// A binary argument: the UTF-8 of the text, or the bytes that it encodes.
+    Binary {
+        text: Text,
+        is_base64: bool,
+    },
 }
 
 /// The variables that exist at one place in a journey. It parses the templates there.
@@ -114,15 +120,39 @@ impl Scope {
     }
 
     pub(super) fn json(&mut self, value: &toml::Value) -> Result<Json, String> {
+        self.value(value, Scope::json)
+    }
+
+    /// Parses the arguments of an event or an ack, in which a table with the key `$bytes` or `$base64` is binary.
+    pub(super) fn arguments(&mut self, value: &toml::Value) -> Result<Json, String> {
+        let Some((key, content)) = ["$bytes", "$base64"].into_iter().find_map(|key| Some((key, value.get(key)?)))
+        else {
+            return self.value(value, Scope::arguments);
+        };
+        let written = content.as_str().filter(|_| value.as_table().is_some_and(|table| table.len() == 1));
+        let written = written.ok_or_else(|| format!("`{key}` needs a string, and no other key beside it"))?;
+        let is_base64 = key == "$base64";
+        if is_base64 && split_variable(written).is_none() {
+            decode_base64(written)?;
+        }
+        Ok(Json::Binary { text: self.text(written)?, is_base64 })
+    }
+
+    /// Parses one level of a value, and its contents with `inner`.
+    fn value(
+        &mut self,
+        value: &toml::Value,
+        inner: fn(&mut Scope, &toml::Value) -> Result<Json, String>,
+    ) -> Result<Json, String> {
         Ok(match value {
             toml::Value::String(text) => Json::Text(self.text(text)?),
             toml::Value::Integer(number) => Json::Constant((*number).into()),
             toml::Value::Float(number) => Json::Constant((*number).into()),
             toml::Value::Boolean(flag) => Json::Constant((*flag).into()),
             toml::Value::Datetime(time) => Json::Constant(time.to_string().into()),
-            toml::Value::Array(items) => Json::List(items.iter().map(|it| self.json(it)).collect::<Result<_, _>>()?),
+            toml::Value::Array(items) => Json::List(items.iter().map(|it| inner(self, it)).collect::<Result<_, _>>()?),
             toml::Value::Table(table) => {
-                let entries = table.iter().map(|(key, value)| Ok((self.text(key)?, self.json(value)?)));
+                let entries = table.iter().map(|(key, value)| Ok((self.text(key)?, inner(self, value)?)));
                 Json::Object(entries.collect::<Result<_, String>>()?)
             }
         })
@@ -186,16 +216,31 @@ impl Part {
 impl Json {
     /// The JSON with a user's values. A string that is only one variable takes that value's type.
     pub(crate) fn render(&self, lookup: Lookup<'_>) -> Result<Value, String> {
+        self.render_packet(lookup, &mut Vec::new())
+    }
+
+    /// The same for the list of a packet. Each binary argument goes to `attachments`, and leaves a placeholder.
+    pub(crate) fn render_packet(&self, lookup: Lookup<'_>, attachments: &mut Vec<Vec<u8>>) -> Result<Value, String> {
         match self {
+            Json::Binary { text, is_base64 } => {
+                let text = text.render(lookup)?;
+                attachments.push(if *is_base64 { decode_base64(&text)? } else { text.into_bytes() });
+                Ok(json!({ "_placeholder": true, "num": attachments.len() - 1 }))
+            }
             Json::Constant(value) => Ok(value.clone()),
             Json::Text(Text(parts)) if parts.len() == 1 => parts[0].value(lookup),
             Json::Text(text) => text.render(lookup).map(Value::String),
-            Json::List(items) => items.iter().map(|item| item.render(lookup)).collect(),
-            Json::Object(entries) => {
-                entries.iter().map(|(key, value)| Ok((key.render(lookup)?, value.render(lookup)?))).collect()
-            }
+            Json::List(items) => items.iter().map(|item| item.render_packet(lookup, attachments)).collect(),
+            Json::Object(entries) => entries
+                .iter()
+                .map(|(key, value)| Ok((key.render(lookup)?, value.render_packet(lookup, attachments)?)))
+                .collect(),
         }
     }
+}
+
+fn decode_base64(text: &str) -> Result<Vec<u8>, String> {
+    base64::prelude::BASE64_STANDARD.decode(text).map_err(|_| "the value of `$base64` is not Base64".to_owned())
 }
 
 /// Whether the value of this key is likely to be a credential.

@@ -187,7 +187,8 @@ fn refused_and_unacked_messages_are_not_expected() {
         publishing.handle_ack(0, seq, accepted(seq + 1), SECOND);
     }
     due(&mut publishing, 2 * SECOND);
-    assert!(!publishing.is_finished(2 * SECOND));
+    assert!(!publishing.is_finished(2 * SECOND + ACK_TIMEOUT_NS));
+    publishing.shorten_wait();
     assert!(publishing.is_finished(2 * SECOND + ACK_TIMEOUT_NS));
     let published = publishing.finish(0, 0, 3 * SECOND);
     let [account] = published.accounts.as_slice() else { panic!("one publisher") };

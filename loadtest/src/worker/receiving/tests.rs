@@ -1,6 +1,7 @@
 //! Tests how received messages are classified and timed.
 
 use super::*;
+use crate::worker::messages::PublisherTotals;
 use crate::worker::tests::spec;
 
 const RUN: u32 = 9;
@@ -16,6 +17,7 @@ struct Member {
 impl Member {
     fn new(spec: Spec, placement: Placement) -> Member {
         let mut tracker = Tracker::default();
+        tracker.sessions().handle_ready(0);
         tracker.reset(spec.publishers_per_room());
         Member { spec, placement, tracker, receiving: Receiving::new(Some(RUN), true) }
     }
@@ -29,8 +31,13 @@ impl Member {
     }
 
     fn settle(self, sent: u32, refused: &[u32]) -> ReceiveResult {
-        let account = PublisherTotals { publisher: 0, sent, refused: refused.to_vec() };
-        self.receiving.settle(&self.spec, [(self.placement, &self.tracker)].into_iter(), &[account])
+        let mut losses = Losses::default();
+        losses.add(
+            &self.tracker,
+            0,
+            &PublisherTotals { sent, refused: refused.to_vec(), ..PublisherTotals::default() },
+        );
+        self.receiving.settle([(self.placement, &self.tracker)].into_iter(), losses)
     }
 }
 

@@ -168,7 +168,7 @@ impl Users {
             Action::Again { first, times } => self.end_round(index, *first, *times),
         }
         if let Some(lane) = step.lane {
-            self.count_probe(index, lane);
+            self.count_probe(index, lane, due_ns);
         }
         Ok(())
     }

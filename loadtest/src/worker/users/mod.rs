@@ -1,7 +1,7 @@
 //! The users of one worker on their journey. This is a state machine without I/O: it takes replies and the time, and
 //! returns [`Effect`]s.
 //!
-//! - A user has the index of its peer. A group lives in one worker, so its barriers, shared values and probes need no
+//! - A user has the index of its peer. A group lives in one worker, so its barriers and shared values need no
 //!   message between processes.
 //! - No step is retried. A user that fails in its arrival leaves. One that fails in its activity stays connected, so
 //!   that it still receives probes.
@@ -10,6 +10,7 @@ mod flow;
 mod inbox;
 mod output;
 mod probes;
+mod ranks;
 mod redact;
 mod replies;
 mod sending;
@@ -21,9 +22,9 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use self::inbox::Inbox;
-use self::probes::Sent;
+use self::ranks::Ranks;
 use super::marker::Marker;
-use super::messages::JourneyResult;
+use super::messages::{JourneyResult, PublisherTotals};
 use crate::client::{Cookies, Extras, Request};
 use crate::scenario::journey::{Action, Journey, JourneyError, Source};
 use crate::util::stats::Latency;
@@ -41,8 +42,10 @@ pub(super) enum Effect {
     },
     /// End the connection attempt, which has taken too long.
     ConnectTimedOut,
-    /// Send this packet.
-    Send(String),
+    Send {
+        packet: String,
+        attachments: Vec<Vec<u8>>,
+    },
     /// The user's arrival pauses, or may depend on users that have not started yet.
     Paused,
     /// The user has completed its arrival.
@@ -64,11 +67,16 @@ pub(super) struct Users {
     groups: Vec<Group>,
     /// The number of users that the plan requires now.
     planned: usize,
+    /// The same across all workers.
+    planned_in_all: u32,
     /// The time and the user of each pending pause or timeout.
     timers: BTreeSet<(u64, usize)>,
     effects: VecDeque<(usize, Effect)>,
-    /// The id of the current measurement.
-    run: u32,
+    ranks: Ranks,
+    /// Earlier probes belong to another measurement.
+    begun_ns: u64,
+    /// The probes for all users that any worker has sent, by rank. They are known when the hold has ended.
+    expected: BTreeMap<usize, PublisherTotals>,
     /// When the current hold ends. No step of the activity starts after that.
     end_ns: u64,
     /// The probes of the current measurement.
@@ -103,8 +111,12 @@ struct User {
     saved: BTreeMap<String, Value>,
     inbox: Inbox,
     /// The probes that the user has sent in each lane.
-    sent: Vec<Sent>,
+    sent: Vec<PublisherTotals>,
     latest_probe: Option<Marker>,
+    /// The lane of `latest_probe`.
+    latest_lane: usize,
+    /// A binary event with the attachments that have arrived, and the number of those that have not.
+    partial_event: Option<(Vec<u8>, usize)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -142,7 +154,10 @@ impl Users {
             planned: 0,
             timers: BTreeSet::new(),
             effects: VecDeque::new(),
-            run: 0,
+            planned_in_all: 0,
+            ranks: Ranks::default(),
+            begun_ns: 0,
+            expected: BTreeMap::new(),
             end_ns: 0,
             sent: 0,
             slip: Latency::default(),
@@ -157,8 +172,8 @@ impl Users {
     }
 
     /// Sets the number of users at the end of the ramp. A barrier waits for no others.
-    pub(super) fn plan(&mut self, users: usize) {
-        self.planned = users;
+    pub(super) fn plan(&mut self, own: usize, in_all: u32) {
+        (self.planned, self.planned_in_all) = (own, in_all);
     }
 
     /// Starts a user's journey from its first step, without cookies or saved values.

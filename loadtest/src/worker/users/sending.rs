@@ -6,6 +6,11 @@ use super::{Effect, Inbox, Users};
 use crate::client::{Extras, Request, encode_form, encode_value, prefix};
 use crate::scenario::journey::{Body, Fields, Http, Json, Lookup, Variable};
 
+/// The types of an event without and with attachments.
+const EVENT: (&str, &str) = ("42", "45");
+/// The types of an ack without and with attachments.
+const ACK: (&str, &str) = ("43", "46");
+
 impl Users {
     /// The values of a user's variables.
     pub(super) fn values(&self, index: usize) -> impl Fn(Variable, &str) -> Option<Value> {
@@ -47,24 +52,29 @@ impl Users {
         let auth = auth.render(&self.values(index))?.to_string();
         let extras = self.extras(index, http)?;
         let user = &mut self.users[index];
-        (user.prefix, user.inbox) = (prefix(&namespace), Inbox::default());
+        (user.prefix, user.inbox, user.partial_event) = (prefix(&namespace), Inbox::default(), None);
         self.effects.push_back((index, Effect::Connect { namespace, auth, extras }));
         Ok(())
     }
 
     pub(super) fn emit(&mut self, index: usize, event: &Json, acked: bool) -> Result<(), String> {
-        let event = event.render(&self.values(index))?;
         let user = &mut self.users[index];
         user.ack_id += u64::from(acked);
         let id = if acked { user.ack_id.to_string() } else { String::new() };
-        self.effects.push_back((index, Effect::Send(format!("42{}{id}{event}", user.prefix))));
-        Ok(())
+        self.send(index, EVENT, &id, event)
     }
 
     /// Replies to the server's event with the ack id `id`.
     pub(super) fn acknowledge(&mut self, index: usize, id: u64, reply: &Json) -> Result<(), String> {
-        let reply = reply.render(&self.values(index))?;
-        self.effects.push_back((index, Effect::Send(format!("43{}{id}{reply}", self.users[index].prefix))));
+        self.send(index, ACK, &id.to_string(), reply)
+    }
+
+    fn send(&mut self, index: usize, (plain, binary): (&str, &str), id: &str, list: &Json) -> Result<(), String> {
+        let mut attachments = Vec::new();
+        let list = list.render_packet(&self.values(index), &mut attachments)?;
+        let kind = if attachments.is_empty() { plain.to_owned() } else { format!("{binary}{}-", attachments.len()) };
+        let packet = format!("{kind}{}{id}{list}", self.users[index].prefix);
+        self.effects.push_back((index, Effect::Send { packet, attachments }));
         Ok(())
     }
 
