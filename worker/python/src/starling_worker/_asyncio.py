@@ -180,15 +180,16 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
     for link in worker.new_links():
         spawn(_run_link(worker, link))
     for job in jobs:
-        spawn(_run_job(worker, job), job.scope.context)
+        if not (job.shortcut and job.shortcut()):
+            spawn(_run_job(worker, job), job.scope.context)
 
 
 async def _tick(worker: Worker) -> None:
     _advance(worker, [])
     while not worker.stopped.done():
         try:
-            for pause in worker.timings.pauses():
-                await asyncio.sleep(pause)
+            for seconds, until in worker.timings.blocked.pauses():
+                await (wait_for(until, seconds) if until else asyncio.sleep(seconds))
         except asyncio.CancelledError:
             if worker.is_ready() and worker.sockets.connections and not worker.is_automatic:
                 log.warning("The event loop ended without `await starling.close()`: client events may be lost")

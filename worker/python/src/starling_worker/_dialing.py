@@ -59,6 +59,7 @@ class Dialing:
         self.connector.tick()
 
     def on_welcome(self, link: Link, settings: Json) -> None:
+        link.expect_pings(settings.get("ping_ms", 0) / 1000)
         self.discovery.welcomed(link)
         self._outages.linked(link.node)
         if settings.get("carries"):

@@ -5,6 +5,7 @@ own context, so a context variable that one of its handlers sets never reaches a
 """
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
@@ -36,6 +37,7 @@ from ._link import Link
 from ._links import Links
 from ._releaser import Releaser
 from ._restorer import Restorer
+from ._shortcut import pass_event
 from ._sockets import Sockets
 from ._steps import SERVER_DISCONNECT, Calls, Steps
 
@@ -44,12 +46,14 @@ _EVICTION_SECONDS = 0.75
 _TRANSPORT_CLOSE = "transport close"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Job:
     """The driver makes each call, or awaits it, in the scope's context and without the lock."""
 
     calls: Calls
     scope: Scope = field(default_factory=Scope)
+    shortcut: Callable[[], bool] | None = None
+    """The driver first calls this without the lock, and drops the job if it returns true."""
 
 
 class _Eviction(NamedTuple):
@@ -90,6 +94,8 @@ class Dispatcher:
                 link.consume(frame.cost)
             elif isinstance(frame, Closed):
                 self._release_unopened(link, [frame.conn])
+        elif isinstance(frame, Data):
+            return self._enqueue(connection, frame)
         elif isinstance(frame, Upgraded):
             connection.upgraded = True
         elif isinstance(frame, Cause):
@@ -143,7 +149,7 @@ class Dispatcher:
         return jobs
 
     def _enqueue(self, connection: Connection, frame: Queued | Release) -> list[Job]:
-        if isinstance(frame, Closed | Moved):
+        if isinstance(frame, (Closed, Moved)):
             del self._open[connection.link][frame.conn]
             connection.ended = True
             self.endings.add(connection)
@@ -154,7 +160,20 @@ class Dispatcher:
         if connection.running:
             return []
         connection.running = True
-        return [Job(self._drain(connection), connection.scope)]
+        shortcut = partial(self._take_shortcut, connection, frame) if isinstance(frame, Data) else None
+        return [Job(self._drain(connection), connection.scope, shortcut)]
+
+    def _take_shortcut(self, connection: Connection, first: Data) -> bool:
+        if not pass_event(self._server, self._sockets, connection, first):
+            return False
+        with self._lock:
+            connection.inbox.popleft()
+            connection.link.consume(first.cost)
+            self._sockets.sessions.touch(connection)
+            if connection.inbox or connection.release:
+                return False
+            self._end_job(connection)
+            return True
 
     def _release_unopened(self, link: Link, conns: list[int]) -> None:
         for conn in conns:

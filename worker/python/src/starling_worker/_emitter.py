@@ -72,10 +72,19 @@ class Emitter:
         to: Any = None,
         **_: object,
     ) -> None:
-        """For a message that every process receives, which is often for one socket of another process."""
+        """For a message that every process receives, which often has no recipient in this one."""
         namespace, room = namespace or "/", to or room
-        if not is_socket_id(room) or room in self._server.manager.rooms.get(namespace, ()):
+        # The nodes keep a session's rooms while no process has its socket.
+        concerns_sessions = self._links.keeps_sessions and not is_socket_id(room)
+        if concerns_sessions or self._has_members(namespace, room):
             self._send(event, data, namespace, room, skip_sid, callback, is_local=True, follows_moves=False)
+
+    def _has_members(self, namespace: str, room: Any) -> bool:
+        table = self._server.manager.rooms.get(namespace, ())
+        if isinstance(room, str):
+            return room in table
+        # A room that another process has joined for a socket may be known only by its name.
+        return any(each in table or room_name(each) in table for each in as_list(room))
 
     def _send(
         self,

@@ -48,6 +48,9 @@ class Gate:
                 if self._changes == 0:
                     self._release_all()
 
+    def is_open(self, scope: Scope) -> bool:
+        return self._all is None and scope not in self._holds
+
     def before_packet(self, scope: Scope) -> "Iterator[Future[None]]":
         while hold := self._all or next(iter(self._holds.get(scope, ())), None):
             yield hold

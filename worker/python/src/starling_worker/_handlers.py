@@ -34,7 +34,7 @@ class Handlers:
         start = connection.last_start = begin_handler(connection)
         if self._server.is_asyncio_based():
             task = self._start(self._run_task, connection, lambda: target(*args, **kwargs))
-            self._count(connection, 1)
+            self._count(connection)
             task.add_done_callback(lambda _: self._finish(connection, start))
             return task
         return self._start_thread(connection, start, lambda: target(*args, **kwargs))
@@ -54,9 +54,9 @@ class Handlers:
             # The earlier handler may be waiting for the lock.
             with self._sockets.lock:
                 pass
-        finished = threading.Event()
+        finished = None
         if self._server.async_mode == "threading" and connection.link.resumes:
-            connection.last_handler = finished
+            finished = connection.last_handler = threading.Event()
 
         def run() -> None:
             try:
@@ -64,20 +64,21 @@ class Handlers:
                     hold.result()
                 handler()
             finally:
-                finished.set()
+                if finished:
+                    finished.set()
                 self._finish(connection, start)
 
         thread = self._start(run)
         # The connection's job, which is the caller, reads the count only after this call.
-        self._count(connection, 1)
+        self._count(connection)
         return thread
 
     def _finish(self, connection: Connection, start: float) -> None:
         with self._sockets.lock:
             end_handler(connection, start)
-            self._count(connection, -1)
-
-    def _count(self, connection: Connection, change: int) -> None:
-        with self._sockets.lock:
-            connection.handlers += change
+            connection.handlers -= 1
             self._endings.check(connection)
+
+    def _count(self, connection: Connection) -> None:
+        with self._sockets.lock:
+            connection.handlers += 1

@@ -16,6 +16,8 @@ _SILENCE_TICKS = 40
 # A node sends PING every 250 ms, or in revision 1 every 2 s.
 AVOID_TICKS = 6
 _AVOID_TICKS_OF_REVISION_1 = 12
+# A node that states a longer interval is avoided when it has missed this many.
+_AVOID_PINGS = 3
 
 _WINDOW = 4 << 20
 
@@ -72,6 +74,7 @@ class Link:
         self._hello = hello
         self._output = bytearray()
         self._consumed = 0
+        self._avoid_ticks: float = AVOID_TICKS
         self._ticks = 0
         self._last_input = 0
 
@@ -96,7 +99,7 @@ class Link:
     @property
     def silent(self) -> bool:
         """Whether requests must avoid the node. It still gets every broadcast, because it may only be paused."""
-        return self.quiet_ticks > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else AVOID_TICKS)
+        return self.quiet_ticks > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else self._avoid_ticks)
 
     @property
     def reports_moves(self) -> bool:
@@ -122,6 +125,9 @@ class Link:
                 self._begin(self.accepted, hello)
             except StarlingError as error:
                 self.fail(error)
+
+    def expect_pings(self, seconds: float) -> None:
+        self._avoid_ticks = max(AVOID_TICKS, _AVOID_PINGS * seconds / TICK_SECONDS)
 
     def send_change(self, frame: bytes) -> None:
         """Sends a frame that changes the members of a room or their users. A later query waits until it has effect."""

@@ -43,6 +43,7 @@ class Links:
     def __init__(self, options: Options) -> None:
         self.requests = Requests()
         self.on_ack_request: Callable[[], None] = lambda: None
+        self.keeps_sessions = options.recover or options.resume
         self._options = options
         self.id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
         self._links: list[Link] = []

@@ -203,12 +203,17 @@ def _start(worker: Worker) -> None:
 def _wait(future: "futures.Future[None]") -> None:
     """A signal can arrive on any thread, and Python runs its handler only when the main thread wakes up."""
     # The handler may call `close`, so this thread must not hold a lock that the completion of the future needs.
-    pending = threading.Lock()
-    pending.acquire()
-    future.add_done_callback(lambda _: pending.release())
+    pending = _locked_until(future)
     while not pending.acquire(timeout=TICK_SECONDS):
         pass
     future.result()
+
+
+def _locked_until(future: "futures.Future[None]") -> "threading.Lock":
+    pending = threading.Lock()
+    pending.acquire()
+    future.add_done_callback(lambda _: pending.release())
+    return pending
 
 
 def _flush_at_exit(worker: Worker) -> None:
@@ -226,14 +231,18 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
     for link in worker.new_links():
         _forks.spawn(_run_link, worker, link)
     for job in jobs:
-        _forks.spawn(_run_job, worker, job)
+        if not (job.shortcut and job.shortcut()):
+            _forks.spawn(_run_job, worker, job)
 
 
 def _tick(worker: Worker) -> None:
     _advance(worker, [])
     while not worker.stopped.done():
-        for pause in worker.timings.pauses():
-            time.sleep(pause)
+        for seconds, until in worker.timings.blocked.pauses():
+            if until:
+                _locked_until(until).acquire(timeout=seconds)
+            else:
+                time.sleep(seconds)
         worker.update_site()
         _advance(worker, worker.tick())
 
@@ -279,22 +288,29 @@ def _run_link(worker: Worker, link: Link) -> None:
 
 def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None:
     """Reads on this thread and writes on another, until the link fails or the node closes it."""
-    wake, ended = threading.Event(), threading.Event()
+    # The writer waits until `idle` is released. An `Event` would create a lock for each wait.
+    idle, ended = threading.Lock(), threading.Event()
+    idle.acquire()
+
+    def wake() -> None:
+        """The caller holds the worker's lock."""
+        if idle.locked():
+            idle.release()
 
     def interrupt() -> None:
         ended.set()
-        wake.set()
+        wake()
         with contextlib.suppress(OSError):
             stream.shutdown(socket.SHUT_RDWR)
 
     def write() -> None:
         try:
-            while wake.wait() and not ended.is_set():
-                wake.clear()
+            while idle.acquire() and not ended.is_set():
                 if not link.urgent:
-                    wake.wait(link.hold)
+                    idle.acquire(timeout=link.hold)
                 with worker.lock:
-                    wake.clear()
+                    if not idle.locked():
+                        idle.acquire()
                     output = link.take_output()
                     if ended.is_set():
                         return
@@ -304,7 +320,7 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
             return
 
     with worker.lock:
-        link.on_output, link.on_failure = wake.set, interrupt
+        link.on_output, link.on_failure = wake, interrupt
     writer = _forks.spawn(write)
     try:
         while link.failure is None and (data := stream.recv(1 << 16)):

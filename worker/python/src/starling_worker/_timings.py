@@ -10,17 +10,15 @@ from typing import Any
 from weakref import WeakSet
 
 from . import _outgoing
+from ._blocked import BlockedTime
 from ._faults import Faults, name_of
-from ._link import TICK_SECONDS, Link
+from ._link import Link
 from ._sockets import Sockets
 from ._wire import Json
 
 _NAMES_MAX = 256
 _BOUNDS = [2**power / 1000 for power in range(12)]
 _REPORT_TICKS = 4
-# The process counts as blocked for as long as a pause of this length ends late, if that is at least `_LATE_SECONDS`.
-_PROBE_SECONDS = 0.05
-_LATE_SECONDS = 0.01
 
 
 class _Durations:
@@ -54,11 +52,12 @@ class Timings:
         self._other = _Durations()
         self._by_name = {"": self._other}
         self._links: WeakSet[Link] = WeakSet()
-        self._blocked = 0.0
+        self.blocked = BlockedTime()
         self._ticks = 0
 
     def trigger_event(self, event: object, *args: Any) -> Any:
         """Replaces `Server._trigger_event`, which calls the handler of an event."""
+        self.blocked.note_work()
         start, result = time.perf_counter(), None
         try:
             return (result := self._trigger(event, *args))
@@ -70,6 +69,7 @@ class Timings:
 
     async def trigger_event_async(self, event: object, *args: Any) -> Any:
         """Replaces `AsyncServer._trigger_event`."""
+        self.blocked.note_work()
         start, result = time.perf_counter(), None
         try:
             return (result := await self._trigger(event, *args))
@@ -78,19 +78,6 @@ class Timings:
             raise
         finally:
             self._record(event, args, start, result)
-
-    def pauses(self) -> Iterator[float]:
-        """The pauses that the driver must make before its next tick."""
-        now = time.monotonic()
-        end = now + TICK_SECONDS
-        for _ in range(round(TICK_SECONDS / _PROBE_SECONDS)):
-            pause = min(_PROBE_SECONDS, end - now)
-            if pause <= 0:
-                return
-            yield pause
-            due, now = now + pause, time.monotonic()
-            if now - due >= _LATE_SECONDS:
-                self._blocked += now - due
 
     def add_link(self, link: Link) -> None:
         """Begins to report to a node that takes `TIMINGS`."""
@@ -118,9 +105,8 @@ class Timings:
         link = next((link for link in self._links if link.ready and not link.silent), None)
         if link and (handlers := [(name, runs) for name, times in self._by_name.items() if (runs := times.take())]):
             link.send(_outgoing.timings({"handlers": handlers}))
-        if self._blocked:
-            self._send_to_all({"blocked_ms": min(round(self._blocked * 1000), 2**31)})
-            self._blocked = 0.0
+        if blocked := self.blocked.take():
+            self._send_to_all({"blocked_ms": min(round(blocked * 1000), 2**31)})
 
     def _own_name(self, event: object) -> str:
         """An event's name, unless only a client has chosen it."""

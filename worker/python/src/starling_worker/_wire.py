@@ -125,7 +125,8 @@ class Reader:
         return value
 
     def packet(self) -> Packet:
-        return Packet(self.text(), self.items(self.blob))
+        text, count = self.text(), self.u32()
+        return Packet(text, tuple(self.blob() for _ in range(count)) if count else ())
 
     def finish(self) -> None:
         if self._at != len(self._body):

@@ -30,6 +30,7 @@ from ._incoming import (
     Cause,
     Claim,
     Cluster,
+    Data,
     Dialed,
     Ended,
     Error,
@@ -406,6 +407,8 @@ class Worker:
 
     def _handle(self, link: Link, frame: Frame) -> list[Job]:
         match frame:
+            case Data():
+                return self._dispatcher.receive(link, frame)
             case Welcome():
                 self._welcome(link, frame.details)
             case Cluster():
