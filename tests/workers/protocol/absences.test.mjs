@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { advance, settle } from "./clock.mjs";
-import { fetchAcks, fetchIds, KIND, mockCluster, w, watch } from "./mock_cluster.mjs";
+import { connectClients, fetchAcks, fetchIds, KIND, mockCluster, MockNode, w, watch } from "./mock_cluster.mjs";
 
 /** The last of three machines has been paused for 3 s, so the other nodes have ended the links of its worker. */
 async function paused(t) {
@@ -17,6 +17,20 @@ async function paused(t) {
   for (const node of [home, near]) node.drop("peer2");
   await settle();
   return { ...cluster, home, near, far, early };
+}
+
+for (const [ping_ms, silentMs] of [[undefined, 1500], [1000, 3000]]) {
+  test(`a join waits ${silentMs} ms for a silent node whose ping_ms is ${ping_ms}`, async (t) => {
+    const withPings = (node) => Object.assign(node, { settings: { ...node.settings, ping_ms } });
+    const { io, nodes: [node] } = await mockCluster(t, 1, (...args) => withPings(new MockNode(...args)));
+    await connectClients(io, node, 1);
+    node.pause();
+    const joined = watch([...io.sockets.sockets.values()][0].join("room"));
+    await advance(silentMs - 300);
+    assert.ok(joined.isPending);
+    await advance(300);
+    assert.ok(!joined.isPending);
+  });
 }
 
 test("queries include a machine that returns within 5 s", async (t) => {

@@ -6,7 +6,7 @@ import { soleListenerOf } from "../hosts/node.js";
 import { noteRejection, noteThrow } from "../link/exceptions.js";
 import type { Durations, Timings } from "../link/timings.js";
 import { clearTimeout, performance, setTimeout } from "../timers.js";
-import { watchPromise } from "./promises.js";
+import { inspectBatch, watchPromise } from "./promises.js";
 
 /**
  * A `delivery` is an event in the middleware of `socket.use`, and `middleware` is a socket in that of its namespace.
@@ -111,28 +111,30 @@ export class Work {
   /** Counts a result that other code may have too, without a change to whether its rejection is handled. */
   watch(result: unknown): void {
     if (!isPromise(result)) return;
-    watchPromise(result, HANDLER_MS + GROUP_MS, this.#beginHandler());
+    const listener = this.#waiters?.size ? undefined : running;
+    watchPromise(result, HANDLER_MS + GROUP_MS, this.#beginHandler(), listener);
   }
 
   /** As `track`, for the result of an `async` listener, whose rejection stays unhandled. */
   #trackListener(result: unknown, event: string): void {
     if (!isPromise(result)) return;
     const end = this.#beginHandler();
-    void result.then(end, (error: unknown) => {
+    const fail = (error: unknown) => {
       end();
       noteRejection(event, error);
       throw error;
-    });
+    };
+    void result.then(() => end(), fail);
   }
 
   /** Counts a promise, and extends the time of the running listener to it. Returns the function that ends both. */
-  #beginHandler(): () => void {
+  #beginHandler(): (endedAt?: number) => void {
     const group = this.begin("handler");
     const durations = running;
     const start = runningSince;
     running = undefined;
-    return () => {
-      durations?.add(start);
+    return (endedAt) => {
+      durations?.add(start, endedAt);
       this.end(group);
     };
   }
@@ -159,6 +161,7 @@ export class Work {
   }
 
   #remaining(ages: Ages, begunBy = Infinity): number {
+    if (this.#groups.length > 0) inspectBatch();
     let end = 0;
     for (const { kind, since } of this.#groups)
       if (since <= begunBy) end = Math.max(end, since + (ages[kind] ?? -Infinity));

@@ -38,8 +38,8 @@ const ofServer = (server: object) => server as ServerInternals;
 
 /** The `connection` listener with which an HTTP server reads a connection. */
 export const readHttp = (http as unknown as HttpInternals)._connectionListener;
-/** Whether this argument of `listen` is a server or a socket whose descriptor is to be used. */
-export const hasHandle = (target: object) => Boolean(ofServer(target)._handle);
+/** The holder of a server's or a socket's descriptor, if it has one. Each `listen` gets a new one. */
+export const handleOf = (target: object): unknown => ofServer(target)._handle;
 /** Changes with each `listen` and each `close`. */
 export const attemptOf = (server: Server): unknown => ofServer(server)._listeningId;
 /** Listens on any port before it returns, and does not involve the primary of a cluster. */

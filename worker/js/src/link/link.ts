@@ -371,6 +371,7 @@ export class Link {
     this.#welcomed ||= frame.kind === "welcome";
     this.#wasDismissed ||= frame.kind === "error";
     try {
+      if (frame.kind === "welcome") this.#transport.expectPings?.(frame.body.settings.ping_ms ?? 0);
       if ("request" in frame) this.#requests.get(frame.request)?.(frame);
       else if (frame.kind === "error") this.fail(this.#welcomed ? "link_lost" : "link_refused", frame.message);
       else if (frame.kind === "interest") this.interest.update(frame.added, frame.removed);

@@ -8,6 +8,8 @@ import { SUSPECT_TICKS, type Transport, type TransportListener } from "./transpo
 
 const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
 const PING_TICKS = 8;
+/** A node is not avoided before it has missed this many pings. */
+const SUSPECT_PINGS = 3;
 /** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
 const SILENT_TICKS_MAX = 40;
 
@@ -30,12 +32,14 @@ export class SocketTransport implements Transport {
   readonly #pausedBy = new Set<object>();
   #listener: TransportListener | undefined;
   #ticks = 0;
+  #suspectTicks: number;
   #responsive = true;
   #lastSign = 0;
   #dropped = 0;
 
   constructor(socket: Socket, revision: number, bufferMax: number) {
     this.revision = revision;
+    this.#suspectTicks = SUSPECT_TICKS[revision >= 2 ? "revised" : "unrevised"];
     this.#socket = socket;
     this.#output = new Output(socket);
     this.#bufferMax = bufferMax;
@@ -75,6 +79,10 @@ export class SocketTransport implements Transport {
       this.#reportDropped();
       listener.ended();
     });
+  }
+
+  expectPings(ms: number): void {
+    this.#suspectTicks = Math.max(this.#suspectTicks, (SUSPECT_PINGS * ms) / TICK_MS);
   }
 
   send(run: Buffer, volatile: boolean, holdMs: number): void {
@@ -129,7 +137,7 @@ export class SocketTransport implements Transport {
     if (silentTicks > SILENT_TICKS_MAX) {
       return this.#listener?.failed("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * TICK_MS} ms`);
     }
-    if (silentTicks >= SUSPECT_TICKS[this.revision >= 2 ? "revised" : "unrevised"]) this.#setResponsive(false);
+    if (silentTicks >= this.#suspectTicks) this.#setResponsive(false);
     if (++this.#ticks % PING_TICKS !== 0) return;
     this.send(frames.ping(), false, 0);
     this.flush();

@@ -31,9 +31,9 @@ export class Durations {
   readonly #buckets = new Uint32Array(BUCKETS);
   #ms = 0;
 
-  /** Records a run that ends now. `start` is a result of `performance.now`. */
-  add(start: number): void {
-    const ms = performance.now() - start;
+  /** Records a run. Its times are results of `performance.now`. */
+  add(start: number, end = performance.now()): void {
+    const ms = end - start;
     this.#ms += ms;
     this.#buckets[ms <= 1 ? 0 : Math.min(Math.ceil(Math.log2(ms)), BUCKETS - 1)]!++;
   }

@@ -30,6 +30,8 @@ export interface Transport {
   /** The output that the kernel has not taken yet. */
   readonly bufferedBytes: number;
   start(listener: TransportListener): void;
+  /** Takes the node's interval between pings. Absent if another node watches for its silence. */
+  expectPings?(ms: number): void;
   /** Takes whole frames. They leave after at most `holdMs` or, if that is 0, by the next `endPass`. */
   send(frames: Buffer, volatile: boolean, holdMs: number): void;
   flush(): void;

@@ -6,7 +6,7 @@ import { lookup } from "node:dns/promises";
 import { Server as HttpServer } from "node:http";
 import { Server as HttpsServer } from "node:https";
 import { type AddressInfo, isIP, isIPv6, type ListenOptions, Server } from "node:net";
-import { attemptOf, closeListener, hasHandle, listenAtOnce, notifyPrimaryOnce, readsTls } from "../hosts/node.js";
+import { attemptOf, closeListener, handleOf, listenAtOnce, notifyPrimaryOnce, readsTls } from "../hosts/node.js";
 import { intercept } from "./events.js";
 import { resumeTls, suspendTls } from "./https.js";
 
@@ -31,7 +31,7 @@ export function addressIn([first, second]: unknown[]): Address {
 export function requestsTcpPort([first]: unknown[]): boolean {
   const options = typeof first === "object" && first ? first : { port: typeof first === "function" ? 0 : first };
   const { port, fd, handle } = options as Record<string, unknown>;
-  if (!("port" in options) || typeof fd === "number" || handle || hasHandle(options)) return false;
+  if (!("port" in options) || typeof fd === "number" || handle || handleOf(options)) return false;
   const number = typeof port === "string" && port.trim() ? Number(port) : (port ?? 0);
   return typeof number === "number" && Number.isInteger(number) && number >= 0 && number < 65536;
 }
@@ -68,6 +68,8 @@ export class Binding {
   /** Takes the server's next `listening` or `error`. */
   #capture: ((failure: Failure) => void) | undefined;
   #attempt: unknown;
+  /** Each handshake reads the port, which would take a system call. */
+  #known: { handle: unknown; port: number | undefined } | undefined;
 
   constructor(readonly server: Server) {
     intercept(server, (event, args) => {
@@ -116,7 +118,10 @@ export class Binding {
 
   /** The port on which the server really listens. */
   get port(): number | undefined {
-    return (Server.prototype.address.call(this.server) as AddressInfo | null)?.port;
+    const handle = handleOf(this.server);
+    if (!handle || handle !== this.#known?.handle)
+      this.#known = { handle, port: (Server.prototype.address.call(this.server) as AddressInfo | null)?.port };
+    return this.#known.port;
   }
 
   /** Records the arguments of the application's `listen`, without a callback. */

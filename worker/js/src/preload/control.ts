@@ -5,7 +5,7 @@ import { connect, type Socket } from "node:net";
 import { createInterface } from "node:readline";
 import type { AdapterUse } from "../adapter/mode.js";
 import { exitWith } from "../errors.js";
-import { clearInterval, setInterval } from "../timers.js";
+import { onTick, tickCount } from "../link/ticks.js";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
@@ -13,7 +13,7 @@ import type { Run } from "./run.js";
 const REVISION = 2;
 /** How long an older supervisor waits for HTTP responses. */
 const RESPONSES_MS = 30_000;
-const RECEIVED_MS = 1000;
+const RECEIVED_TICKS = 4;
 
 /** What the worker has found in the application. */
 export interface Description {
@@ -71,11 +71,11 @@ export class Control {
 
   /** Reports regularly how many operations have arrived through the application's adapter. */
   reportReceived(take: () => number): void {
-    const timer = setInterval(() => {
-      const count = take();
+    const stop = onTick(() => {
+      const count = tickCount() % RECEIVED_TICKS === 0 ? take() : 0;
       if (count > 0) this.#socket.write(`received ${count}\n`);
-    }, RECEIVED_MS).unref();
-    this.#socket.once("close", () => clearInterval(timer));
+    });
+    this.#socket.once("close", stop);
   }
 
   /** Resolves when the node has adopted the settings. */

@@ -16,6 +16,8 @@ export interface NodeSettings {
   /** Absent if the node does not take AWAIT_REPLAY. */
   replay?: { events: string[]; rooms: string[] };
   recovery_window_ms?: number;
+  /** The interval of the node's PING on this link. */
+  ping_ms?: number;
   /** Whether the node takes TIMINGS. */
   timings?: boolean;
   /** Whether the node takes REPORT. */
