@@ -8,11 +8,14 @@ import { freshFolder } from "../../tests/support/scratch.mjs";
 
 /**
  * @typedef {object} Application
+ * @property {string} title
  * @property {string} folder It holds the application and its `journey.toml`.
  * @property {string} packages The folder that holds its `node_modules`.
  * @property {string[]} command
  * @property {{file: string, from: string, to: string}} edit In `to`, `$&` is the replaced text.
- * @property {boolean} [writesToAll] Each message goes to all users, so the load grows with the square of their number.
+ * @property {number} sparse The users of a load at which the servers sleep between two messages.
+ * @property {number} busy The users that keep about half of the stock servers' core busy.
+ * @property {number} warmUp The messages for each process before a measurement. Node.js optimizes code only after many calls.
  */
 
 /** The absolute path of a file in the repository. @type {(path: string) => string} */
@@ -23,12 +26,20 @@ const REDIS = `(await import("${new URL("redis.mjs", import.meta.url)}"))`;
 /** @type {Record<string, Application>} */
 export const APPLICATIONS = {
   nest: {
+    title: "NestJS",
+    sparse: 100,
+    busy: 1200,
+    warmUp: 2000,
     folder: "tests/apps/nest",
     packages: "tests/apps",
     command: [process.execPath, "server.mjs"],
     edit: { file: "server.mjs", from: 'namespace: "chat"', to: `$&, ...(await ${REDIS}.adapterOptions())` },
   },
   flask: {
+    title: "Flask-SocketIO",
+    sparse: 40,
+    busy: 220,
+    warmUp: 100,
     folder: "tests/apps/flask",
     packages: "tests/apps",
     // With threads, each WebSocket of a stock server would take one of them.
@@ -36,20 +47,30 @@ export const APPLICATIONS = {
     edit: { file: "app.py", from: "SocketIO(app", to: '$&, async_mode="gevent", message_queue=os.environ.get("ADAPTER_URL")' },
   },
   express: {
+    title: "Express",
+    sparse: 30,
+    busy: 130,
+    warmUp: 2000,
     folder: "examples/express-sessions",
     packages: "tests/examples",
     command: [process.execPath, "server.js"],
     edit: { file: "server.js", from: "new Server(server", to: `$&, await ${REDIS}.adapterOptions()` },
-    writesToAll: true,
   },
   feathers: {
+    title: "Feathers",
+    sparse: 30,
+    busy: 80,
+    warmUp: 2000,
     folder: "tests/apps/feathers",
     packages: "tests/apps",
     command: [process.execPath, "server.mjs"],
     edit: { file: "server.mjs", from: "await app.listen(", to: `await ${REDIS}.shareCreated(app.service("messages"));\n$&` },
-    writesToAll: true,
   },
   boardgame: {
+    title: "boardgame.io",
+    sparse: 80,
+    busy: 240,
+    warmUp: 2000,
     folder: "tests/apps/boardgame",
     packages: "tests/apps",
     command: [process.execPath, "server.mjs"],

@@ -1,35 +1,38 @@
-// The servers of one measurement. Each instance has a test machine of its own, and all processes share core 0.
+// The servers of one side of a comparison. Each instance has a test machine of its own, and all processes share core 0.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { existsSync } from "node:fs";
+import { existsSync, mkdtempSync } from "node:fs";
 import { Machine, signalAll } from "../../tests/support/machines.mjs";
 import { newSecret, Service, WAIT_MS } from "../../tests/support/service/service.mjs";
-import { descendants } from "../../tests/support/usage.mjs";
+import { cpuMs, descendants, residentBytes } from "../../tests/support/usage.mjs";
 import { until } from "../../tests/support/wait.mjs";
 import { copyOf, pathOf } from "./catalog.mjs";
 
-/**
- * @typedef {"stock" | "start" | "mesh"} Kind `start` keeps the application's adapter, and `mesh` is a cluster without one.
- * @typedef {"application" | "node" | "redis" | "nginx"} Role
- */
+/** @typedef {"application" | "node" | "redis" | "nginx"} Role */
 
-/** The address for clients. The network is private, so every port is free. */
-export const TARGET = "127.0.0.1:8080";
-const INSTANCES = 3;
+export const INSTANCES = 3;
 const PORT = 3000;
-const MODES = { stock: "stock", start: "keep", mesh: "mesh" };
-/** The database of boardgame.io. It is a private mount in memory, so that no disk is measured. */
+/** `again` equals `stock`, and shows the noise. Only the application for connects can run as `streams`. */
+const SIDES = {
+  stock: { title: "stock instances", mode: "stock" },
+  again: { title: "stock instances again", mode: "stock" },
+  start: { title: "`start` with Redis", mode: "keep" },
+  mesh: { title: "`start` on the mesh", mode: "mesh" },
+  streams: { title: "stock with Redis Streams and recovery", mode: "stock", env: { OWN_RECOVERY: "1" } },
+  recover: { title: "`start --recover` on the mesh", mode: "mesh", flags: ["--recover"] },
+};
+/** It holds the databases of boardgame.io, and is a private mount in memory, so that no disk is measured. */
 const DATA = "/dev/shm";
 
-/** Clients use WebSocket only, so no deployment needs sticky sessions. @param {string} servers */
-const http = (servers) => `
+/** Clients use WebSocket only, so no deployment needs sticky sessions. @param {number} port @param {string} servers */
+const http = (port, servers) => `
   error_log stderr crit;
   map $http_upgrade $connection_header { "" ""; default upgrade; }
   upstream pages { hash $request_uri; ${servers} keepalive 64; keepalive_timeout 1s; }
   upstream sockets { ${servers} }
   server {
-    listen ${TARGET} backlog=4096;
+    listen 127.0.0.1:${port} backlog=4096;
     proxy_http_version 1.1;
     proxy_set_header Host $http_host;
     proxy_set_header Upgrade $http_upgrade;
@@ -39,38 +42,80 @@ const http = (servers) => `
     location / { proxy_pass http://pages; }
   }`;
 
+/**
+ * Passes a deployment of each kind to `work`, and then stops them. A failure is printed, and sets the exit code.
+ * @param {(keyof SIDES)[]} kinds @param {(sides: Deployment[]) => Promise<void>} work
+ */
+export async function withDeployments(kinds, work) {
+  execFileSync("mount", ["-t", "tmpfs", "tmpfs", DATA]);
+  // The network is private, so every port is free.
+  const sides = kinds.map((kind, at) => new Deployment(kind, 8080 + at));
+  try {
+    await work(sides);
+  } catch (error) {
+    console.error(...sides.map(({ title, output }) => `=== ${title}\n${output.slice(-2000)}\n`), error);
+    process.exitCode = 1;
+  }
+  for (const side of sides) await side.stop();
+}
+
 export class Deployment {
-  #kind;
+  #mode;
+  #port;
   #service;
 
-  /** @param {Kind} kind */
-  constructor(kind) {
-    assert.ok(Object.hasOwn(MODES, kind), `unknown deployment ${kind}`);
-    this.#kind = kind;
-    this.#service = new Service({ mode: MODES[kind] }, { prefix: ["taskset", "-c", "0"] });
+  /** @param {keyof SIDES} kind @param {number} port of nginx, or of a lone instance */
+  constructor(kind, port) {
+    assert.ok(Object.hasOwn(SIDES, kind), `the sides are ${Object.keys(SIDES)}`);
+    const { title, ...release } = SIDES[kind];
+    this.title = title;
+    this.#mode = release.mode;
+    this.#port = port;
+    this.#service = new Service(release, { prefix: ["taskset", "-c", "0"] });
   }
 
-  /** Starts one instance of the smallest Socket.IO server, to which clients connect directly. */
+  /** The URLs for clients. @returns {string[]} */
+  get targets() {
+    return this.#service.balancer ? [`http://127.0.0.1:${this.#port}`] : this.#service.instances.map(({ url }) => url);
+  }
+
+  /** Starts one instance of the smallest Socket.IO server. */
   async startAlone() {
-    const command = [process.execPath, pathOf("bench/peers/socketio_peer.mjs"), "--listen", TARGET];
-    const [address, port] = TARGET.split(":");
-    this.#service.start(Machine.host(address), { command, port: Number(port), mode: this.#kind === "stock" ? "stock" : "keep" });
+    const command = [process.execPath, pathOf("bench/peers/socketio_peer.mjs"), "--listen", `127.0.0.1:${this.#port}`];
+    this.#service.start(Machine.host("127.0.0.1"), { command, port: this.#port });
     await this.#admitAll();
   }
 
-  /** Starts Redis, the instances and nginx. @param {import("./catalog.mjs").Application} application */
-  async startService(application) {
+  /** Starts Redis and the instances. @param {string[]} command @param {() => string} [newFolder] */
+  async startInstances(command, newFolder) {
     const service = this.#service;
-    execFileSync("mount", ["-t", "tmpfs", "tmpfs", DATA]);
-    await service.startRedis(Machine.host());
+    await service.startRedis();
     const [secret, REDIS_URL] = [newSecret(), service.redis.url];
-    const ADAPTER_URL = this.#kind === "mesh" ? undefined : REDIS_URL;
-    const env = { NODE_ENV: "production", DATA, SECRET: secret, SESSION_SECRET: secret, REDIS_URL, ADAPTER_URL };
-    const spawn = () => service.spawn({ command: application.command, cwd: copyOf(application), port: PORT, env });
-    await Promise.all(Array.from({ length: INSTANCES }, spawn));
+    const ADAPTER_URL = this.#mode === "mesh" ? undefined : REDIS_URL;
+    const env = { NODE_ENV: "production", DATA: mkdtempSync(`${DATA}/`), SECRET: secret, SESSION_SECRET: secret, REDIS_URL, ADAPTER_URL };
+    await Promise.all(Array.from({ length: INSTANCES }, () => service.spawn({ command, cwd: newFolder?.(), port: PORT, env })));
     await this.#admitAll();
-    await service.startBalancer({ http }, Machine.host());
-    if (this.#kind === "mesh") await service.healthy();
+    if (this.#mode === "mesh") await service.healthy();
+  }
+
+  /** Starts an application behind nginx. @param {import("./catalog.mjs").Application} application */
+  async startService(application) {
+    assert.ok(!this.#service.release.env.OWN_RECOVERY, "the side `streams` needs --measure connects");
+    await this.startInstances(application.command, () => copyOf(application));
+    await this.#service.startBalancer({ http: (servers) => http(this.#port, servers) }, Machine.host());
+  }
+
+  /** The duration of `work`, and the CPU milliseconds that the servers take meanwhile. @param {() => Promise<unknown>} work */
+  async measure(work) {
+    const [before, start] = [this.#sumByRole(cpuMs), performance.now()];
+    await work();
+    const used = Object.entries(this.#sumByRole(cpuMs)).map(([role, ms]) => [role, ms - before[role]]);
+    return { ...Object.fromEntries(used), seconds: (performance.now() - start) / 1000 };
+  }
+
+  /** The servers' resident bytes. */
+  memory() {
+    return this.#sumByRole(residentBytes);
   }
 
   /** @returns {{pid: number, role: Role}[]} */
@@ -82,7 +127,7 @@ export class Deployment {
       ...tree(redis?.program, "redis"),
       // The master process of nginx is idle, and shares its memory with its worker.
       ...tree(balancer?.program, "nginx").slice(1),
-      ...instances.flatMap(({ program }) => tree(program, this.#kind === "stock" ? "application" : "node", "application")),
+      ...instances.flatMap(({ program }) => tree(program, this.#mode === "stock" ? "application" : "node", "application")),
     ];
   }
 
@@ -99,10 +144,21 @@ export class Deployment {
     await until(() => pids.every((pid) => !existsSync(`/proc/${pid}`)), WAIT_MS, () => "the servers to end");
   }
 
+  /** @param {(pid: number) => number} read @returns {Record<Role | "total", number>} */
+  #sumByRole(read) {
+    const sums = { total: 0, application: 0, node: 0, redis: 0, nginx: 0 };
+    for (const { pid, role } of this.processes) {
+      const value = read(pid);
+      sums[role] += value;
+      sums.total += value;
+    }
+    return sums;
+  }
+
   async #admitAll() {
     for (const instance of this.#service.instances) {
       await this.#service.admit(instance);
-      if (this.#kind !== "stock") await instance.confirmWorker();
+      if (this.#mode !== "stock") await instance.confirmWorker();
     }
   }
 }

@@ -1,39 +1,39 @@
-// One measurement of `cargo xtask bench` under `starling start`, printed as JSON. docs/benchmarks.md defines the results.
+// `cargo xtask trial costs`: real applications and connects, on stock servers and under `starling start`.
 //
-//   taskset -c 1 node main.mjs baseline|APPLICATION stock|start|mesh USERS [--smoke]
-//
+// All sides of a comparison run together, and take turns in short slices. docs/benchmarks.md defines the results.
 // It needs root for its test machines, and the variables STARLING_BIN, LOADTEST_BIN and WORKER_PYTHON.
 
 import assert from "node:assert/strict";
 import { parseArgs } from "node:util";
 import { isolate } from "../../tests/support/machines.mjs";
-import { APPLICATIONS } from "./catalog.mjs";
-import { Deployment } from "./deployment.mjs";
-import { baseline, capacity, cost } from "./load.mjs";
+import { APPLICATIONS, pathOf } from "./catalog.mjs";
+import { compareConnects } from "./connects.mjs";
+import { withDeployments } from "./deployment.mjs";
+import { compareCosts, compareUsers, warmUp } from "./journeys.mjs";
+
+const PARTS = ["costs", "users", "connects"];
+const DEFAULTS = { applications: Object.keys(APPLICATIONS).join(), measure: PARTS.join(), sides: "stock,again,start,mesh", users: "", rounds: "5", scale: "1" };
+const { values } = parseArgs({ options: Object.fromEntries(Object.entries(DEFAULTS).map(([name, value]) => [name, { type: "string", default: value }])) });
+const [names, parts, kinds] = [values.applications, values.measure, values.sides].map((list) => list.split(","));
+const size = { rounds: Number(values.rounds), scale: Number(values.scale) };
+assert.ok(names.every((name) => Object.hasOwn(APPLICATIONS, name)), `the applications are ${DEFAULTS.applications}`);
+assert.ok(parts.every((part) => PARTS.includes(part)), `--measure takes ${DEFAULTS.measure}`);
+assert.ok(size.rounds >= 1 && size.scale > 0, "--rounds and --scale must be positive");
 
 await isolate();
-const options = { smoke: { type: "boolean" } };
-const { values: flags, positionals: [name, kind, size] } = parseArgs({ options, allowPositionals: true });
-const [deployment, users] = [new Deployment(kind), Number(size)];
-
-async function measureBaseline() {
-  await deployment.startAlone();
-  return baseline(deployment, users, flags.smoke ? "500ms" : "8s");
+for (const name of parts.some((part) => part !== "connects") ? names : []) {
+  const application = APPLICATIONS[name];
+  await withDeployments(kinds, async (sides) => {
+    for (const side of sides) await side.startService(application);
+    await warmUp(sides, application, size);
+    if (parts.includes("costs")) await compareCosts(sides, application, size);
+    if (parts.includes("users")) await compareUsers(sides, application, size, values.users ? values.users.split(",").map(Number) : undefined);
+  });
 }
-
-async function measureApplication() {
-  const application = APPLICATIONS[name] ?? assert.fail(`the applications are ${Object.keys(APPLICATIONS).join(", ")}`);
-  await deployment.startService(application);
-  const limit = await capacity(deployment, application, users, flags.smoke ? users : undefined);
-  // The stairs are the warm-up. In its first few thousand messages, Node.js mostly runs unoptimized code and its compiler.
-  return { ...limit, ...(await cost(deployment, application, users)) };
+if (parts.includes("connects")) {
+  await withDeployments(kinds, async (sides) => {
+    for (const side of sides) await side.startInstances([process.execPath, pathOf("bench/applications/connects_application.mjs")]);
+    await compareConnects(sides, size);
+  });
 }
-
-try {
-  console.log(JSON.stringify(await (name === "baseline" ? measureBaseline() : measureApplication())));
-} catch (error) {
-  console.error(`${deployment.output.slice(-4000)}\n`, error);
-  process.exitCode = 1;
-}
-await deployment.stop();
 process.exit();

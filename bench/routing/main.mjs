@@ -6,8 +6,9 @@
 import { parseArgs } from "node:util";
 import { isolate } from "../../tests/support/machines.mjs";
 import { pause } from "../../tests/support/wait.mjs";
+import { median } from "../statistics.mjs";
 import { saturate } from "./saturation.mjs";
-import { ALL, median, ONE, Side, SYSTEMS } from "./side.mjs";
+import { ALL, ONE, Side, SYSTEMS } from "./side.mjs";
 
 const DEFAULTS = { application: "node", sizes: "1,3,12", rounds: "5", bytes: "100", workers: "8" };
 const { values } = parseArgs({ options: Object.fromEntries(Object.entries(DEFAULTS).map(([name, value]) => [name, { type: "string", default: value }])) });

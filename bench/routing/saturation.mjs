@@ -4,7 +4,8 @@
 import { randomUUID } from "node:crypto";
 import { HANDSHAKE, Service, WAIT_MS } from "../../tests/support/service/service.mjs";
 import { pause, until } from "../../tests/support/wait.mjs";
-import { ALL, APPLICATIONS, median, SYSTEMS } from "./side.mjs";
+import { median } from "../statistics.mjs";
+import { ALL, APPLICATIONS, SYSTEMS } from "./side.mjs";
 
 const [INSTANCES, IN_FLIGHT, SLICE_MS, PROBE_GAP_MS] = [3, 8, 3000, 50];
 const STORED = "stored";

@@ -6,6 +6,7 @@ import { sum } from "../../tests/support/report.mjs";
 import { script, Service, WAIT_MS } from "../../tests/support/service/service.mjs";
 import { cpuMs, descendants } from "../../tests/support/usage.mjs";
 import { pause, until } from "../../tests/support/wait.mjs";
+import { median } from "../statistics.mjs";
 
 /** @param {string} path */
 const here = (path) => fileURLToPath(new URL(path, import.meta.url));
@@ -22,9 +23,6 @@ export const SYSTEMS = {
 };
 /** The room with a member on every instance, and the one whose only member is on the last. */
 export const [ALL, ONE] = ["all", "one"];
-
-/** @param {number[]} numbers */
-export const median = (numbers) => numbers.toSorted((a, b) => a - b)[numbers.length >> 1];
 
 /** @param {number} pid @param {string} file */
 const proc = (pid, file) => readFileSync(`/proc/${pid}/${file}`, "utf8");

@@ -3,7 +3,6 @@
 
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { Session } from "node:inspector/promises";
 import { now } from "../../tests/chaos/workers/clock.mjs";
 import { createIo } from "./setup.mjs";
 
@@ -11,8 +10,7 @@ const PAYLOAD = "x".repeat(128);
 
 const { server, backend, port, rooms } = JSON.parse(process.argv[2]);
 const http = createServer();
-const level = { recover: ["streams", "recover"].includes(server), resume: server === "resume" };
-const { io, starling, close } = await createIo(http, { [backend.startsWith("redis:") ? "redis" : "starling"]: backend, ...level });
+const { io, starling, close } = await createIo(http, { [backend.startsWith("redis:") ? "redis" : "starling"]: backend, resume: server === "resume" });
 const report = { handled: [], broadcasts: [], connections: [], disconnects: [] };
 let timer;
 
@@ -47,13 +45,6 @@ const commands = {
   greet: () => void io.emit("notice", PAYLOAD),
   close: async () => void (await close()),
   report: () => report,
-  async collect() {
-    // Unlike `gc()`, this also returns the free pages to the system, which V8 otherwise does some seconds later.
-    const inspector = new Session();
-    inspector.connect();
-    await inspector.post("HeapProfiler.collectGarbage");
-    inspector.disconnect();
-  },
 };
 
 process.on("message", async (command) => {

@@ -1,6 +1,6 @@
 // One measurement of `cargo xtask bench` with stock clients, printed as JSON. docs/benchmarks.md defines the results.
 //
-//   STARLING_BIN=FILE taskset -c 1 node main.mjs connects|deploy|site redis|streams|worker|resume|recover CLIENTS
+//   STARLING_BIN=FILE taskset -c 1 node main.mjs deploy|site redis|worker|resume CLIENTS
 
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { io } from "socket.io-client";
@@ -8,7 +8,7 @@ import { starling } from "../../tests/support/cluster.mjs";
 import { pause, until } from "../../tests/support/wait.mjs";
 import { indexBy } from "../../tests/chaos/workers/check/record.mjs";
 import { now } from "../../tests/chaos/workers/clock.mjs";
-import { ROOMS, Servers, WAIT_MS, sum } from "./servers.mjs";
+import { ROOMS, Servers, WAIT_MS } from "./servers.mjs";
 import { PACKAGE } from "./setup.mjs";
 import { Site } from "./site.mjs";
 
@@ -18,8 +18,6 @@ const REQUEST_MS = 10_000;
 const CONNECTING_AT_ONCE = 100;
 /** Longer than a worker takes to save `data`. */
 const SETTLE_MS = 2000;
-/** Longer than a node keeps freed memory. */
-const RELEASE_MS = 12_000;
 
 const [kind, server, size] = process.argv.slice(2);
 const servers = new Servers();
@@ -40,25 +38,6 @@ async function connectUpTo(count) {
   };
   await Promise.all(Array.from({ length: CONNECTING_AT_ONCE }, connectInTurn));
   await pause(SETTLE_MS);
-}
-
-async function releaseMemory() {
-  await servers.commandAll("collect");
-  if (servers.hasNodes) await pause(RELEASE_MS);
-}
-
-/** The memory and the CPU time of all servers for each of `count` clients that connect and join a room. */
-async function connects(count) {
-  await servers.start(server, PROCESSES, PROCESSES);
-  await connectUpTo(ROOMS);
-  await releaseMemory();
-  const before = servers.usage();
-  await connectUpTo(clients.length + count);
-  const connected = servers.usage();
-  await releaseMemory();
-  const [applications, others] = ["applications", "others"].map((side) => (servers.usage()[side].bytes - before[side].bytes) / count);
-  const added = (measure) => sum(["applications", "others"].map((side) => connected[side][measure] - before[side][measure])) / count;
-  return { bytes: applications + others, applications, others, bytesAtOnce: added("bytes"), cpuMs: added("ms") };
 }
 
 /** The CPU time for the loads of an ordinary site. A stock server runs behind nginx. */
@@ -145,7 +124,7 @@ async function deploy(count) {
   return replaceAll(clients.filter((_, index) => index % 100 === 0));
 }
 
-const results = await { connects, deploy, site }[kind](Number(size));
+const results = await { deploy, site }[kind](Number(size));
 // The CPU time of a process that ends after this one would count as background load.
 await servers.kill();
 process.stdout.write(`${JSON.stringify(results)}\n`, () => process.exit(0));

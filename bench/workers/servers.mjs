@@ -1,22 +1,19 @@
-// The servers of a measurement: application processes, with Redis or nodes. All run on core 0.
+// The servers of a measurement: application processes, with Redis or a node. All run on core 0.
 
 import { spawn } from "node:child_process";
-import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Node, formed, freePorts, starling } from "../../tests/support/cluster.mjs";
 import { freePort } from "../../tests/support/ports.mjs";
-import { cpuMs, residentBytes } from "../../tests/support/usage.mjs";
 import { until } from "../../tests/support/wait.mjs";
 
 export const ROOMS = 100;
 export const WAIT_MS = 120_000;
 
-export const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
 const at = (port) => `127.0.0.1:${port}`;
 
 async function replyOf(child, what) {
@@ -39,27 +36,26 @@ function isListening(port) {
 export class Servers {
   #server;
   #backend;
-  #nodes = [];
+  #node;
   #children = new Set();
   #applications = [];
   #reports = [];
   #turn = 0;
 
   /**
-   * @param {"redis" | "streams" | "worker" | "resume" | "recover"} server the first two are stock servers
+   * @param {"redis" | "worker" | "resume"} server the first is a stock server
    * @param {number} count of application processes
-   * @param {number} nodes how many, unless the servers are stock
    */
-  async start(server, count, nodes = 1) {
+  async start(server, count) {
     this.#server = server;
     const folder = mkdtempSync(join(tmpdir(), "starling-bench-"));
     process.once("exit", () => {
       this.#children.forEach((child) => child.kill("SIGKILL"));
       rmSync(folder, { recursive: true, force: true });
     });
-    this.#backend = await (["redis", "streams"].includes(server) ? this.#startRedis(folder) : this.#startNodes(folder, nodes));
+    this.#backend = await (server === "redis" ? this.#startRedis(folder) : this.#startNode(folder));
     await Promise.all(Array.from({ length: count }, () => this.#add()));
-    await Promise.all(this.#nodes.map((node) => node.waitUntilReady()));
+    await this.#node?.waitUntilReady();
   }
 
   async #startRedis(folder) {
@@ -69,20 +65,15 @@ export class Servers {
     return `redis://${at(port)}`;
   }
 
-  async #startNodes(folder, nodes) {
-    const [all, key] = [await freePorts(nodes), join(folder, "cluster.key")];
-    writeFileSync(key, randomBytes(32).toString("hex"), { mode: 0o600 });
+  async #startNode(folder) {
+    const [ports] = await freePorts(1);
     const env = { ...process.env, STARLING_WORKERS__ENABLED: "true", STARLING_LOG__FILTER: "warn" };
-    this.#nodes = all.map((ports, index) => {
-      const [name, others] = [`bench-${index}`, all.filter((other) => other !== ports)];
-      const flags = ["--listen", at(ports.client), "--admin-listen", at(ports.admin), "--mesh-listen", at(ports.mesh)];
-      if (all.length > 1) flags.push("--cluster-key-file", key, ...others.flatMap(({ mesh }) => ["--seed", at(mesh)]));
-      const child = this.#spawn([starling(), "--node", name, "--data-dir", join(folder, name), ...flags], { env });
-      return Object.assign(new Node(name, flags, ports), { child });
-    });
-    await Promise.all(all.map(({ client }) => until(() => isListening(client), WAIT_MS, () => "a node to listen")));
-    await formed(this.#nodes);
-    return this.#nodes[0].admin;
+    const flags = ["--listen", at(ports.client), "--admin-listen", at(ports.admin), "--mesh-listen", at(ports.mesh)];
+    const child = this.#spawn([starling(), "--node", "bench", "--data-dir", join(folder, "bench"), ...flags], { env });
+    this.#node = Object.assign(new Node("bench", flags, ports), { child });
+    await until(() => isListening(ports.client), WAIT_MS, () => "the node to listen");
+    await formed([this.#node]);
+    return this.#node.admin;
   }
 
   #spawn(words, options) {
@@ -111,19 +102,8 @@ export class Servers {
 
   /** The address for a new connection, as a round-robin balancer would choose it. */
   nextUrl() {
-    const targets = this.hasNodes ? this.#nodes : this.#applications;
+    const targets = this.#node ? [this.#node] : this.#applications;
     return targets[this.#turn++ % targets.length].url;
-  }
-
-  get hasNodes() {
-    return this.#nodes.length > 0;
-  }
-
-  /** The resident bytes and the CPU milliseconds of the application processes, and of the nodes or Redis. */
-  usage() {
-    const applications = this.#applications.map(({ child }) => child);
-    const total = (children) => ({ bytes: sum(children.map(({ pid }) => residentBytes(pid))), ms: sum(children.map(({ pid }) => cpuMs(pid))) });
-    return { applications: total(applications), others: total([...this.#children].filter((child) => !applications.includes(child))) };
   }
 
   commandAll(name) {

@@ -14,7 +14,8 @@ import { freePort } from "../../tests/support/ports.mjs";
 import { freshFolder } from "../../tests/support/scratch.mjs";
 import { cpuMs, descendants } from "../../tests/support/usage.mjs";
 import { until } from "../../tests/support/wait.mjs";
-import { WAIT_MS, sum } from "./servers.mjs";
+import { sum } from "../../tests/support/report.mjs";
+import { WAIT_MS } from "./servers.mjs";
 
 const ROOM_SIZE = 10;
 const PAYLOAD = "x".repeat(128);

@@ -62,6 +62,8 @@ pub(crate) enum Trial {
     Storm(scripts::Storm),
     /// Measure what a broadcast costs on 1, 3 and 12 instances: over QUIC, over TCP links, and on stock with Redis.
     Routing(scripts::Routing),
+    /// Measure real applications and connects under `starling start`, beside stock servers.
+    Costs(scripts::Costs),
     /// Measure the server's memory per idle client.
     Idle(idle::Options),
     /// Measure publishes over the HTTP API at rising rates, and the effect of a backend that stalls for 30 seconds.
@@ -119,7 +121,8 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
             scripts::run("bench/replay.mjs", options)
         }
         Trial::Storm(options) => install::worker_js().and_then(|_| scripts::run("bench/storm.mjs", options)),
-        Trial::Routing(options) => scripts::routing(options),
+        Trial::Routing(options) => scripts::run_on_machines("bench/routing/main.mjs", options),
+        Trial::Costs(options) => scripts::costs(options),
         Trial::Idle(options) => idle::command(options),
         Trial::Backend(options) => backend::command(options),
         Trial::AnyNode(options) => scripts::run_with_balancers("tests/balancers/any_node.mjs", options),

@@ -8,9 +8,6 @@ use super::wire::Wire;
 
 const ALONE: &str = "one stock process";
 const ALONE_STARTED: &str = "under `start`";
-const INSTANCES: &str = "stock instances";
-const KEPT: &str = "`start` with Redis";
-const MESH: &str = "`start` on the mesh";
 const STOCK: &str = "stock";
 const WORKER: &str = "node and worker";
 const NGINX: &str = "nginx and stock";
@@ -28,9 +25,6 @@ pub(super) static SUITE: Suite = Suite {
     peers: &[
         Peer::new(ALONE, Program::Service(Instances::Stock), &[]),
         Peer::new(ALONE_STARTED, Program::Service(Instances::Start), &[]),
-        Peer::new(INSTANCES, Program::Service(Instances::Stock), &[]),
-        Peer::new(KEPT, Program::Service(Instances::Start), &[]),
-        Peer::new(MESH, Program::Service(Instances::Mesh), &[]),
         Peer::new(STOCK, Program::Application { recover: false }, &[]),
         Peer::new(REDIS, Program::Application { recover: false }, &[]),
         Peer::new(WORKER, Program::Worker(Level::Default), &[]),
@@ -44,35 +38,13 @@ pub(super) static SUITE: Suite = Suite {
     ],
     ratios: &[
         (ALONE_STARTED, ALONE),
-        (KEPT, INSTANCES),
-        (MESH, INSTANCES),
         (WORKER, STOCK),
         (START, NGINX),
-        (WORKER, REDIS),
         (RESUME, REDIS),
         (RECOVER, STREAMS),
         (PYTHON_WORKERS, PYTHON),
     ],
 };
-
-/// An application of `bench/applications/catalog.mjs`, whose CPU time is measured with this many users.
-const fn real(name: &'static str, application: &'static str, users: u32) -> Scenario {
-    Scenario {
-        name,
-        peers: &[INSTANCES, KEPT, MESH],
-        sharing: Sharing::Alone,
-        wire: Wire::Plain,
-        load: Load::Script(application, users),
-        metrics: &[
-            Metric { heading: "most users", pointer: "/held" },
-            Metric { heading: "CPU ms per message", pointer: "/ms/total" },
-            Metric { heading: "application", pointer: "/ms/application" },
-            Metric { heading: "nodes", pointer: "/ms/node" },
-            Metric { heading: "Redis", pointer: "/ms/redis" },
-            Metric { heading: "nginx", pointer: "/ms/nginx" },
-        ],
-    }
-}
 
 const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -88,11 +60,6 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "memory when held, B", pointer: "/bytes" },
         ],
     },
-    real("Real NestJS", "nest", 400),
-    real("Real Flask", "flask", 200),
-    real("Real Express", "express", 100),
-    real("Real Feathers", "feathers", 80),
-    real("Real boardgame.io", "boardgame", 80),
     Scenario {
         name: "Single broadcast",
         peers: &[STOCK, WORKER],
@@ -156,20 +123,6 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "of that, proxy", pointer: "/request/proxy" },
             Metric { heading: "µs per delivery", pointer: "/delivery/total" },
             Metric { heading: "of that, proxy", pointer: "/delivery/proxy" },
-        ],
-    },
-    Scenario {
-        name: "Connects",
-        peers: &[REDIS, WORKER, STREAMS, RECOVER],
-        sharing: Sharing::Alone,
-        wire: Wire::Plain,
-        load: Load::Script("connects", 10_000),
-        metrics: &[
-            Metric { heading: "memory per connection, B", pointer: "/bytes" },
-            Metric { heading: "in the application, B", pointer: "/applications" },
-            Metric { heading: "in the nodes or Redis, B", pointer: "/others" },
-            Metric { heading: "at once, B", pointer: "/bytesAtOnce" },
-            Metric { heading: "CPU ms per connect", pointer: "/cpuMs" },
         ],
     },
     Scenario {

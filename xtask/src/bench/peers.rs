@@ -56,8 +56,6 @@ pub(super) enum Instances {
     Stock,
     /// Under `starling start`, with the application's adapter.
     Start,
-    /// As a cluster of `starling start`, without an adapter.
-    Mesh,
 }
 
 /// What a worker's clients keep in a deploy.
@@ -156,10 +154,7 @@ impl Program {
                 let version = pinned(&installed, "\"version\": \"")?;
                 Some(format!("socket.io {version} on Node.js {}", version_of("node".as_ref())?))
             }
-            Program::Service(_) => {
-                let python = version_of(install::worker_python()?.as_ref())?;
-                Some(format!("Node.js {}, {python}", version_of("node".as_ref())?))
-            }
+            Program::Service(_) => Some(format!("Node.js {}", version_of("node".as_ref())?)),
             Program::Python => {
                 let version = pinned(&run::root().join("worker/python/requirements-dev.txt"), "python-socketio==")?;
                 Some(format!("python-socketio {version} on {}", version_of(install::worker_python()?.as_ref())?))

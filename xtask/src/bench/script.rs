@@ -10,17 +10,14 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use std::path::Path;
 
-const APPLICATIONS: &str = "bench/applications/main.mjs";
+const BASELINE: &str = "bench/applications/baseline.mjs";
 const WORKERS: &str = "bench/workers/main.mjs";
 /// The script that starts each program, and its word for that program.
-const SERVERS: [(Program, &str, &str); 8] = [
-    (Program::Service(Instances::Stock), APPLICATIONS, "stock"),
-    (Program::Service(Instances::Start), APPLICATIONS, "start"),
-    (Program::Service(Instances::Mesh), APPLICATIONS, "mesh"),
+const SERVERS: [(Program, &str, &str); 5] = [
+    (Program::Service(Instances::Stock), BASELINE, "stock"),
+    (Program::Service(Instances::Start), BASELINE, "start"),
     (Program::Application { recover: false }, WORKERS, "redis"),
-    (Program::Application { recover: true }, WORKERS, "streams"),
     (Program::Worker(Level::Default), WORKERS, "worker"),
-    (Program::Worker(Level::Recover), WORKERS, "recover"),
     (Program::Worker(Level::Resume), WORKERS, "resume"),
 ];
 
@@ -41,11 +38,9 @@ pub(super) fn measure(
     install::npm()?;
     install::redis()?;
     install::programs(&[("nginx", "nginx")])?;
-    if script == APPLICATIONS {
+    if script == BASELINE {
         install::machines()?;
-        install::npm_of(&install::tests().join("apps"))?;
-        install::npm_of(&install::tests().join("examples"))?;
-        node.env("LOADTEST_BIN", binaries.join("loadtest")).env("WORKER_PYTHON", install::worker_python()?);
+        node.env("LOADTEST_BIN", binaries.join("loadtest"));
         node.args(smoke.then_some("--smoke"));
     } else if kind == "site" {
         install::wrk()?;

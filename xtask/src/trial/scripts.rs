@@ -26,13 +26,21 @@ pub(crate) fn run_with_balancers(name: &str, options: &impl Serialize) -> Result
     run(name, options)
 }
 
-/// `cargo xtask trial routing`
-pub(crate) fn routing(options: &Routing) -> Result<bool> {
+/// Like [`run()`], for a script that starts workers and Redis on test machines.
+pub(crate) fn run_on_machines(name: &str, options: &impl Serialize) -> Result<bool> {
     install::machines()?;
     install::redis()?;
     install::worker_js()?;
-    let mut script = install::release_script("bench/routing/main.mjs")?;
+    let mut script = install::release_script(name)?;
     run_prepared(script.env("WORKER_PYTHON", install::worker_python()?), options)
+}
+
+/// `cargo xtask trial costs`
+pub(crate) fn costs(options: &Costs) -> Result<bool> {
+    install::programs(&[("nginx", "nginx")])?;
+    install::npm_of(&install::tests().join("apps"))?;
+    install::npm_of(&install::tests().join("examples"))?;
+    run_on_machines("bench/applications/main.mjs", options)
 }
 
 fn arguments(options: &impl Serialize) -> Result<Vec<String>> {
@@ -55,6 +63,29 @@ pub(crate) struct AnyNode {
     /// Milliseconds between two messages of a client.
     #[arg(long, default_value_t = 1_000)]
     every: u32,
+}
+
+/// Options of `cargo xtask trial costs`. Lists are separated by commas.
+#[derive(Args, Serialize)]
+pub(crate) struct Costs {
+    /// The applications for `costs` and `users`.
+    #[arg(long, default_value = "nest,flask,express,feathers,boardgame")]
+    applications: String,
+    /// The tables to measure.
+    #[arg(long, default_value = "costs,users,connects")]
+    measure: String,
+    /// The deployments, of which the first is the reference. `connects` also takes `streams` and `recover`.
+    #[arg(long, default_value = "stock,again,start,mesh")]
+    sides: String,
+    /// The numbers of users for `users`, as rising multiples of ten. By default they rise until every side fails.
+    #[arg(long, default_value = "")]
+    users: String,
+    /// The slices of each side for one figure.
+    #[arg(long, default_value_t = 5)]
+    rounds: u32,
+    /// A factor for the users and the warm-up. A small one only tests the command.
+    #[arg(long, default_value_t = 1.0)]
+    scale: f64,
 }
 
 /// Options of `cargo xtask trial routing`.

@@ -1,0 +1,34 @@
+// The most members of one room that meet the expectations of `loadtest run baseline`, as JSON for `cargo xtask bench`.
+//
+//   node baseline.mjs baseline stock|start MEMBERS [--smoke]
+//
+// It needs root for its private network, and the variables STARLING_BIN and LOADTEST_BIN.
+
+import assert from "node:assert/strict";
+import { parseArgs } from "node:util";
+import { isolate } from "../../tests/support/machines.mjs";
+import { withDeployments } from "./deployment.mjs";
+import { failures, Generator } from "./generator.mjs";
+
+/** The steps of the preset, with further ones in its gaps, as shares of its largest. */
+const SHARES = [1500, 2500, 3500, 5000, 7500, 10_000, 12_500, 15_000, 17_500].map((members) => members / 17_500);
+const P99_MS = 500;
+
+/** The generator's own delay is part of each latency. It matters if the step might have passed without it. @param {import("./generator.mjs").Step} step */
+const isLate = ({ latency, generator }) => generator.invalid.length > 0 && (latency.deliver.p99_ms - generator.slip.p99_ms < P99_MS || generator.cores[0] > 0.95);
+
+await isolate();
+const { values: { smoke }, positionals: [, side, most] } = parseArgs({ options: { smoke: { type: "boolean" } }, allowPositionals: true });
+await withDeployments([side], async ([deployment]) => {
+  await deployment.startAlone();
+  const members = SHARES.map((share) => Math.round(share * most)).join();
+  const pids = deployment.processes.map(({ pid }) => `--server-pid=${pid}`);
+  const words = ["baseline", "--dialect=emit:join,publish", `--members=${members}`, `--duration=${smoke ? "500ms" : "8s"}`, ...pids];
+  const steps = await new Generator(deployment.targets, words).runToEnd();
+  assert.ok(steps.every(({ server }) => server), "a server process has ended");
+  const index = steps.findLastIndex((step) => failures(step).length === 0);
+  const [held, failed] = [steps[index], steps[index + 1]];
+  const late = failed !== undefined && isLate(failed);
+  console.log(JSON.stringify({ held: held?.members ?? 0, failed: failed?.members, p99: held?.latency.deliver.p99_ms, bytes: held?.server.rss_bytes, late }));
+});
+process.exit();
