@@ -22,6 +22,7 @@
 //! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | The broadcasts of processes without clients |
+//! | `repeated` | Warns about broadcasts that several workers each send |
 //! | `replayed` | Decides which named events are stored for a replay |
 //! | `exporting` | Passes a link's commands to the Redis bridge |
 
@@ -43,6 +44,7 @@ mod queries;
 mod quic;
 pub(crate) mod reach;
 pub(crate) mod readiness;
+mod repeated;
 mod replayed;
 pub(crate) mod session;
 #[cfg(test)]

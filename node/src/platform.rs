@@ -72,7 +72,7 @@ pub(crate) struct ProcessStats {
 #[cfg_attr(any(feature = "portable", not(target_os = "linux")), allow(dead_code, reason = "only Linux lists them"))]
 pub(crate) enum OpenFile {
     /// A TCP listener whose address another socket can bind too.
-    SharedListener,
+    SharedListener(SocketAddr),
     Socket(SocketAddr, Type),
     Locked(PathBuf),
 }

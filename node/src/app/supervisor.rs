@@ -10,6 +10,7 @@
 //! | `workers` | Those workers as the node sees them |
 //! | `claims` | Which of its Node.js processes are the application |
 //! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
+//! | `unloaded` | Keeps an application without the worker package out of a cluster |
 //! | `adapter` | Checks and reports how its rooms are shared |
 //! | `privileges` | Warns if only the node runs as root |
 //! | `storage` | Chooses and reports where its history lies |
@@ -52,6 +53,7 @@ mod stock;
 mod storage;
 mod stragglers;
 mod summary;
+mod unloaded;
 mod vitals;
 mod workers;
 

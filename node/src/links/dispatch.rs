@@ -11,7 +11,9 @@ use tokio::sync::{
     mpsc::{UnboundedSender, unbounded_channel},
 };
 
-use super::{batches::Batches, budget::Budget, exporting, faults, journaling, replayed, vetting::Vetting};
+use super::{
+    batches::Batches, budget::Budget, exporting, faults, journaling, repeated::Sample, replayed, vetting::Vetting,
+};
 use crate::{
     config::Replay,
     runtime::clock,
@@ -48,6 +50,7 @@ pub(super) struct Dispatcher<'a> {
     tail: Option<Tail>,
     /// Absent if no event is replayed.
     replay: Option<Replay>,
+    sample: Sample,
     submitted: Budget,
     joins: Budget,
     reads: Budget,
@@ -75,6 +78,7 @@ impl<'a> Dispatcher<'a> {
             context,
             tail: context.mesh.is_some().then(open_tail),
             replay: Some(&context.settings().config.replay).filter(|replay| replay.is_on()).cloned(),
+            sample: Sample::new(&context.settings().config),
             batches: Batches::new(context, link.clone()),
             link,
             submitted: Budget::new(SUBMITTED_BYTES),
@@ -93,7 +97,7 @@ impl<'a> Dispatcher<'a> {
     /// For the link of emitters. A peer must not repeat their operations, which a retry may have put into another feed.
     pub(super) fn for_emitters(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
         let dispatcher = Dispatcher::without_requests(context, link);
-        Dispatcher { tail: dispatcher.tail.map(Tail::without_frames), ..dispatcher }
+        Dispatcher { tail: dispatcher.tail.map(Tail::without_frames), sample: Sample::default(), ..dispatcher }
     }
 
     /// For a link that brings no edits or queries.
@@ -142,11 +146,14 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Passes a command to the journal, the Redis bridge and the tail.
-    fn record(&self, position: u64, command: &mut Command, bytes: usize) {
+    fn record(&mut self, position: u64, command: &mut Command, bytes: usize) {
         let (context, link) = (self.context, &self.link);
         journaling::record(context.workers.journal(), link.hello().source(), position, command);
         journaling::record_report(context, link.hello().source(), command);
         exporting::export(context, &link.hello().id, command);
+        if let Command::Broadcast(broadcast) = command {
+            self.sample.examine(context, &link.hello().id, broadcast);
+        }
         if let Some(replay) = &self.replay {
             replayed::explain(context, replay, command);
         }

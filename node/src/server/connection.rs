@@ -85,6 +85,9 @@ pub(super) async fn serve(
                 Ok(_) => handle_request(&shard, site, visit, request).await.ok_or("the application has closed it")?,
                 Err(why) => refuse(&shard, remote, why).map(Either::Left),
             };
+            let node = shard.context();
+            let is_last = is_last
+                || (response.status().is_server_error() && node.application.bypasses_node(&node.settings().config));
             // Close the connection during shutdown, so that the client's next request can reach another node.
             let stays_open = !is_last && !asks_to_close(response.headers()) && shard.context().shutdown.is_accepting();
             announce_reuse(&mut response, keep_alive.as_ref().filter(|_| stays_open));
@@ -208,6 +211,11 @@ async fn handle_request(
             response.map(Either::Right)
         }
         Err((StatusCode::BAD_GATEWAY, _)) if settings.config.launch.is_some() && !context.shutdown.is_accepting() => {
+            return None;
+        }
+        // A balancer repeats the request on a new connection, which reaches the stock server.
+        Err((StatusCode::BAD_GATEWAY, _)) if context.application.bypasses_node(&settings.config) => {
+            context.reloads.note_failed_request();
             return None;
         }
         Err((status, text)) => own(plain(status, text))?,

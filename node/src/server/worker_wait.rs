@@ -100,7 +100,8 @@ pub(super) async fn until_offered<T>(
             tried_at = now;
         }
         drop(turn);
-        if is_last || waiting.is_excess() || !node.shutdown.is_accepting() {
+        let is_bypassed = node.application.bypasses_node(&node.settings().config);
+        if is_last || is_bypassed || waiting.is_excess() || !node.shutdown.is_accepting() {
             return Err(WaitError::NoWorker);
         }
         retries.advance(now);

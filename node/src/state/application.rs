@@ -2,6 +2,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod ports;
+pub(crate) mod repeats;
 pub(crate) mod sharing;
 
 use std::{
@@ -13,7 +14,7 @@ use std::{
     },
 };
 
-use self::{certificates::OwnCertificates, ports::OwnPorts, sharing::Sharing};
+use self::{certificates::OwnCertificates, ports::OwnPorts, repeats::Repeats, sharing::Sharing};
 use crate::{config::NodeConfig, worker::profile::PeerToken};
 
 #[derive(Default)]
@@ -22,6 +23,7 @@ pub(crate) struct Application {
     ports: OwnPorts,
     certificates: OwnCertificates,
     sharing: Sharing,
+    repeats: Repeats,
     /// The ids of the workers in this node's own processes.
     workers: Mutex<BTreeSet<String>>,
     /// Each other copy stands for a process whose inspector is open.
@@ -103,6 +105,15 @@ impl Application {
     /// Whether the application's proxy may be sending visitors to the admin port.
     pub(crate) fn wants_admin_port(&self) -> bool {
         self.wants_admin_port.load(Ordering::Relaxed)
+    }
+
+    /// Whether a stock server has taken its address back, so that a request which the node still has can never reach it.
+    pub(crate) fn bypasses_node(&self, config: &NodeConfig) -> bool {
+        self.sharing.is_stock() && self.ports.addresses().is_empty() && !config.has_public_client_port()
+    }
+
+    pub(crate) fn repeats(&self) -> &Repeats {
+        &self.repeats
     }
 
     pub(crate) fn ports(&self) -> &OwnPorts {

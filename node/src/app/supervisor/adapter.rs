@@ -6,6 +6,9 @@ use crate::{
     state::{NodeState, application::sharing::AdapterUse},
 };
 
+/// The classes of `@socket.io/cluster-adapter`, before and from its version 0.3.
+const OF_ONE_MACHINE: [&str; 2] = ["ClusterAdapter", "NodeClusterAdapter"];
+
 /// Fails with the next step if the process would lose or repeat events. `adapter` is what it has announced.
 pub(super) fn check(config: &NodeConfig, adapter: Option<&AdapterUse>) -> Result<(), String> {
     if !config.keeps().adapter {
@@ -46,6 +49,12 @@ pub(super) fn report(node: &NodeState, server: &str, adapter: &AdapterUse) {
     };
     tracing::info!("found {server}; {rooms} (adapter mode {})", adapter.mode.as_str());
     match (adapter.mode, &adapter.name) {
+        (AdapterMode::Keep, Some(name)) if node.mesh.is_some() && OF_ONE_MACHINE.contains(&name.as_str()) => {
+            tracing::warn!(
+                "{name} connects only the processes of one instance, so the instances do not share their rooms: use \
+                 --adapter listen"
+            );
+        }
         (AdapterMode::Keep, _) => {}
         (_, Some(name)) if node.mesh.is_none() => {
             tracing::warn!(
@@ -56,6 +65,20 @@ pub(super) fn report(node: &NodeState, server: &str, adapter: &AdapterUse) {
             "if each process emits what it receives from a message bus, clients get that twice: use --adapter keep"
         ),
         (AdapterMode::Listen | AdapterMode::Replace, _) => {}
+    }
+}
+
+/// Warns once that the application reads `table`, which has only one process's sockets. Its command has `workers`.
+pub(super) fn report_local_rooms(node: &NodeState, table: &str, workers: usize) {
+    let config = &node.settings().config;
+    let has_several = workers > 1 || config.launch.as_ref().is_some_and(|launch| launch.processes > 1);
+    let is_split = (has_several || node.mesh.is_some()) && config.workers.route_by.is_none();
+    if is_split && node.application.sharing().note_read_rooms() {
+        let call = if table == "adapter.rooms" { "io.in(room).fetchSockets()" } else { "starling.count or presence" };
+        tracing::warn!(
+            "the application reads {table}, which lacks the clients of other processes although rooms are shared: use \
+             {call}, or keep each room in one process with workers.route_by"
+        );
     }
 }
 

@@ -6,6 +6,7 @@
 //! | `accepted` | supervisor | The node has adopted those options |
 //! | `refused TEXT` | supervisor | The process must not serve, and is about to be ended |
 //! | `received N` | worker | So many more messages have arrived through the application's adapter |
+//! | `reads TABLE` | worker | The application has read a table with the rooms of this process only |
 //! | `drain WINDOW RESPONSES` | supervisor | Close within the window, and wait so long for HTTP responses |
 //! | `drained` | worker | It has closed |
 //! | `settle RESPONSES NEEDS_HANDLER` | supervisor | Finish the work in progress, and keep the clients |
@@ -57,6 +58,8 @@ use crate::{
 const LINE_BYTES_MAX: u64 = 256 * 1024;
 const CONNECTIONS_MAX: usize = 4_096;
 const FIRST_LINE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a process whose worker has failed waits for its siblings to fail too. They must all leave the node's port.
+const SIBLINGS_TIMEOUT: Duration = Duration::from_secs(15);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
@@ -174,8 +177,15 @@ impl Control {
     }
 
     /// Performs a request about an instance's site. Returns the reply, or the reason for refusing the instance.
-    async fn perform(&self, members: &Members, action: Action, replace: bool) -> Result<String, String> {
-        let (node, site) = (&self.context, members.site());
+    async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
+        let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
+        if let (Action::Stock(reason), true) = (&action, failed) {
+            if timeout(SIBLINGS_TIMEOUT, members.until_all(|_| false)).await.is_err() {
+                tracing::error!(reason, "a process cannot be a worker like the others, so it ends");
+                return Ok("taken\n".to_owned());
+            }
+            site.note_failure();
+        }
         match action {
             Action::Certificate(credentials) => match credentials.parse() {
                 Ok(certificate) => {
@@ -185,6 +195,10 @@ impl Control {
                 Err(why) => return Ok(format!("failed 0 {why}\n")),
             },
             Action::Listen(addresses) => {
+                // The node forwards to a stock server whose port is also its own.
+                if let Some(reason) = site.failure().filter(|_| !node.settings().config.has_public_client_port()) {
+                    return Ok(format!("failed stock {reason}\n"));
+                }
                 match site::certificate_of(&addresses) {
                     Ok(certificate) => site.set_certificate(certificate),
                     Err(why) => return Ok(format!("failed 0 {why}\n")),
@@ -211,7 +225,7 @@ impl Control {
             // Another process of the command is the application.
             Action::Stock(_) if !members.all().is_empty() => {}
             Action::Stock(reason) => {
-                let reason = reason.replace(char::is_control, " ");
+                let reason = site.failure().unwrap_or_else(|| reason.replace(char::is_control, " "));
                 if node.reloads.report(None).is_some_and(|it| it.running)
                     && self.running().iter().any(|other| !other.all().is_empty())
                 {
@@ -223,6 +237,7 @@ impl Control {
                 self.ports().close_unused().await;
                 stock::accept(node, members, &reason)?;
             }
+            Action::Loaded(pid) => site.note_loaded(pid),
             Action::Inspector(is_open) => site.set_inspector(is_open.then(|| node.application.open_inspector())),
         }
         Ok("accepted\n".to_owned())
@@ -246,6 +261,10 @@ impl Control {
         Ok("accepted\n".to_owned())
     }
 
+    fn report_rooms(&self, members: &Members, table: &str) {
+        adapter::report_local_rooms(&self.context, table, members.all().len());
+    }
+
     async fn serve_connection(&self, stream: TcpStream) -> Result<(), &'static str> {
         let (reader, mut writer) = stream.into_split();
         let mut lines = Lines { reader: BufReader::new(reader), line: Vec::new() };
@@ -253,10 +272,9 @@ impl Control {
         if let Ok(request) = serde_json::from_slice(&first) {
             return self.serve_claims(request, lines, writer).await;
         }
-        if let Ok(site::Request { token, action, replace }) = serde_json::from_slice(&first) {
-            let members = self.instance(&token)?;
-            let reply =
-                self.perform(&members, action, replace).await.unwrap_or_else(|reason| members.site().refuse(reason));
+        if let Ok(request) = serde_json::from_slice::<site::Request>(&first) {
+            let members = self.instance(&request.token)?;
+            let reply = self.perform(&members, request).await.unwrap_or_else(|reason| members.site().refuse(reason));
             // A write fails only if the process has ended.
             let _ = writer.write_all(reply.as_bytes()).await;
             return Ok(());
@@ -278,6 +296,8 @@ impl Control {
                     Some(b"drained") => members.update(&id, |member| member.drained = true),
                     Some(b"settled") => members.update(&id, |member| member.settled = Some(true)),
                     Some(b"declined") => members.update(&id, |member| member.settled = Some(false)),
+                    Some(b"reads adapter.rooms") => self.report_rooms(&members, "adapter.rooms"),
+                    Some(b"reads manager.rooms") => self.report_rooms(&members, "manager.rooms"),
                     Some(line) => match received_in(line) {
                         Some(messages) => self.context.application.sharing().note_received(messages, clock::now()),
                         None => announced = serde_json::from_slice(line).ok(),

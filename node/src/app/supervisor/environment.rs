@@ -83,6 +83,11 @@ impl Environment {
         self.source().variables.keys().filter(is_removed).map(|name| name.to_string_lossy().into_owned()).collect()
     }
 
+    /// The value of the operator's variable `PORT`.
+    pub(super) fn port(&self) -> Option<u16> {
+        self.source().variables.get(OsStr::new("PORT"))?.to_str()?.parse().ok()
+    }
+
     pub(super) fn program(&self) -> &Path {
         Path::new(&self.launch.program)
     }

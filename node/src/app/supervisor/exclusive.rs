@@ -13,7 +13,7 @@ use super::{group::Processes, workers::Workers};
 use crate::platform::{self, OpenFile};
 
 /// Node.js works without its inspector.
-const INSPECTOR_PORT: u16 = 9_229;
+pub(super) const INSPECTOR_PORT: u16 = 9_229;
 
 /// What the processes of an instance hold, apart from the port of their pages.
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl Holdings {
                     }
                     port => _ = holdings.fixed_ports.insert(port),
                 },
-                OpenFile::SharedListener => holdings.has_shared_port = true,
+                OpenFile::SharedListener(_) => holdings.has_shared_port = true,
                 OpenFile::Locked(path) => {
                     // No other process opens a file that is deleted, or is named after this one.
                     let name = path.file_name().unwrap_or_default().to_string_lossy();

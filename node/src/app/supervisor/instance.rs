@@ -9,7 +9,7 @@ use std::{future::pending, io, time::Duration};
 use anyhow::Context as _;
 use futures_util::{
     FutureExt,
-    future::{BoxFuture, Fuse},
+    future::{BoxFuture, Fuse, join},
 };
 use rustix::process::Signal;
 use tokio::{
@@ -29,7 +29,7 @@ use super::{
     output::Output,
     ports::Ports,
     signals::Signals,
-    stock,
+    stock, unloaded,
     workers::Workers,
 };
 use crate::{config::NodeConfig, shard::context::Context, state::shutdown::Urgency};
@@ -128,7 +128,9 @@ impl<'a> Launcher<'a> {
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;
         let (pid, workers) = (group.pid(), Workers::new(self.node, members));
         let Launcher { node, control, signals, .. } = *self;
-        let detection = Mutex::new(stock::detect(node, group.processes(), workers.clone()).boxed().fuse());
+        let watch = unloaded::watch(node, group.processes(), workers.clone(), self.environment.port());
+        let detection = join(stock::detect(node, group.processes(), workers.clone()), watch);
+        let detection = Mutex::new(detection.map(drop).boxed().fuse());
         Ok(Instance { node, pid, group, output, workers, detection, control, signals })
     }
 }

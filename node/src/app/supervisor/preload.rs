@@ -22,6 +22,10 @@ const NODE_COMMANDS: [&str; 6] = ["node", "npm", "npx", "pnpm", "yarn", "tsx"];
 const OWN_OPTIONS: &str = "STARLING_RUN_PRELOAD";
 const REPLACED: &str =
     "a script has replaced NODE_OPTIONS, which loads Starling: write NODE_OPTIONS=\"$NODE_OPTIONS ...\" there";
+const PATH_REPLACED: &str =
+    "a script has replaced PYTHONPATH, which loads Starling: write PYTHONPATH=\"$PYTHONPATH:...\" there";
+const CLEARED: &str = "a program such as sudo or env has removed the variables that load Starling: let it pass them on";
+const MISSING: &str = "the package starling-worker is missing: install it in the application";
 
 /// Adds the preload to the `existing` options of a command that runs in `directory`.
 pub(super) fn add(command: &mut Command, directory: &Path, existing: Option<OsString>) {
@@ -72,6 +76,38 @@ fn has_lost_preload(pid: u32) -> Option<bool> {
     let (program, options) = platform::program_and_variable(pid, "NODE_OPTIONS")?;
     let (_, own) = platform::program_and_variable(pid, OWN_OPTIONS)?;
     Some(program.ends_with("node") && !options.to_string_lossy().contains(own.to_string_lossy().trim()))
+}
+
+/// Why the variables of a Node.js or Python process do not load the worker package.
+pub(super) struct Absence {
+    pub(super) reason: &'static str,
+    pub(super) is_python: bool,
+    /// Whether the process was certainly meant to have the package.
+    pub(super) is_accident: bool,
+}
+
+/// `None` for a process whose variables load the package, and for any other program.
+pub(super) fn absence_in(pid: u32) -> Option<Absence> {
+    let variable = |name| Some(platform::program_and_variable(pid, name)?.1);
+    let (program, control) = platform::program_and_variable(pid, "STARLING_RUN")?;
+    let is_python = program.file_name()?.to_string_lossy().starts_with("python");
+    let reason = if !is_python && !program.ends_with("node") {
+        return None;
+    } else if control.is_empty() {
+        CLEARED
+    } else if is_python {
+        match installed(&own_program(), "python") {
+            Some(folder) => {
+                env::split_paths(&variable("PYTHONPATH")?).all(|it| it != folder).then_some(PATH_REPLACED)?
+            }
+            None => MISSING,
+        }
+    } else if variable(OWN_OPTIONS)?.is_empty() {
+        MISSING
+    } else {
+        has_lost_preload(pid)?.then_some(REPLACED)?
+    };
+    Some(Absence { reason, is_python, is_accident: [REPLACED, PATH_REPLACED].contains(&reason) })
 }
 
 /// With the preload, no server fails to listen on the node's port.

@@ -4,11 +4,12 @@
 //!
 //! | Request | Reply |
 //! |---|---|
-//! | `listen` | `listening`, or `failed ERRNO TEXT` |
+//! | `listen` | `listening`, or `failed ERRNO TEXT`, or after a failed start `failed stock REASON` |
 //! | `certificate` | `accepted`, or `failed 0 TEXT` |
 //! | `holds`, `release` | `requested` by this instance, otherwise `held` by the node, or `free` |
 //! | `stock` | `accepted`, or `refused TEXT` |
-//! | `inspector` | `accepted` |
+//! | `stock` with `failed` | The same, or `taken` if another process of the instance remains a worker |
+//! | `inspector`, `loaded` | `accepted` |
 
 use std::{
     future::pending,
@@ -22,12 +23,18 @@ use tokio::sync::watch;
 
 use crate::{net::dual_stack::Binding, state::application::certificates::OwnCertificate};
 
+/// The most processes whose `loaded` is recorded. Later ones are the jobs of an application that already runs.
+const LOADED_MAX: usize = 1_024;
+
 #[derive(Deserialize)]
 pub(super) struct Request {
     pub(super) token: String,
     /// With `listen`: the instance's earlier requests are those of a process that has ended.
     #[serde(default)]
     pub(super) replace: bool,
+    /// With `stock`: the start of the process's worker has failed.
+    #[serde(default)]
+    pub(super) failed: bool,
     #[serde(flatten)]
     pub(super) action: Action,
 }
@@ -47,6 +54,8 @@ pub(super) enum Action {
     Stock(String),
     /// Whether the process has an open inspector.
     Inspector(bool),
+    /// The process with this id has loaded the worker package, whatever its variables are.
+    Loaded(u32),
 }
 
 #[derive(Deserialize)]
@@ -93,6 +102,8 @@ struct State {
     bindings: Vec<Binding>,
     certificate: Option<OwnCertificate>,
     stock_because: Option<String>,
+    has_failed: bool,
+    loaded: Vec<u32>,
     refusal: Option<String>,
     inspector: Option<Arc<()>>,
 }
@@ -128,6 +139,26 @@ impl Site {
 
     pub(super) fn set_stock(&self, reason: Option<String>) {
         self.0.send_modify(|state| state.stock_because = reason);
+    }
+
+    /// Records that a worker's start has failed. The later processes of the instance stay stock servers too.
+    pub(super) fn note_failure(&self) {
+        self.0.send_modify(|state| state.has_failed = true);
+    }
+
+    /// Why the instance serves as a stock server, if the start of a worker has failed.
+    pub(super) fn failure(&self) -> Option<String> {
+        let state = self.0.borrow();
+        state.stock_because.clone().filter(|_| state.has_failed)
+    }
+
+    pub(super) fn note_loaded(&self, pid: u32) {
+        self.0.send_modify(|state| state.loaded.extend((state.loaded.len() < LOADED_MAX).then_some(pid)));
+    }
+
+    /// The processes that have reported that they have the worker package.
+    pub(super) fn loaded(&self) -> Vec<u32> {
+        self.0.borrow().loaded.clone()
     }
 
     /// Forgets the addresses of an instance that has ended, or that listens there by itself.

@@ -70,7 +70,7 @@ pub(crate) fn open_files(pids: &[u32]) -> Vec<OpenFile> {
         if !is_shared(address, kind) {
             files.push(OpenFile::Socket(address, kind));
         } else if kind == Type::STREAM {
-            files.push(OpenFile::SharedListener);
+            files.push(OpenFile::SharedListener(address));
         }
     }
     files

@@ -150,7 +150,8 @@ impl Target {
             }
             let now = clock::now();
             let is_late = now >= deadline.min(self.note_failure(now) + wait) && !node.reloads.is_restarting();
-            if is_late || node.shutdown.last_call().is_cancelled() {
+            let is_bypassed = node.application.bypasses_node(&node.settings().config);
+            if is_late || is_bypassed || node.shutdown.last_call().is_cancelled() {
                 return Err(reason.map_or(Undelivered::NoWorker, Undelivered::Http));
             }
             sleep(pause).await;

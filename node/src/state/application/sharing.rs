@@ -40,12 +40,22 @@ pub(crate) struct Sharing(Mutex<State>);
 struct State {
     report: SharingReport,
     last_received: Option<Instant>,
+    has_read_rooms: bool,
 }
 
 impl Sharing {
     pub(crate) fn set_stock(&self, reason: &str) {
         let report = &mut self.state().report;
         (report.stock_because, report.adapter) = (Some(reason.to_owned()), None);
+    }
+
+    pub(crate) fn is_stock(&self) -> bool {
+        self.state().report.stock_because.is_some()
+    }
+
+    /// Records that the application has read the room table of one process. Returns whether that is new.
+    pub(crate) fn note_read_rooms(&self) -> bool {
+        !std::mem::replace(&mut self.state().has_read_rooms, true)
     }
 
     /// Returns whether that was a change.
@@ -63,7 +73,7 @@ impl Sharing {
 
     /// `None` until a process has reported how it serves.
     pub(crate) fn report(&self, now: Instant) -> Option<SharingReport> {
-        let State { report, last_received } = &*self.state();
+        let State { report, last_received, .. } = &*self.state();
         let received_ago_s = last_received.map(|last| now.saturating_duration_since(last).as_secs());
         let is_known = report.stock_because.is_some() || report.adapter.is_some();
         is_known.then(|| SharingReport { received_ago_s, ..report.clone() })
