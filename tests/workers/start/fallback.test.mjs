@@ -111,7 +111,7 @@ describe("the stock servers of starling start", { concurrency: 3 }, () => {
 
   test("a socket.io that states an old version stays a stock server", async (t) => {
     const app = await withSocketIo(t, "4.5.4");
-    await reported(app, "it has socket.io 4.5.4");
+    await reported(app, "it has socket.io 4.5.4, and a worker needs 4.6 or later: run `npm update socket.io`");
     assert.equal(await greeting(app), "page as stock");
   });
 

@@ -1,5 +1,6 @@
 // A Node.js application under `starling start`, and visitors at its own addresses.
 
+import { randomBytes } from "node:crypto";
 import { get } from "node:http";
 import { starling } from "../../support/cluster.mjs";
 import { Application } from "../run/harness.mjs";
@@ -29,6 +30,12 @@ export async function service(test, source, flags, variables) {
   const app = await Application.create(test);
   edit(app, source);
   return start(app, flags, variables);
+}
+
+/** The variables that make an application the only instance of a cluster. */
+export function clusterOf({ port }) {
+  const address = `127.0.0.1:${port + 2}`;
+  return { STARLING_CLUSTER: address, STARLING_CLUSTER__MESH_LISTEN: address, STARLING_SECRET: randomBytes(32).toString("hex") };
 }
 
 export const restart = (app) => app.deploy("restart", [], { cwd: app.folder });

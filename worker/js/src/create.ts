@@ -28,7 +28,7 @@ function build(io: Server, options: StarlingOptions): Worker {
   checkGuards(io, io.engine, { ...options, report: options.onWarning ?? warningPrinter() });
   adoptParser(io);
   if (options.recover) enableRecovery(io);
-  Object.defineProperty(io, IN_USE, { value: true });
+  Object.defineProperty(io, IN_USE, { value: true, configurable: true });
   return new Worker(io, seeds, options);
 }
 

@@ -4,7 +4,13 @@ import type { Namespace, Server } from "socket.io";
 import type { Engine } from "./engine/engine.js";
 import { type Report, StarlingError } from "./errors.js";
 import type { Hosting, WorkerOptions } from "./hosting.js";
-import { hasMiddleware, hasNamespaceMatcher, namespacesOf, parentNamespacesOf } from "./hosts/socket_io.js";
+import {
+  configuredPathOf,
+  hasMiddleware,
+  hasNamespaceMatcher,
+  namespacesOf,
+  parentNamespacesOf,
+} from "./hosts/socket_io.js";
 import type { Cluster } from "./link/cluster.js";
 import type { Link } from "./link/link.js";
 import { onTick } from "./link/ticks.js";
@@ -42,7 +48,7 @@ export class Profiler {
   }
 
   get profile(): Profile {
-    const path = this.#engine.opts.path ?? this.#io.path();
+    const path = this.#engine.opts.path ?? configuredPathOf(this.#io);
     return {
       handlers: (this.#handlers ||= hasHandlers(this.#io, this.#engine)),
       // Until the start, `io.attach` may still replace the default.

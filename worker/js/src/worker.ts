@@ -16,7 +16,7 @@ import { Engine } from "./engine/engine.js";
 import { type Report, StarlingError, warningPrinter } from "./errors.js";
 import { History } from "./history.js";
 import { requireMembers } from "./hosts/members.js";
-import { addConnection, closeSocket, missingInSocket, optionsOf } from "./hosts/socket_io.js";
+import { addConnection, closeSocket, configuredPathOf, missingInSocket, optionsOf } from "./hosts/socket_io.js";
 import { HttpServers } from "./http_servers.js";
 import { credentialsOf, type Seeds } from "./link/address.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
@@ -338,7 +338,8 @@ export class Worker implements Starling {
   }
 
   #compareSettings(): void {
-    for (const difference of this.#settings ? differences(this.#io.path(), this.#engine.opts, this.#settings) : []) {
+    if (!this.#settings) return;
+    for (const difference of differences(configuredPathOf(this.#io), this.#engine.opts, this.#settings)) {
       if (this.#reportedDifferences.has(difference)) continue;
       this.#reportedDifferences.add(difference);
       this.#report(new StarlingError("settings_differ", `${difference}; the node's setting applies`));

@@ -57,6 +57,7 @@ const RULES: &[Rule] = &[
             "tests/workers/routing/routing",
             "tests/workers/run/run_deploys",
             "tests/workers/setup/package",
+            "tests/workers/start/failed_steps",
         ],
     ),
     rule("worker-js", Rest, JS, &["tests/workers"]),
@@ -77,6 +78,7 @@ const RULES: &[Rule] = &[
         Long,
         ".py",
         &[
+            "tests/workers/python/test_adoption",
             "tests/workers/python/test_failures",
             "tests/workers/python/test_polling_clients",
             "tests/workers/python/test_processes",

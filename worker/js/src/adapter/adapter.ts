@@ -24,6 +24,7 @@ import { LazyPromise } from "./lazy.js";
 import type { Migration } from "./migration.js";
 import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
 import type { Peers } from "./peers.js";
+import { unwatched } from "./room_reads.js";
 import { flagsOf, spellingsOf, targetOf } from "./rooms.js";
 
 type Query = Target & { roomsOnly?: boolean };
@@ -94,21 +95,21 @@ export class StarlingAdapter extends Adapter {
     if (admittedConnection(this.nsp.sockets.get(id))) this.#sendChange(id, "leave", this.sids.get(id) ?? []);
     // A socket that middleware refuses never emits `disconnect`.
     if (!this.nsp.sockets.get(id)?.connected) forgetOutgoingListeners(this.nsp, id);
-    super.delAll(id);
+    unwatched(() => super.delAll(id));
   }
 
   /** Records a join that the node already has. */
   joined(id: string, rooms: Set<Room>): void {
     const socket = this.nsp.sockets.get(id);
     if (socket) this.#services.sessions.saver.touch(socket);
-    void super.addAll(id, rooms);
+    void unwatched(() => super.addAll(id, rooms));
   }
 
   /** Records a leave that the node already has. */
   left(id: string, rooms: Room[]): void {
     const socket = this.nsp.sockets.get(id);
     if (socket) for (const room of namesOf(rooms)) this.#services.sessions.left(socket, room);
-    for (const room of spellingsOf(rooms)) void super.del(id, room);
+    for (const room of spellingsOf(rooms)) void unwatched(() => super.del(id, room));
   }
 
   override broadcast(packet: SocketPacket, options: BroadcastOptions): void {
@@ -196,7 +197,7 @@ export class StarlingAdapter extends Adapter {
   /** The rooms of all workers' sockets, as with the Redis adapter. */
   async allRooms(): Promise<Set<Room>> {
     const [local, query] = [
-      [...this.rooms.keys()],
+      unwatched(() => [...this.rooms.keys()]),
       { namespace: this.nsp.name, rooms: [], except: [], roomsOnly: true },
     ];
     // A worker of an earlier release ignores `roomsOnly`, and lists each socket with its rooms.
@@ -237,7 +238,8 @@ export class StarlingAdapter extends Adapter {
 
   /** This worker's connected sockets that the options address. */
   select({ rooms, except }: { rooms: Iterable<Room>; except?: Iterable<Room> }): Socket[] {
-    const membersOf = (keys: Set<Room>) => new Set([...keys].flatMap((room) => [...(this.rooms.get(room) ?? [])]));
+    const membersOf = (keys: Set<Room>) =>
+      unwatched(() => new Set([...keys].flatMap((room) => [...(this.rooms.get(room) ?? [])])));
     const [wanted, excluded] = [spellingsOf(rooms), membersOf(spellingsOf(except))];
     const ids = wanted.size > 0 ? membersOf(wanted) : this.nsp.sockets.keys();
     return [...ids].flatMap((id) => (excluded.has(id) ? [] : (this.nsp.sockets.get(id) ?? [])));
@@ -323,7 +325,7 @@ export function servePeers(peers: Peers, namespaces: Map<string, Namespace>): vo
     const namespace = namespaces.get(target.namespace);
     if (!namespace) return respond?.([]);
     const adapter = adapterOf(namespace);
-    if (target.roomsOnly) return respond?.([{ rooms: [...adapter.rooms.keys()] }]);
+    if (target.roomsOnly) return respond?.([{ rooms: unwatched(() => [...adapter.rooms.keys()]) }]);
     respond?.(adapter.select({ rooms: roomsNamed(target.rooms), except: roomsNamed(target.except) }).map(detailsOf));
   });
   peers.on<{ namespace: string; args: unknown[] }>("serverSideEmit", ({ namespace: name, args }, respond) => {

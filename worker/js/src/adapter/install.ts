@@ -4,12 +4,14 @@ import type { Namespace, Server } from "socket.io";
 import { StarlingError } from "../errors.js";
 import type { WorkerOptions } from "../hosting.js";
 import { isBuiltIn, namespacesOf, setAdapter } from "../hosts/socket_io.js";
+import { copyListeners } from "../successor.js";
 import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
 import { Arrivals } from "./arrivals.js";
 import { Bypasses } from "./bypasses.js";
 import { keepAdapter } from "./kept.js";
 import { type AdapterOptions, type AdapterSetting, type AdapterUse, modeOf } from "./mode.js";
 import { closeReplaced, retire } from "./retired.js";
+import { RoomReads } from "./room_reads.js";
 
 type Factory = (namespace: Namespace) => unknown;
 
@@ -29,6 +31,7 @@ export class Adapters {
   /** socket.io's own `io.adapter`. */
   readonly #stock: (factory?: Factory) => unknown;
   readonly #watchers: ((use: AdapterUse) => void)[] = [];
+  #roomReads: RoomReads | undefined;
   #use: AdapterUse;
 
   constructor(io: Server, services: Services, options: WorkerOptions & AdapterOptions) {
@@ -60,6 +63,14 @@ export class Adapters {
     watcher(this.#use);
   }
 
+  /** Calls `notify` once if an application without an adapter reads a room table although the nodes share its rooms. */
+  watchRoomReads(notify: () => void): void {
+    const isUnaware = () => this.#use.mode === "replace" && this.#use.name === null;
+    if (!isUnaware()) return;
+    this.#roomReads = new RoomReads(() => isUnaware() && notify());
+    for (const { adapter } of this.#namespaces.values()) this.#roomReads.watch(adapter.rooms);
+  }
+
   workersChanged(added: string[]): void {
     this.#bypasses.workersChanged();
     if (this.#use.mode === "listen") this.#bypasses.notify(added);
@@ -72,9 +83,7 @@ export class Adapters {
       return new StarlingAdapter(namespace, services);
     });
     for (const { namespace, adapter } of previous) {
-      for (const event of adapter.eventNames()) {
-        for (const listener of adapter.rawListeners(event)) namespace.adapter.on(event, listener as () => void);
-      }
+      copyListeners(adapter, namespace.adapter);
       closeReplaced(adapter, namespace.adapter);
       Object.assign(namespace.adapter, { rooms: adapter.rooms, sids: adapter.sids });
       retire(adapter, namespace.adapter);
@@ -118,9 +127,10 @@ export class Adapters {
     const set = this.#namespaces.set.bind(this.#namespaces);
     const value = (name: string, namespace: Namespace) => {
       this.#keep(namespace);
+      if (this.#use.mode === "replace") this.#roomReads?.watch(namespace.adapter.rooms);
       return set(name, namespace);
     };
-    Object.defineProperty(this.#namespaces, "set", { value });
+    Object.defineProperty(this.#namespaces, "set", { value, configurable: true });
   }
 
   #current(): { namespace: Namespace; adapter: Namespace["adapter"] }[] {

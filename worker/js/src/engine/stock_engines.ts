@@ -20,7 +20,8 @@ import { forwardTo } from "../successor.js";
 import type { Engine } from "./engine.js";
 
 /** The members that the HTTP server's listeners, and the application, may still use on a stock engine. */
-const FORWARDED = "clients clientsCount opts use generateId handleRequest handleUpgrade onWebTransportSession";
+export const FORWARDED =
+  "clients clientsCount opts use generateId handleRequest handleUpgrade onWebTransportSession";
 /** The options that decide which clients an engine admits. */
 const CHECKS = ["allowRequest", "cors", "transports", "allowEIO3"] as const;
 

@@ -46,6 +46,14 @@ export const encoderOf = (io: Server) => ofServer(io).encoder;
 /** Passes a connection to socket.io, but not to the engine's other listeners. */
 export const addConnection = (io: Server, connection: object) => ofServer(io).onconnection(connection);
 
+/** These two call the class's methods, because an application may keep a value of its own under the same name. */
+export const configuredPathOf = (io: Server) => callMethod(io, "path") as string;
+export const servesClient = (io: Server) => Boolean(callMethod(io, "serveClient"));
+
+function callMethod(io: Server, name: "path" | "serveClient"): unknown {
+  return Reflect.apply((Object.getPrototypeOf(io) as Server)[name], io, []);
+}
+
 export function setOptions(io: Server, options: Partial<ServerOptions>): void {
   ofServer(io).opts = options;
 }
@@ -275,6 +283,11 @@ export type WithQuery = { [QUERY]: Query };
 /** Parts of the source of Socket.IO's HTTP listeners, which pass their own path to the engine and to nothing else. */
 export const LISTENER_SOURCE =
   /this\.clientPathRegex\.test\(req\.url\)|intercepting request for path|options\.destroyUpgrade/;
+
+/** Whether Engine.IO is attached to an HTTP server. A minifier keeps the name of this option. */
+export function hasEngineListener(server: EventEmitter): boolean {
+  return server.listeners("upgrade").some((listener) => String(listener).includes(".destroyUpgrade"));
+}
 
 export const isEngineIo = (engine: object) => Array.isArray(ofEngine(engine).middlewares);
 export const middlewaresOf = (engine: StockEngine) => ofEngine(engine).middlewares;

@@ -370,6 +370,18 @@ export class Cluster {
   readonly #frame = (link: Link, frame: NodeFrame): boolean => {
     if ("conn" in frame) return this.#handler.connectionFrame(link, frame);
     const view = this.#views.get(link)!;
+    try {
+      this.#apply(link, view, frame);
+    } catch (error) {
+      if (this.#started || !view.settle) throw error;
+      const message = `the worker cannot use its first link: ${String(error)}`;
+      view.settle(new StarlingError("link_refused", message, { cause: error }));
+      link.fail("link_refused", message);
+    }
+    return true;
+  };
+
+  #apply(link: Link, view: View, frame: NodeFrame): void {
     if (frame.kind === "relayed") {
       this.#handler.relayed(frame.sender, frame.bytes);
     } else if (frame.kind === "evict") {
@@ -389,8 +401,7 @@ export class Cluster {
     } else if (frame.kind === "cluster") {
       this.#listed(link, view, frame.body);
     }
-    return true;
-  };
+  }
 
   #listed(link: Link, view: View, { nodes, workers, revised = [], own = [], draining, guarded }: Listing): void {
     Object.assign(view, { members: nodes, workers, revised, own });

@@ -69,6 +69,10 @@ export class Control {
     this.#socket.off("close", killProcess).end();
   }
 
+  reportRoomRead(): void {
+    this.#socket.write("reads adapter.rooms\n");
+  }
+
   /** Reports regularly how many operations have arrived through the application's adapter. */
   reportReceived(take: () => number): void {
     const stop = onTick(() => {

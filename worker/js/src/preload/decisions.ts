@@ -4,8 +4,9 @@ import { exitWith } from "../errors.js";
 
 export type Decide = (decision: () => Promise<unknown>) => Promise<unknown>;
 
-/** A decision that fails ends the process. One whose turn comes after `isOver` has become true is skipped. */
-export function decisionQueue(isOver = () => false): Decide {
+/** `failed` gets the error of a decision. One whose turn comes after `isOver` has become true is skipped. */
+export function decisionQueue(isOver = () => false, failed: (error: unknown) => unknown = exitWith): Decide {
   let last: Promise<unknown> = Promise.resolve();
-  return (decision) => (last = last.then(() => (isOver() ? undefined : decision())).catch(exitWith));
+  const attempt = async (decision: () => Promise<unknown>) => (isOver() ? undefined : decision());
+  return (decision) => (last = last.then(() => attempt(decision).catch(failed)).catch(exitWith));
 }

@@ -38,11 +38,16 @@ export class Handoff {
   #isReplaced = false;
   #released: Promise<Address | undefined> | undefined;
 
-  constructor(ports: PrivatePorts, replace: Replace) {
+  /** `restore` gives the primary's server its port back. */
+  constructor(ports: PrivatePorts, replace: Replace, restore?: (binding: Binding) => void) {
     this.#ports = ports;
     this.#replace = replace;
     cluster.on("fork", (child) => {
-      onHiddenMessage(child.process, () => {
+      onHiddenMessage<{ hasFailed?: boolean }>(child.process, ({ hasFailed }) => {
+        if (hasFailed) {
+          [this.#isReplaced, this.#released] = [false, Promise.resolve(undefined)];
+          return void this.#distributor.promise.then(restore);
+        }
         this.#released ??= this.#release();
         void this.#released.then((requested) => requested && child.send(hiddenMessage({ requested }), () => {}));
       });
@@ -101,6 +106,11 @@ export class Handoff {
       onHiddenMessage<Message>(process, ({ requested }) => resolve(requested));
       if (process.connected) process.send!(hiddenMessage());
     });
+  }
+
+  /** In a child whose worker has failed: makes the primary listen and hand its connections on again. */
+  giveUp(): void {
+    if (cluster.isWorker && process.connected) process.send!(hiddenMessage({ hasFailed: true }));
   }
 
   /** In a child: opens a private port for a server that does not listen, and resolves to it. */

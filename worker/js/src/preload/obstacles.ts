@@ -3,18 +3,23 @@
 // Each reason completes the sentence "the application serves as a stock server, because ...".
 
 import http from "node:http";
+import { createRequire } from "node:module";
 import type { Server as NetServer } from "node:net";
 import { Server as TlsServer } from "node:tls";
 import type { Server } from "socket.io";
 import { IN_USE } from "../hosting.js";
 import { missingInNode, readHttp } from "../hosts/node.js";
-import { missingInEngine, missingInServer, missingInSocket } from "../hosts/socket_io.js";
+import { hasEngineListener, missingInEngine, missingInServer, missingInSocket } from "../hosts/socket_io.js";
 import { obstacleInTls } from "./https.js";
+import { OLD_NODE } from "./stock_process.js";
 
 export const OWN_ENGINE = "it binds its own engine with io.bind";
 export const MICRO_WEBSOCKETS = "it serves with uWebSockets.js";
 export const OWN_DISTRIBUTOR = "the primary of its cluster has its own connection listener";
 export const SEVERAL_SERVERS = "its Socket.IO server is attached to several HTTP servers";
+export const BUNDLED = "its socket.io is bundled, and it does not call useStarling";
+
+const ENGINE_IO = /[\\/]engine\.io[\\/]/;
 
 /** A Socket.IO server on an HTTP server. */
 export interface Attachment {
@@ -26,6 +31,12 @@ export interface Attachment {
 export function isTooOld(version: string): boolean {
   const [major = 0, minor = 0] = version.split(".").map(Number);
   return major < 4 || (major === 4 && minor < 6);
+}
+
+/** Whether an Engine.IO server is attached although the process has not loaded that package from its own files. */
+export function hasBundledEngine(server: NetServer): boolean {
+  const isLoaded = () => Object.keys(createRequire(process.execPath).cache).some((name) => ENGINE_IO.test(name));
+  return hasEngineListener(server) && !isLoaded();
 }
 
 export function obstacleInNode(): string | undefined {
@@ -55,8 +66,10 @@ export function obstacleInListener(server: NetServer): string {
 }
 
 export async function obstacleInSocketIo({ io, version }: Attachment): Promise<string | undefined> {
-  if (version && (isTooOld(version) || !version.startsWith("4.")))
-    return `it has socket.io ${version}, and a worker needs version 4, from 4.6`;
+  if (version && !version.startsWith("4.")) return `it has socket.io ${version}, and a worker needs version 4, from 4.6`;
+  if (version && isTooOld(version))
+    return `it has socket.io ${version}, and a worker needs 4.6 or later: run \`npm update socket.io\``;
+  if (!("canParse" in URL)) return OLD_NODE;
   const lacking = lack(version ? `socket.io ${version}` : "socket.io", await missingInSocketIo(io));
   if (lacking) return lacking;
   const { hasUnknownFormat } = await import("../parser.js");

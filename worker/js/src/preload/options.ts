@@ -4,6 +4,7 @@ import type { Server as HttpServer } from "node:http";
 import type { Server, ServerOptions } from "socket.io";
 import { listedOrigins } from "../engine/origins.js";
 import { headerLimit } from "../hosts/node.js";
+import { configuredPathOf, servesClient } from "../hosts/socket_io.js";
 import { hasSetting } from "./settings.js";
 
 /** An option at its default is left out. */
@@ -43,7 +44,8 @@ const amount = (value: number | undefined, stock: number) =>
 const optionsOf = (io: Server) => io.engine.opts as Partial<ServerOptions>;
 
 export function settingsOf(io: Server): Settings {
-  const { path = io.path(), cors, maxHttpBufferSize, pingInterval, pingTimeout, allowEIO3, transports } = optionsOf(io);
+  const path = optionsOf(io).path ?? configuredPathOf(io);
+  const { cors, maxHttpBufferSize, pingInterval, pingTimeout, allowEIO3, transports } = optionsOf(io);
   return {
     ...httpSettingsOf(io),
     path: /^\/socket\.io\/?$/.test(path) ? undefined : path,
@@ -64,7 +66,7 @@ function httpSettingsOf(io: Server): HttpSettings {
   const threshold = (option: unknown) =>
     option ? finite((option as { threshold?: number }).threshold ?? 0) : undefined;
   return {
-    serve_client: Boolean(io.serveClient()),
+    serve_client: servesClient(io),
     header_bytes: headerLimit(server),
     // With 0, Node.js never closes an idle connection.
     keep_alive_ms: server && finite(server.keepAliveTimeout === 0 ? Infinity : server.keepAliveTimeout),

@@ -26,6 +26,8 @@ export interface OwnPortRules {
   isExpected(server: Server): boolean;
   /** The server listens. The application gets that event when the promise has resolved. */
   listening(binding: Binding): Promise<void>;
+  /** Takes an error of the preload itself. Resolves when the node has given up the addresses of this process. */
+  failed(error: unknown): Promise<unknown>;
 }
 
 export class OwnPorts {
@@ -128,7 +130,9 @@ export class OwnPorts {
     // Without a host, a stock server has its address as soon as `listen` returns.
     if (mayDivert && !host && !server.listening && !cluster.isWorker) binding.reportRequested(this.host);
     this.#open.add(binding);
-    this.#finish(binding, bound, mayDivert).catch((error: unknown) => this.#fail(binding, error));
+    this.#finish(binding, bound, mayDivert)
+      .catch((error: unknown) => this.#listenAsStock(binding, error))
+      .catch((error: unknown) => this.#fail(binding, error));
     return server;
   }
 
@@ -159,6 +163,15 @@ export class OwnPorts {
     await binding.resolve().catch(() => this.restore(binding));
     if (binding.server.listening) await this.#rules.listening(binding);
     if (binding.server.listening) binding.announce();
+  }
+
+  /** An error with a code is one of Node.js, which a stock server would get too. */
+  async #listenAsStock(binding: Binding, error: unknown): Promise<void> {
+    if ((error as Failure)?.code) throw error;
+    await this.#rules.failed(error);
+    const failure = binding.server.listening ? undefined : await binding.bindAsRequested();
+    if (failure) throw failure;
+    binding.announce();
   }
 
   #fail(binding: Binding, error: unknown): void {

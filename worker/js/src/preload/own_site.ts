@@ -19,12 +19,21 @@ import { decisionQueue } from "./decisions.js";
 import { holdClients } from "./early_clients.js";
 import { Handoff } from "./handoff.js";
 import { reportInspector } from "./inspector.js";
-import { type Attachment, obstacleInHandoff, obstacleInListener, obstacleInServer, OWN_DISTRIBUTOR } from "./obstacles.js";
+import {
+  type Attachment,
+  BUNDLED,
+  hasBundledEngine,
+  obstacleInHandoff,
+  obstacleInListener,
+  obstacleInServer,
+  OWN_DISTRIBUTOR,
+} from "./obstacles.js";
 import { OwnPorts } from "./own_ports.js";
 import type { Requests } from "./requests.js";
 import { type Main, Router, type SiteWorker } from "./router.js";
 import { hasSetting } from "./settings.js";
 import { reportSideServer } from "./side_server.js";
+import { failureOf } from "./stock_process.js";
 
 /** A server that listens for longer is no probe of its port. */
 const PROBE_MS = 500;
@@ -52,9 +61,24 @@ export class OwnSite {
   #pages: Binding | undefined;
   /** Why a Socket.IO server that has no HTTP server is a stock server. */
   #unattached: string | undefined;
-  readonly #decide = decisionQueue();
+  /** Why this process serves as a stock server after an unexpected error. */
+  #failure: string | undefined;
+  /** Whether a server with a bundled socket.io would serve rooms of its own in a cluster. */
+  readonly #refusesBundles: () => boolean;
+  readonly #decide = decisionQueue(undefined, (error) => {
+    if (error instanceof StarlingError) throw error;
+    this.#noteFailure(error);
+    return this.#fallBack();
+  });
 
-  constructor(env: NodeJS.ProcessEnv, claim: Claim, requests: Requests, worker: () => OwnWorker | undefined) {
+  constructor(
+    env: NodeJS.ProcessEnv,
+    claim: Claim,
+    requests: Requests,
+    worker: () => OwnWorker | undefined,
+    isPackageLoaded: () => boolean,
+  ) {
+    this.#refusesBundles = () => Boolean(env.STARLING_RUN_CLUSTER) && !claim.isNested && !isPackageLoaded();
     this.router = new Router(env, () => undefined, worker);
     this.#claim = claim;
     this.#requests = requests;
@@ -63,8 +87,20 @@ export class OwnSite {
     this.#ports = new OwnPorts(env, requests, {
       isExpected: (server) => this.#placements.has(server) && this.#isVacantFor(server) && !obstacleInServer(server),
       listening: (binding) => this.#listening(binding),
+      failed: (error) => {
+        this.#noteFailure(error);
+        return this.#decide(() => this.#fallBack());
+      },
     });
-    this.handoff = new Handoff(this.#ports, (binding, isGuarded) => this.#replacePrimary(binding, isGuarded));
+    this.handoff = new Handoff(
+      this.#ports,
+      (binding, isGuarded) => this.#replacePrimary(binding, isGuarded),
+      (binding) => void this.#decide(() => this.#giveBack(binding)),
+    );
+  }
+
+  get hasFailed(): boolean {
+    return this.#failure !== undefined;
   }
 
   /** The server that gets the handshakes. */
@@ -84,6 +120,7 @@ export class OwnSite {
 
   /** Whether the node listens for a server of Socket.IO, or that server has called `listen` and awaits the decision. */
   expects(server: NetServer): boolean {
+    if (this.#failure) return false;
     if (this.#main) return this.#main.server === server;
     return this.#ports.isOpen(server) && !this.#passedOver.has(server);
   }
@@ -105,7 +142,7 @@ export class OwnSite {
     const placement = deferred<void>();
     this.#placements.set(server, placement);
     if (!this.#claim.isNested) this.#claim.intend();
-    if (cluster.isWorker) this.#awaitHandoff(server).catch(exitWith);
+    if (cluster.isWorker) this.#awaitHandoff(server).catch((error: unknown) => this.fail(error));
     server.on("listening", () => void this.#decide(() => this.#consider(server)));
     if (server.listening && !this.#bindingOf(server)?.isStarting) void this.#considerLate(server, attachment.io);
     return placement.promise;
@@ -116,6 +153,26 @@ export class OwnSite {
     if (this.#unattached) return;
     this.#unattached = reason;
     if (hasOwnListener || this.#ports.bindings.length > 0) void this.#decide(() => this.#serveAsStock(reason));
+  }
+
+  /** Makes the process a stock server after an unexpected error. One without a server may be a job, and goes on. */
+  fail(error: unknown): void {
+    this.#noteFailure(error);
+    if (this.#main || this.#ports.bindings.length > 0 || cluster.isWorker) void this.#decide(() => this.#fallBack());
+  }
+
+  /** Ends a process that has a worker, or that must have one. */
+  #noteFailure(error: unknown): void {
+    if (this.#worker() || !hasSetting("stock_fallback")) exitWith(error);
+    if (!this.#failure) console.error("Starling cannot make this process a worker:", error);
+    this.#failure ??= failureOf(error);
+  }
+
+  async #fallBack(): Promise<void> {
+    if (this.#main) this.router.remove(this.#main.server);
+    this.#main = undefined;
+    await this.#serveAsStock(this.#failure!);
+    this.handoff.giveUp();
   }
 
   #bindingOf(server: NetServer): Binding | undefined {
@@ -130,6 +187,7 @@ export class OwnSite {
 
   async #listening(binding: Binding): Promise<void> {
     const { server } = binding;
+    if (this.#failure) return void (await this.#decide(() => this.#fallBack()));
     this.#decided.delete(server);
     const distributes = this.handoff.offer(binding);
     if (!this.#placements.has(server) && binding.isDiverted) await this.#examineTaken(binding);
@@ -158,7 +216,7 @@ export class OwnSite {
 
   /** Decides about a server of Socket.IO. */
   async #consider(server: NetServer): Promise<void> {
-    if (!server.listening || this.#decided.has(server)) return;
+    if (this.#failure || !server.listening || this.#decided.has(server)) return;
     this.#decided.add(server);
     await this.#assignListener(server);
     if (this.server !== server) this.#passedOver.add(server);
@@ -195,6 +253,7 @@ export class OwnSite {
     const { server } = binding;
     if (!server.listening || this.#placements.has(server)) return;
     if (this.#unattached) await this.#serveAsStock(this.#unattached);
+    else if (this.#refusesBundles() && hasBundledEngine(server)) await this.#serveAsStock(BUNDLED);
     if (!binding.isDiverted || this.#pages === binding) return;
     if (distributes || this.#main || obstacleInServer(server)) return void this.#awaitUse(binding).catch(exitWith);
     await this.#forwardPages(binding);
@@ -284,7 +343,7 @@ export class OwnSite {
     const hasWorker = this.#main ? !this.isClosed : Boolean(worker);
     if (hasWorker || !(await this.#request("guess"))) return server && this.#standBy(server);
     this.#pages = undefined;
-    await this.#requests.stock(reason);
+    await this.#requests.stock(reason, this.hasFailed);
     for (const binding of this.#ports.bindings.filter(({ isDiverted }) => isDiverted)) {
       const isForwarded = binding.requested.port === this.#nodePort && !obstacleInServer(binding.server);
       await (isForwarded ? this.#forwardPages(binding) : this.#giveBack(binding));
@@ -303,6 +362,7 @@ export class OwnSite {
     if (!binding.isDiverted) return;
     const { port } = binding.requested;
     if (this.#pages === binding) this.#pages = undefined;
+    if (!this.#worker()) this.router.remove(binding.server);
     if (this.#ports.hasPublished(port) || (await this.#requests.stateOf(port)) === "held")
       await this.#ports.release(port);
     await this.#ports.restore(binding);

@@ -43,12 +43,21 @@ export class Requests {
     await this.#send({ release: port });
   }
 
-  /** Reports that the command serves as a stock server. Ends the process if the supervisor needs a worker. */
-  async stock(reason: string): Promise<void> {
-    const reply = await this.#send({ stock: reason });
+  /**
+   * Reports that the command serves as a stock server. Ends the process if the supervisor needs a worker, or if this
+   * process's worker has `failed` while that of another one keeps the port.
+   */
+  async stock(reason: string, failed: boolean): Promise<void> {
+    const reply = await this.#send({ stock: reason, failed });
+    if (reply === "taken") process.exit(1);
     if (!reply?.startsWith("refused ")) return;
     console.error(reply.slice("refused ".length));
     process.exit(1);
+  }
+
+  /** Reports that this process has the package, although its variables do not preload it. */
+  async loaded(): Promise<void> {
+    await this.#send({ loaded: process.pid });
   }
 
   /** Reports that a debugger can pause this process. */

@@ -36,6 +36,7 @@ export class Router {
   readonly #main: () => Main | undefined;
   readonly #worker: () => SiteWorker | undefined;
   readonly #servers = new Set<Server>();
+  readonly #intercepted = new WeakSet<Server>();
 
   constructor(env: NodeJS.ProcessEnv, main: () => Main | undefined, worker: () => SiteWorker | undefined) {
     this.token = createHash("sha256").update(env.STARLING_RUN!).digest("hex").slice(0, 32);
@@ -49,17 +50,23 @@ export class Router {
   }
 
   add(server: Server, requested: Address): void {
-    const isKnown = this.#servers.has(server);
     this.#servers.add(server);
     const main = this.#main()?.server;
     for (const other of this.#servers) if (main && other !== main) acceptUpgrades(other);
-    if (isKnown) return;
+    if (this.#intercepted.has(server)) return;
+    this.#intercepted.add(server);
     receiveVisitors(server, {
       token: this.token,
       requested,
+      isActive: () => this.has(server),
       reroute: (event, args, isForwarded) =>
         isForwarded ? this.#toMain(server, event, args) : this.#fromStranger(requested, args),
     });
+  }
+
+  /** Leaves the connections of a server that listens by itself again as they are. */
+  remove(server: Server): void {
+    this.#servers.delete(server);
   }
 
   /** Passes a request for the worker's engine to the node, with its caller's address. Returns whether it could. */

@@ -31,6 +31,8 @@ export interface Run {
   isPackageLoaded: boolean;
   /** Whether the application has set no adapter, has not called `useStarling`, and is no child of `cluster`. */
   isPlain: boolean;
+  /** Whether the preload is starting a worker, and would restore the stock server after an error. */
+  isStartingWorker?: boolean;
   /** Present if other processes have clients that this one's first operations concern. */
   early?: EarlyOperations;
   /**
@@ -52,11 +54,15 @@ function createRun(control: Run["control"], env: NodeJS.ProcessEnv): Run {
   const [claim, requests] = [new Claim(control, env), new Requests(control)];
   const lack = obstacleInNode();
   const obstacle = hasSetting("stock_fallback") ? lack : undefined;
-  if (obstacle) leaveAsStock(obstacle, env, claim, requests);
+  if (obstacle) leaveAsStock(obstacle);
   else if (lack) warningPrinter()(new StarlingError("unsupported", `the application may fail, because ${lack}`));
+  const isPreloaded = env.STARLING_RUN_PRELOAD && env.NODE_OPTIONS?.includes(env.STARLING_RUN_PRELOAD.trim());
+  if (hasSetting("needs_worker") && !isPreloaded) void requests.loaded();
   const worker = () => run.takeover;
   const createSite = () =>
-    hasSetting("own_ports") ? new OwnSite(env, claim, requests, worker) : new Site(env, claim, worker);
+    hasSetting("own_ports")
+      ? new OwnSite(env, claim, requests, worker, () => run.isPackageLoaded)
+      : new Site(env, claim, worker);
   const site = env.STARLING_HTTP_HOST && !obstacle ? createSite() : undefined;
   // Without a site, every server keeps its port.
   const place = async (server: NetServer) => {

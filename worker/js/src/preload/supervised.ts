@@ -1,5 +1,6 @@
 // Makes a worker follow the supervisor of `starling run`, whether the preload or the application creates it.
 
+import cluster from "node:cluster";
 import type { Server as NetServer } from "node:net";
 import type { Server } from "socket.io";
 import type { AdapterOptions, AdapterUse } from "../adapter/mode.js";
@@ -11,7 +12,7 @@ import type { Worker } from "../worker.js";
 import { Control } from "./control.js";
 import { ADOPTED, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
-import { ADAPTER, hasSetting } from "./settings.js";
+import { ADAPTER, HAS_PEERS, hasSetting } from "./settings.js";
 import { Stopper } from "./stop.js";
 import { describeServer } from "./version.js";
 
@@ -45,8 +46,7 @@ export function supervised(
     },
   };
   const worker = build(io, options);
-  const takeover = { io, worker, options, reportsLink: true, dismiss: () => control.close() };
-  run.takeover = takeover;
+  run.takeover = { io, worker, options, reportsLink: true };
   // The processes that the application starts from now on are its jobs.
   delete process.env.STARLING_RUN;
   worker.adapters.watch((use) => {
@@ -55,7 +55,7 @@ export function supervised(
     run.isPlain = false;
     worker.isolate(false);
   });
-  const control = follow(run, io, worker);
+  follow(run, io, worker);
   return worker;
 }
 
@@ -93,10 +93,12 @@ function checkSessions({ mode, name }: AdapterUse, { recover, resume }: Starling
 }
 
 /** Announces the worker before it links, admits clients only once it listens, and drains it on request. */
-function follow(run: Run, io: Server, worker: Worker): Control {
+function follow(run: Run, io: Server, worker: Worker): void {
   const { control: address, ports } = run;
   const stopper = new Stopper(run);
   const control = new Control(address, worker.id, stopper);
+  run.takeover!.dismiss = () => control.close();
+  if (ADAPTER && (HAS_PEERS || cluster.isWorker)) worker.adapters.watchRoomReads(() => control.reportRoomRead());
   const announce = () =>
     control.announce({ settings: settingsOf(io), server: describeServer(io), adapter: worker.adapters.use });
   let listening: Promise<void> | undefined;
@@ -107,6 +109,8 @@ function follow(run: Run, io: Server, worker: Worker): Control {
       stopper.watch(server);
       return announce();
     });
+    // `start` reports this error, also if it occurs before that waits for the server.
+    if (!listening) placed.catch(() => {});
     listening ??= placed;
   };
   const bind = io.bind.bind(io);
@@ -126,8 +130,12 @@ function follow(run: Run, io: Server, worker: Worker): Control {
       let setUp = () => {};
       // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.
       const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(() => listening);
-      await start(timeout, Promise.all([ready, admitting])).finally(() => run.early?.linked(io));
+      await start(timeout, Promise.all([ready, admitting])).catch((error: unknown) => {
+        // The preload restores the stock server, which then runs the operations that have waited.
+        if (!run.isStartingWorker) run.early?.linked(io);
+        throw error;
+      });
+      run.early?.linked(io);
       setImmediate(setUp);
     })());
-  return control;
 }

@@ -18,6 +18,8 @@ const REQUEST_EVENTS = new Set(["request", "upgrade", "checkContinue", "checkExp
 export interface VisitorRules {
   readonly token: string;
   readonly requested: Address;
+  /** Whether the node still listens for this server. Its open connections can outlast that. */
+  isActive(): boolean;
   /** Returns whether it has taken a request away from this server. `isForwarded` is set for one of a node. */
   reroute(event: string, args: unknown[], isForwarded: boolean): boolean;
 }
@@ -44,7 +46,7 @@ interface Visit {
 
 const visits = new WeakMap<Socket, Visit>();
 
-export function receiveVisitors(server: Server, { token, requested, reroute }: VisitorRules): void {
+export function receiveVisitors(server: Server, { token, requested, isActive, reroute }: VisitorRules): void {
   const secret = Buffer.from(token);
   /** Undefined unless the request is from a node. A connection that has shown the token once is that of a node. */
   const identify = (request: IncomingMessage): Visit | undefined => {
@@ -69,7 +71,7 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
     if (event === "connection") {
       const socket = args[0] as Socket;
       const listeners = server.listeners(event);
-      if (listeners.length === 1 || !listeners.includes(readHttp) || isReplay(socket)) return false;
+      if (listeners.length === 1 || !listeners.includes(readHttp) || isReplay(socket) || !isActive()) return false;
       unannounced.add(socket);
       readHttp.call(server, socket);
       return true;
@@ -90,7 +92,7 @@ export function receiveVisitors(server: Server, { token, requested, reroute }: V
       for (const listener of server.rawListeners("connection"))
         if (listener !== readHttp) listener.call(server, socket);
     }
-    return (isForwarded && !socket.writable) || reroute(event, args, isForwarded);
+    return (isForwarded && !socket.writable) || (isActive() && reroute(event, args, isForwarded));
   });
 }
 

@@ -24,6 +24,7 @@ from socketio.async_pubsub_manager import AsyncPubSubManager
 from ._launch import control
 from ._managers import AsyncLocalManager, AsyncManager, LocalManager, Manager, Parts
 from ._options import Options
+from ._room_reads import RoomReads
 from ._wire import Json
 
 log = logging.getLogger("starling_worker")
@@ -31,6 +32,11 @@ log = logging.getLogger("starling_worker")
 _OPERATIONS = ("emit", "enter_room", "leave_room", "close_room", "can_disconnect", "disconnect")
 _BYPASSES = {"_send_eio_packet", "Manager", "AsyncManager"}
 _MESSAGES = ("_handle_emit", "_handle_enter_room", "_handle_leave_room", "_handle_close_room", "_handle_disconnect")
+
+
+def name_of(manager: object) -> str | None:
+    """None for the manager of a server that was given none."""
+    return None if type(manager) in (socketio.Manager, socketio.AsyncManager) else type(manager).__name__
 
 
 def obstacle(manager: object) -> str | None:
@@ -50,11 +56,12 @@ class Adapter:
         self._server = server
         self._manager = server.manager
         self._class = type(server.manager)
-        self._name = None if self._class in (socketio.Manager, socketio.AsyncManager) else self._class.__name__
+        self._name = name_of(server.manager)
         self._requested = os.environ.get("STARLING_RUN_ADAPTER") if options.supervised else None
         default = "keep" if self._name else "replace"
         self._mode = default if self._requested == "auto" else self._requested or "replace"
         self._received = 0
+        self.room_reads = RoomReads()
         if self._mode == "keep" and (options.recover or options.resume):
             control.refuse(
                 f"{'recover' if options.recover else 'resume'} would lose the events that go through "
@@ -93,6 +100,8 @@ class Adapter:
         else:
             layers = [local if self._mode == "keep" else shared]
         kind = type(self._class.__name__, (self._class, *layers), {}) if self._name else layers[0]
+        if kind is shared:
+            kind = self.room_reads.watching(shared)
         self._manager._parts = parts
         return [(self._manager, "__class__", kind)]
 

@@ -7,6 +7,7 @@ from typing import Any
 import socketio
 
 from ._errors import StarlingError
+from ._launch.placement import NEEDS_VERSION
 from ._wire import Json
 
 NO_INSTRUMENT = "instrument() does not work behind Starling: remove it, and use the nodes' Admin UI"
@@ -23,7 +24,6 @@ _SEAMS = (
     "environ",
     "not_handled",
     "packet_class",
-    "reason",
     "eio._cors_allowed_origins",
     "eio._cors_headers",
     "eio._generate_sid_cookie",
@@ -65,7 +65,7 @@ class Application:
         if not isinstance(server, (socketio.Server, socketio.AsyncServer)):
             raise TypeError("use_starling needs a socketio.Server, a socketio.AsyncServer or a flask_socketio.SocketIO")
         if missing := [seam for seam in _SEAMS if not _has(server, seam)]:
-            raise StarlingError("unsupported", f"this version of python-socketio lacks {', '.join(missing)}")
+            raise StarlingError("unsupported", f"{NEEDS_VERSION}, and this one lacks {', '.join(missing)}")
         if hasattr(server.manager, "_timestamps"):
             # Its wrappers depend on Engine.IO's own sockets, and would fail for every client.
             raise StarlingError("unsupported", NO_INSTRUMENT)

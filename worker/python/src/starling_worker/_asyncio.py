@@ -161,7 +161,7 @@ class AsyncStarling:
 
 
 async def start(worker: Worker) -> AsyncStarling:
-    spawn(_tick(worker))
+    spawn(_drive(worker))
     started = asyncio.wrap_future(worker.started)
     try:
         await asyncio.wait([started], timeout=_signals.AFTER_SECONDS)
@@ -182,6 +182,14 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
     for job in jobs:
         if not (job.shortcut and job.shortcut()):
             spawn(_run_job(worker, job), job.scope.context)
+
+
+async def _drive(worker: Worker) -> None:
+    try:
+        await _tick(worker)
+    except Exception as error:
+        if not worker.fail_start(error):
+            raise
 
 
 async def _tick(worker: Worker) -> None:
@@ -230,7 +238,8 @@ async def _run_link(worker: Worker, link: Link) -> None:
         reason = str(error) or "the connection timed out"
         link.connection_failed(error)
     except Exception as error:
-        log.exception("The link to %s failed unexpectedly", link.address)
+        if link.address.is_worker_port or not (worker.is_automatic and worker.fail_start(error)):
+            log.exception("The link to %s failed unexpectedly", link.address)
         reason = repr(error)
     _advance(worker, worker.link_ended(link, reason))
 

@@ -77,4 +77,5 @@ def _with_cause(error: OSError, address: Address) -> OSError:
 
 
 def _resolve(address: Address) -> Sequence[_AddressInfo]:
-    return socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+    # In Eventlet 0.33 the parameters have other names.
+    return socket.getaddrinfo(address.host, address.port, socket.AF_UNSPEC, socket.SOCK_STREAM)

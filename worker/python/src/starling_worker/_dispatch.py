@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from . import _outgoing
 from ._connection import Connection, Queued, Scope
+from ._disconnects import end_socket
 from ._endings import Endings
 from ._guards import Guards
 from ._incoming import (
@@ -205,8 +206,7 @@ class Dispatcher:
                 case Data():
                     yield from self.steps.deliver(connection, frame)
                 case Disconnected():
-                    disconnect = self._server._handle_disconnect
-                    yield partial(disconnect, connection.eio_sid, frame.namespace, SERVER_DISCONNECT)
+                    yield partial(end_socket, self._server, connection.eio_sid, frame.namespace, SERVER_DISCONNECT)
                 case Moved():
                     yield from self._releaser.finish(connection, frame.ended, frame.reason)
                 case Closed() if connection.snapshot:

@@ -4,6 +4,7 @@ from typing import Any
 
 from . import _outgoing
 from ._connection import Connection
+from ._disconnects import end_connection
 from ._errors import StarlingError
 from ._sockets import Sockets
 
@@ -52,7 +53,7 @@ class EngineSocket(_EngineSocket):
     def close(self, reason: str | None = None, **_: object) -> None:
         if self._begin_close():
             try:
-                self._server._handle_eio_disconnect(self._connection.eio_sid, reason)
+                end_connection(self._server, self._connection.eio_sid, reason)
             finally:
                 self._close_transport()
 
@@ -61,6 +62,6 @@ class AsyncEngineSocket(_EngineSocket):
     async def close(self, reason: str | None = None, **_: object) -> None:
         if self._begin_close():
             try:
-                await self._server._handle_eio_disconnect(self._connection.eio_sid, reason)
+                await end_connection(self._server, self._connection.eio_sid, reason)
             finally:
                 self._close_transport()

@@ -1,6 +1,7 @@
 """Inspects and links the Socket.IO server behind an HTTP server, for the hooks of `_launch`."""
 
 import contextlib
+import gc
 import socket
 import time
 from collections.abc import Callable, Coroutine, Iterator
@@ -9,13 +10,14 @@ from typing import Any, NamedTuple
 
 from . import _adapter, _forks, _startup
 from ._application import Application, check_monkey_patching
+from ._disconnects import has_reasons
 from ._errors import StarlingError
 from ._http.finder import Found
 from ._launch import control, records
 from ._launch.listeners import Address
 from ._launch.wrapping import overridden
 from ._loop import on_loop
-from ._mounts import route_to
+from ._mounts import Mounts, route_to
 from ._worker import Worker
 
 _ASYNC_MODES = {"Uvicorn": "asgi", "aiohttp": "aiohttp", "Tornado": "tornado"}
@@ -39,6 +41,12 @@ def find(http_server: str, application: object) -> Target | str | None:
         return _obstacle(http_server, targets[0].server) or targets[0]
     except StarlingError as error:
         return str(error)
+
+
+def has_hidden_mount(http_server: object) -> bool:
+    """Whether a Socket.IO server is mounted, and no HTTP server of this one's class visibly leads to it."""
+    others = [each for each in gc.get_objects() if type(each) is type(http_server) and each is not http_server]
+    return any(Mounts(server).exist and not route_to(server, others) for server in [*records.servers])
 
 
 def link(target: Target) -> Coroutine[Any, Any, object] | None:
@@ -90,7 +98,18 @@ def _obstacle(http_server: str, server: Any) -> str | None:
     check_monkey_patching(http_server.lower())
     own_handshake = overridden(server.eio, ("_handle_connect", "generate_id", "send", "send_packet"), _LIBRARIES)
     own_output = overridden(server, ("_send_packet", "_send_eio_packet"), _LIBRARIES)
-    return own_handshake or own_output or _adapter.obstacle(server.manager)
+    return own_handshake or own_output or _adapter.obstacle(server.manager) or _obstacle_in_version(server)
+
+
+def _obstacle_in_version(server: Any) -> str | None:
+    """These versions have been stock servers, and stay so until the operator requests something that needs a worker."""
+    if has_reasons(server) or control.has("needs_worker"):
+        return None
+    flag = "--workers 2" if _adapter.name_of(server.manager) else "--adapter replace"
+    return (
+        f"it has a python-socketio before 5.12, and becomes a worker only if a flag such as {flag}, or a cluster, "
+        "needs one"
+    )
 
 
 def _listen(worker: Worker, found: Found, address: Address) -> None:

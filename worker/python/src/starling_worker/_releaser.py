@@ -8,6 +8,7 @@ from typing import Any
 
 from . import _flask_session, _outgoing
 from ._connection import Connection, Snapshot, current_stand_in, released_sids
+from ._disconnects import end_socket
 from ._incoming import Release
 from ._links import Links
 from ._loop import wait_for
@@ -54,7 +55,7 @@ class Releaser:
                 connection.snapshot = self._snapshot(connection)
         released_sids.set(frozenset(socket.sid for socket in sockets))
         for socket in sockets:
-            yield partial(self._server._handle_disconnect, connection.eio_sid, socket.namespace, MOVE_REASON)
+            yield partial(end_socket, self._server, connection.eio_sid, socket.namespace, MOVE_REASON)
         with self._lock:
             flushed = self._links.flush()
         # The next worker's output must not overtake this one's on any node.
@@ -89,7 +90,7 @@ class Releaser:
                     # python-socketio refuses to add a socket to the room of another socket.
                     with contextlib.suppress(ValueError):
                         server.manager.basic_enter_room(sid, namespace, room)
-            yield partial(server._handle_disconnect, connection.eio_sid, namespace, python_reason(reason))
+            yield partial(end_socket, server, connection.eio_sid, namespace, python_reason(reason))
         with self._lock:
             self._steps.forget(connection)
 

@@ -13,6 +13,7 @@ from socketio.packet import CONNECT_ERROR
 
 from . import _flask_session, _outgoing
 from ._connection import Admission, Connection, Socket, current_stand_in, released_sids
+from ._disconnects import end_socket
 from ._environ import TRIAL
 from ._incoming import Restore, Verify
 from ._notices import Notices
@@ -121,7 +122,7 @@ class Restorer:
             return None
         if returned:
             token = released_sids.set(frozenset([socket.sid]))
-            yield partial(self._server._handle_disconnect, trial.eio_sid, namespace, MOVE_REASON)
+            yield partial(end_socket, self._server, trial.eio_sid, namespace, MOVE_REASON)
             released_sids.reset(token)
         with self._lock:
             if namespace in trial.sockets:

@@ -51,7 +51,11 @@ def install(
         (server, "start_background_task", Handlers(server, sockets, dispatcher.endings).start_background_task),
     ]
     originals = [(owner, name, getattr(owner, name)) for owner, name, _ in changes]
-    _assign(changes)
+    try:
+        _assign(changes)
+    except Exception:
+        _assign([(owner, name, value) for owner, name, value in originals if getattr(owner, name) != value])
+        raise
     own_send_packet, initialize_manager = server._send_packet, server.manager.initialize
 
     def initialize() -> None:

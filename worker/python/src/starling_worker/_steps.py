@@ -19,6 +19,7 @@ from ._connection import (
     connecting_sid,
     released_sids,
 )
+from ._disconnects import end_connection
 from ._endings import Endings
 from ._engine import AsyncEngineSocket, EngineSocket
 from ._environ import RECOVERED, RESUMED, TRIAL
@@ -216,7 +217,7 @@ class Steps:
         yield from self.wait_while(lambda: self.is_disconnecting(connection))
         if not was_closing:
             released_sids.set(parked)
-            yield partial(self._server._handle_eio_disconnect, connection.eio_sid, python_reason(reason))
+            yield partial(end_connection, self._server, connection.eio_sid, python_reason(reason))
         with self._lock:
             self.forget(connection)
 

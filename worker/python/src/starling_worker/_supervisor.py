@@ -3,6 +3,7 @@
 The worker sends its settings as lines of JSON, and the supervisor replies `accepted` once the node has adopted them.
 Before it signals the process, the supervisor sends `drain MILLISECONDS` and waits for `drained`.
 `received N` counts the messages that have arrived through the application's client manager.
+`reads manager.rooms` reports that the application has read the rooms of this process.
 """
 
 import contextlib
@@ -48,6 +49,8 @@ def attach(worker: Worker) -> None:
             _forks.spawn(supervisor.serve, lambda window: worker.drain(window).result())
         supervisor.announce(announcement)
         supervisor.report_received(worker.adapter.received)
+        if worker.adapter.room_reads.has_occurred:
+            supervisor.report_room_read()
 
     announce()
     worker.on_update = announce
@@ -68,6 +71,7 @@ class _Supervisor:
         self._announced: Json | None = None
         self._received = 0
         self._report_at = 0.0
+        self._has_reported_read = False
         self._ended = threading.Event()
         try:
             self._stream = socket.create_connection(("127.0.0.1", int(port)), control.REPLY_SECONDS)
@@ -91,6 +95,11 @@ class _Supervisor:
         if total > self._received and time.monotonic() >= self._report_at:
             self._send(f"received {total - self._received}")
             self._received, self._report_at = total, time.monotonic() + _REPORT_SECONDS
+
+    def report_room_read(self) -> None:
+        if not self._has_reported_read:
+            self._has_reported_read = True
+            self._send("reads manager.rooms")
 
     def leave(self) -> None:
         """Returns when the supervisor no longer counts this process as a worker."""

@@ -185,8 +185,8 @@ def start(worker: Worker, announce: Callable[[Worker], None]) -> Starling:
 
 
 def _start(worker: Worker) -> None:
-    _forks.spawn(_tick, worker)
     try:
+        _forks.spawn(_drive, worker)
         futures.wait([worker.started], _signals.AFTER_SECONDS)
         with contextlib.nullcontext() if worker.started.done() else _signals.observe(worker.stop_waiting):
             _wait(worker.started)
@@ -235,6 +235,14 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
             _forks.spawn(_run_job, worker, job)
 
 
+def _drive(worker: Worker) -> None:
+    try:
+        _tick(worker)
+    except Exception as error:
+        if not worker.fail_start(error):
+            raise
+
+
 def _tick(worker: Worker) -> None:
     _advance(worker, [])
     while not worker.stopped.done():
@@ -280,7 +288,8 @@ def _run_link(worker: Worker, link: Link) -> None:
         with worker.lock:
             link.connection_failed(error)
     except Exception as error:
-        log.exception("The link to %s failed unexpectedly", link.address)
+        if link.address.is_worker_port or not (worker.is_automatic and worker.fail_start(error)):
+            log.exception("The link to %s failed unexpectedly", link.address)
         reason = repr(error)
     finally:
         _advance(worker, worker.link_ended(link, reason))

@@ -46,7 +46,7 @@ from ._incoming import (
     Welcome,
 )
 from ._jobs import Operations
-from ._launch import early
+from ._launch import control, early
 from ._link import Link
 from ._links import Links
 from ._lock import Lock
@@ -69,6 +69,8 @@ log = logging.getLogger("starling_worker")
 
 _CONNECT_SECONDS = 3
 _WINDOW_SECONDS = 5
+# The time for the first link is counted in ticks, so that an application which blocks its event loop loses none.
+_START_TICKS = 40
 _FIRST_REMINDER_SECONDS = 1
 _REMINDER_SECONDS = 30
 _NO_CREDENTIALS = (
@@ -107,6 +109,8 @@ class Worker:
         self._start_by = time.monotonic() + (math.inf if timeout is None else timeout)
         self._remind_at = time.monotonic() + _FIRST_REMINDER_SECONDS
         self._signalled = False
+        # Where a stock server would be refused, waiting is better than giving up.
+        self._ticks_left = _START_TICKS if options.automatic and not control.has("needs_worker") else math.inf
         self._seed_failures = SeedFailures(options.seeds)
         self.statuses = Statuses(application, self._links, self.lock)
         self._queries = Queries(self._links)
@@ -139,7 +143,12 @@ class Worker:
             self.timings,
             self._yield_to_test_client,
         )
-        self.site.start()
+        try:
+            self.site.start()
+        except Exception:
+            self._restore_server()
+            self.site.stop()
+            raise
         self.stopped.add_done_callback(lambda _: self.site.stop())
         self._is_held = self.site.role is Role.STARTING
 
@@ -307,6 +316,15 @@ class Worker:
         with self.lock:
             if not self.serving.done():
                 self._fail_start(StarlingError("closed", "the start was interrupted"))
+        self.on_abandon()
+
+    def fail_start(self, cause: Exception) -> bool:
+        """Ends the start after an unexpected error of the driver. Returns false if the start is over."""
+        with self.lock:
+            if self.started.done():
+                return False
+            self._fail_start(cause)
+            return True
 
     def abandon(self) -> None:
         """Ends the links, and makes the server a stock one."""
@@ -356,9 +374,10 @@ class Worker:
 
     def _continue_start(self, now: float) -> None:
         linked = self._links.preferred() is not None
+        self._ticks_left -= 1
         if self._signalled or (linked and now >= self._start_by):
             self.started.set_result(None)
-        elif now >= self._start_by:
+        elif now >= self._start_by or (self._ticks_left < 0 and not linked):
             self._fail_start(self._seed_failures.summary())
         elif not linked and now >= self._remind_at:
             self._remind_at = now + _REMINDER_SECONDS
@@ -373,12 +392,14 @@ class Worker:
         with self.lock:
             self._closing.abort()
 
-    def _fail_start(self, failure: StarlingError) -> None:
-        self._closing.abort()
-        self._restore_server()
-        self._release_jobs()
-        if not self.started.done():
-            self.started.set_exception(failure)
+    def _fail_start(self, failure: Exception) -> None:
+        try:
+            self._closing.abort()
+        finally:
+            self._restore_server()
+            self._release_jobs()
+            if not self.started.done():
+                self.started.set_exception(failure)
 
     def _report(self, link: Link, failure: StarlingError) -> None:
         if self._closing.has_begun:

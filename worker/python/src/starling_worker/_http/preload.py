@@ -6,6 +6,7 @@ parent process of Gunicorn or Uvicorn would listen.
 Invariant: this module and `ports` import nothing else from the package, and no server that the process does not use.
 """
 
+import contextlib
 import copy
 import functools
 import importlib.util
@@ -17,6 +18,7 @@ from typing import Any
 
 from . import ports
 
+_REPLY_SECONDS = 5
 _LAUNCH = "starling_worker._launch"
 _LAUNCH_HOOKS = {
     "aiohttp.web_runner": "loops.patch_aiohttp",
@@ -26,11 +28,14 @@ _LAUNCH_HOOKS = {
     "gevent.pywsgi": "wsgi.patch_gevent",
     "granian": "libraries.patch_granian",
     "gunicorn.arbiter": "gunicorn.patch",
+    "hypercorn.asyncio": "libraries.patch_serve",
     "socket": "probes.patch",
     "socketio": "libraries.patch_socketio",
     "tornado.httpserver": "loops.patch_tornado",
     "uvicorn": "loops.patch_uvicorn",
+    "waitress": "libraries.patch_serve",
     "werkzeug.serving": "wsgi.patch_werkzeug",
+    "wsgiref.simple_server": "libraries.patch_wsgiref",
 }
 
 _Patches = dict[str, Callable[[Any], None]]
@@ -40,6 +45,9 @@ def install() -> None:
     if ports.are_own():
         holds_port = "STARLING_RUN_OWN_PORT" in os.environ or "STARLING_RUN_NODE_PORT" in os.environ
         _after_import({name: _patch_for_launch for name in _LAUNCH_HOOKS if holds_port or name != "socket"})
+        is_in_cluster = "STARLING_RUN_CLUSTER" in os.environ and "needs_worker" in os.environ["STARLING_RUN_SETTINGS"]
+        if is_in_cluster and ports.OWNER not in os.environ:
+            _report_loaded()
     # The server of any other process than the supervisor's own child may be a private one.
     elif ports.can_move() and ports.OWNER not in os.environ and os.getpgid(os.getppid()) != os.getpgrp():
         _after_import({"gunicorn.config": _patch_gunicorn, "uvicorn.config": _patch_uvicorn})
@@ -51,14 +59,35 @@ def _after_import(patches: _Patches) -> None:
         patches[name](sys.modules[name])
 
 
+def _report_loaded() -> None:
+    """The supervisor of a cluster cannot see from a process's variables that a .pth file has loaded these hooks."""
+    import socket
+
+    port, _, token = os.environ["STARLING_RUN"].partition(":")
+    # A daemon can outlive the supervisor.
+    with contextlib.suppress(OSError), socket.socket() as supervisor:
+        supervisor.settimeout(_REPLY_SECONDS)
+        supervisor.connect(("127.0.0.1", int(port)))
+        supervisor.sendall(f'{{"token":"{token}","loaded":{os.getpid()}}}\n'.encode())
+        supervisor.recv(64)
+
+
 def _patch_for_launch(module: Any) -> None:
+    """The application's import must not fail. A server without its hooks listens as a stock server."""
+    try:
+        _load_launch().patch(module, _LAUNCH_HOOKS[module.__name__])
+    except Exception as error:  # noqa: BLE001
+        print(f"Starling does not support this version of {module.__name__}: {error!r}", file=sys.stderr)
+
+
+def _load_launch() -> Any:
     """Loads `_launch` under its real name, but without its parent."""
     if _LAUNCH not in sys.modules:
         file = os.path.join(os.path.dirname(os.path.dirname(__file__)), "_launch", "__init__.py")
         spec: Any = importlib.util.spec_from_file_location(_LAUNCH, file)
         sys.modules[_LAUNCH] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(sys.modules[_LAUNCH])
-    sys.modules[_LAUNCH].patch(module, _LAUNCH_HOOKS[module.__name__])
+    return sys.modules[_LAUNCH]
 
 
 class _AfterImport:

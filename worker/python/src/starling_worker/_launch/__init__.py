@@ -5,7 +5,6 @@ parent imports `ssl`, which gevent must patch first, and python-socketio, which 
 """
 
 import functools
-import sys
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
@@ -15,10 +14,7 @@ from types import ModuleType
 def patch(module: ModuleType, hook: str) -> None:
     """Calls the function `hook` of this package, such as `loops.patch_uvicorn`, once for each imported module."""
     file, _, function = hook.partition(".")
-    try:
-        getattr(import_module(f"{__name__}.{file}"), function)(module)
-    except AttributeError as error:
-        print(f"Starling does not support this version of {module.__name__}: {error}", file=sys.stderr)
+    getattr(import_module(f"{__name__}.{file}"), function)(module)
 
 
 def __getattr__(name: str) -> ModuleType:

@@ -16,6 +16,10 @@ _BOOT_ERROR = 3
 _refusal_status = 1
 
 
+class ObstacleError(Exception):
+    """The text is the reason to serve as stock."""
+
+
 def has(setting: str) -> bool:
     return "STARLING_RUN" in os.environ and setting in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
 
@@ -25,6 +29,8 @@ def listen(addresses: list[dict[str, object]], replace: bool) -> None:
     match _request({"listen": addresses, "replace": replace}).split(" ", 2):
         case ["listening"]:
             return
+        case ["failed", "stock", reason]:
+            raise ObstacleError(reason)
         case ["failed", code, *text]:
             number = int(code) if code.isdecimal() else getattr(errno, code, errno.EIO)
             raise OSError(number, " ".join(text))
@@ -43,11 +49,17 @@ def release(port: int) -> None:
         _request({"release": port})
 
 
-def report_stock(reason: str) -> None:
-    """`reason` completes "the application serves as a stock server, because"."""
+def report_stock(reason: str, failed: bool = False) -> None:
+    """`reason` completes "the application serves as a stock server, because".
+
+    Ends the process if its worker has `failed` while that of a sibling keeps the port.
+    """
     if not has("stock_fallback"):
         refuse(f"the application cannot be a worker, because {reason}")
-    exit_if_refused(_request({"stock": reason}))
+    reply = _request({"stock": reason, "failed": failed})
+    exit_if_refused(reply)
+    if reply == "taken":
+        os._exit(1)
 
 
 def exit_if_refused(reply: str) -> None:

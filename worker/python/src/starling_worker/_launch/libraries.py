@@ -7,7 +7,7 @@ from importlib import import_module
 from typing import Any
 
 from . import early, records
-from .placement import UNKNOWN_SERVER, placement
+from .placement import UNKNOWN_SERVER, Front, failure_of, placement
 from .wrapping import around
 
 # These import the application themselves.
@@ -20,7 +20,11 @@ def patch_socketio(socketio: Any) -> None:
         @around(kind, "__init__")
         def create(original: Any, server: object, /, *args: object, **named: object) -> None:
             original(server, *args, **named)
-            records.servers.add(server)
+            try:
+                records.servers.add(server)
+            except TypeError as error:
+                # The application's subclass has no hash.
+                placement.decline(failure_of(error))
             if name := _unsupported_caller():
                 placement.decline(f"Starling does not support {name}")
 
@@ -45,6 +49,25 @@ def patch_granian(granian: Any) -> None:
         if records.servers:
             placement.decline("Starling does not support Granian")
         return original(*args, **named)
+
+
+def patch_serve(library: Any) -> None:
+    """For Waitress and Hypercorn, if the application starts them from its own code."""
+    name = _UNSUPPORTED[library.__name__.partition(".")[0]]
+
+    @around(library, "serve")
+    def serve(original: Any, app: object, *args: object, **named: object) -> object:
+        placement.note_unsupported(Front(name, None, app, f"Starling does not support {name}"))
+        return original(app, *args, **named)
+
+
+def patch_wsgiref(simple_server: Any) -> None:
+    """Django's `runserver` also uses this class."""
+
+    @around(simple_server.WSGIServer, "set_app")
+    def set_app(original: Any, server: object, application: object) -> None:
+        placement.note_unsupported(Front("wsgiref", server, application, UNKNOWN_SERVER))
+        original(server, application)
 
 
 def patch_flask_socketio(flask_socketio: Any) -> None:

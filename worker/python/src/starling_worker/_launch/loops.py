@@ -88,7 +88,13 @@ def patch_tornado(httpserver: Any) -> None:
         listener.setblocking(False)
         add_sockets(server, [listener])
 
-        sys.modules["tornado.ioloop"].IOLoop.current().add_callback(_link)
+        async def link() -> None:
+            was_placed = placement.has(server)
+            await _link(rebinds=False)
+            if was_placed and not placement.has(server):
+                original(server, *args, **named)
+
+        sys.modules["tornado.ioloop"].IOLoop.current().add_callback(link)
 
     add_sockets = httpserver.HTTPServer.add_sockets
 
@@ -133,8 +139,10 @@ def _patch_loop(loop_class: Any) -> None:
             if _settle(front, named["sock"]):
                 await _link()
         elif front and (listener := _take(front, host, port, named)):
-            await _link()
-            return await original(loop, protocol_factory, sock=listener, backlog=named.get("backlog", 100))
+            await _link(rebinds=False)
+            if placement.has(front.server):
+                return await original(loop, protocol_factory, sock=listener, backlog=named.get("backlog", 100))
+            listener.close()
         return await original(loop, protocol_factory, host, port, **named)
 
 
@@ -154,8 +162,8 @@ def _settle(front: Front, listener: Any) -> bool:
     return False
 
 
-async def _link() -> None:
-    if linking := placement.link():
+async def _link(rebinds: bool = True) -> None:
+    if linking := placement.link(rebinds):
         await linking
 
 

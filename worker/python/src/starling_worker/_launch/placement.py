@@ -3,24 +3,36 @@
 Invariants:
 - The node gets only the addresses of one HTTP application of a command, and that one leads to a Socket.IO server.
 - A process links after the node has those addresses, and before its server accepts a connection.
+- After an unexpected error before the first link, the server listens at its own addresses as a stock server.
 """
 
 import contextlib
 import os
 import socket
 import sys
-from collections.abc import Coroutine, Sequence
+import traceback
+from collections.abc import Coroutine, Iterator, Sequence
 from importlib import import_module
 from typing import Any, NamedTuple
 
 from . import control, listeners, records
+from .control import ObstacleError
 from .listeners import Address, Reservation
 
 TLS = "its HTTP server uses TLS"
 UNIX = "its HTTP server listens on a Unix socket"
 GIVEN_SOCKET = "its HTTP server gets a socket that is already open"
 UNKNOWN_SERVER = "its HTTP server is not supported, or does not visibly lead to the Socket.IO server"
+NEEDS_VERSION = "Starling needs python-socketio 5.10 or a later 5.x"
 _LINKER = "starling_worker._linker"
+
+
+def failure_of(error: Exception) -> str:
+    """The reason to serve as stock after an error. Prints the traceback of an unexpected one."""
+    if isinstance(error, ObstacleError):
+        return str(error)
+    traceback.print_exception(error)
+    return f"Starling has failed to start in it ({error!r:.300})"
 
 
 class Front(NamedTuple):
@@ -32,14 +44,11 @@ class Front(NamedTuple):
     obstacle: str | None = None
 
 
-class _ObstacleError(Exception):
-    """The text is the reason to serve as stock."""
-
-
 class _Taken(NamedTuple):
     front: Front
     target: Any
     addresses: list[Address]
+    reservations: Sequence[Reservation]
 
 
 class Placement:
@@ -47,6 +56,8 @@ class Placement:
         self._taken: _Taken | None = None
         self._stock_reason: str | None = None
         self._shares_private_port = False
+        # A forked child of Gunicorn inherits this.
+        self._is_whole_command = "STARLING_RUN_CLUSTER" in os.environ and _is_child_of_supervisor()
 
     def take(self, front: Front, addresses: list[Address]) -> socket.socket | None:
         """Returns the private socket for a server, or None if that must bind the addresses itself."""
@@ -86,9 +97,40 @@ class Placement:
         """Notes a server whose listener the node cannot replace."""
         self._choose(front._replace(obstacle=front.obstacle or reason), [])
 
-    def link(self) -> Coroutine[Any, Any, None] | None:
-        """Follows a successful `take` or `settle`. With an `AsyncServer`, the result must be awaited."""
-        return sys.modules[_LINKER].link(self._taken.target) if self._taken else None
+    def note_unsupported(self, front: Front) -> None:
+        """Refuses a server that leads to Socket.IO before it passes a health check, instead of at its first client."""
+        if self._taken is None and control.has("needs_worker"):
+            self._choose(front, [])
+
+    def link(self, rebinds: bool = True) -> Coroutine[Any, Any, None] | None:
+        """Follows a successful `take` or `settle`. With an `AsyncServer`, the result must be awaited.
+
+        After a failure the server's sockets have their own addresses. Without `rebinds`, the caller opens those.
+        """
+        if (taken := self._taken) is None:
+            return None
+        reservations = taken.reservations if rebinds else []
+
+        async def finish(linking: Coroutine[Any, Any, object]) -> None:
+            with self._falling_back(reservations):
+                await linking
+
+        with self._falling_back(reservations):
+            if linking := sys.modules[_LINKER].link(taken.target):
+                return finish(linking)
+        return None
+
+    @contextlib.contextmanager
+    def _falling_back(self, reservations: Sequence[Reservation]) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001
+            self._taken, self._stock_reason = None, failure_of(error)
+            records.front.clear()
+            with sys.modules[_LINKER].unlinking([]):
+                control.report_stock(self._stock_reason, failed=True)
+            for each in reservations:
+                each.bind_requested()
 
     def drain(self, server: object) -> Any:
         """Makes the clients leave if this is their HTTP server. Returns a future for the end of that, or None."""
@@ -112,8 +154,8 @@ class Placement:
             self._taken = None
         try:
             target = self._inspect(front, addresses)
-        except _ObstacleError as obstacle:
-            self._become_stock(str(obstacle))
+        except Exception as error:  # noqa: BLE001
+            self._become_stock(failure_of(error))
             return None
         if target is None and self._is_main() and any(address.is_held_by_node() for address in addresses):
             control.report_stock(self._stock_reason or "its HTTP server leads to no Socket.IO server")
@@ -123,19 +165,29 @@ class Placement:
         if not records.servers or self._stock_reason:
             return None
         try:
-            target = import_module(_LINKER).find(front.name, front.application)
+            linker = import_module(_LINKER)
         except (ImportError, AttributeError) as error:
-            raise _ObstacleError(f"Starling needs python-socketio 5.12 or a later 5.x ({error})") from None
-        if target is None:
+            raise ObstacleError(f"{NEEDS_VERSION} ({error})") from None
+        if (target := linker.find(front.name, front.application)) is None:
+            if self._would_pass_probe(front, addresses) and linker.has_hidden_mount(front.server):
+                raise ObstacleError(UNKNOWN_SERVER)
             return None
         if isinstance(target, str) or front.obstacle:
-            raise _ObstacleError(front.obstacle or target)
+            raise ObstacleError(front.obstacle or target)
         # All requests arrive at one private port, and so would pass the guards of only one of the servers.
         if self._taken and self._taken.front.server is not front.server:
-            raise _ObstacleError("several of its HTTP servers lead to Socket.IO")
+            raise ObstacleError("several of its HTTP servers lead to Socket.IO")
         if not all(address.port for address in addresses):
-            raise _ObstacleError("its HTTP server listens on a random port")
+            raise ObstacleError("its HTTP server listens on a random port")
         return target
+
+    def _would_pass_probe(self, front: Front, addresses: list[Address]) -> bool:
+        """Whether this is evidently the main server of an instance in a cluster, and not one for health or metrics."""
+        if "STARLING_RUN_CLUSTER" not in os.environ or not self._is_main():
+            return False
+        if port := os.environ.get("PORT"):
+            return any(str(address.port) == port for address in addresses) and _is_main_thread()
+        return front.name in ("Uvicorn", "Gunicorn") and self._is_whole_command and _is_main_thread()
 
     def _move(self, front: Front, target: Any, reservations: Sequence[Reservation], addresses: list[Address]) -> bool:
         # The sockets of further addresses only have to exist.
@@ -143,8 +195,15 @@ class Placement:
         if not all(map(Reservation.bind_private, reservations, ports)):
             self._become_stock("another of its processes already serves Socket.IO")
             return False
-        listeners.give_to_node(addresses, is_first=self._taken is None)
-        self._taken = self._taken or _Taken(front, target, [])
+        try:
+            listeners.give_to_node(addresses, is_first=self._taken is None)
+        except OSError:
+            raise
+        except Exception as error:  # noqa: BLE001
+            self._shares_private_port = True
+            self._become_stock(failure_of(error))
+            return False
+        self._taken = self._taken or _Taken(front, target, [], reservations)
         self._taken.addresses.extend(addresses)
         records.front[:] = [self._taken.front.server, *target.route]
         return True
@@ -156,7 +215,10 @@ class Placement:
     def _become_stock(self, reason: str) -> None:
         taken, is_new = self._taken, self._stock_reason is None
         self._taken, self._stock_reason = None, self._stock_reason or reason
-        linker = import_module(_LINKER) if "starling_worker" in sys.modules else None
+        linker = None
+        # A failure of this import may be the very reason.
+        with contextlib.suppress(Exception):
+            linker = import_module(_LINKER) if "starling_worker" in sys.modules else None
         with linker.unlinking(taken.addresses if taken else []) if linker else contextlib.nullcontext():
             if not is_new:
                 return
@@ -168,6 +230,17 @@ class Placement:
     def forget(self) -> None:
         """A forked child serves nothing until it starts a server."""
         self._taken = None
+
+
+def _is_main_thread() -> bool:
+    threading = import_module("threading")
+    return threading.current_thread() is threading.main_thread()
+
+
+def _is_child_of_supervisor() -> bool:
+    with contextlib.suppress(OSError):
+        return os.getpgid(os.getppid()) != os.getpgrp()
+    return False
 
 
 placement = Placement()

@@ -1,0 +1,120 @@
+"""Unusual applications under `starling start`: failed starts, old libraries, wrappers, and what a cluster refuses."""
+
+import os
+import secrets
+import subprocess
+import sys
+
+import pytest
+from harness import TIMEOUT, free_ports, until
+from instances import instance
+from test_unedited import COMMANDS
+from visitors import VISITOR, check_guard, handshake, ticket, visit
+
+AT_WELCOME = "_profile:Profiler.note_settings"
+# The steps are in the order of the start. Each kind of server also gets its address back after the last one.
+FAULTS = [
+    ("aiohttp", "_worker"),
+    ("gevent", "_mounts:route_to"),
+    ("uvicorn", "_launch.listeners:give_to_node"),
+    ("gevent", "_startup:automatic_options"),
+    ("aiohttp", "_adapter:Adapter.changes"),
+    ("eventlet", "_site:Site.start"),
+    ("uvicorn", "_profile:Profiler.settings"),
+    ("gevent", "_dialing:Dialing.new_links"),
+    ("aiohttp", "_dialing:Dialing.new_links"),
+    ("eventlet", "_dialer:Dialer.connect"),
+    *((server, AT_WELCOME) for server in COMMANDS if server != "uvicorn-workers"),
+]
+
+
+def with_fault(server, fault):
+    return COMMANDS[server].replace("python", f"python -m faulty {fault}")
+
+
+def cluster():
+    # The next port is the worker port.
+    address = f"127.0.0.1:{free_ports(2)[0]}"
+    secret = secrets.token_hex(32)
+    return {"STARLING_CLUSTER": address, "STARLING_CLUSTER__MESH_LISTEN": address, "STARLING_SECRET": secret}
+
+
+def pinned(folder, *releases):
+    """The start of a command that uses these releases."""
+    install = [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--no-compile", "--target", folder]
+    # The other tests run without certificate authorities.
+    variables = {name: value for name, value in os.environ.items() if value != os.devnull}
+    subprocess.run([*install, *releases], check=True, env=variables)
+    return f"PYTHONPATH=$PYTHONPATH:{folder}"
+
+
+@pytest.mark.parametrize(("server", "fault"), FAULTS)
+async def test_failed_start_leaves_a_guarded_stock_server(clients, tmp_path, server, fault):
+    with instance(tmp_path, with_fault(server, fault), SITE_UNEDITED="1") as site:
+        await site.prints("as a stock server, because Starling has failed to start in it (RuntimeError('injected'))")
+        await site.listens()
+        for transport in ("polling", "websocket"):
+            assert (await handshake(site.url, transport))[0] == 401
+        client = await visit(clients, site.url, ticket(site.folder))
+        assert (await client.call("who", timeout=TIMEOUT))["user"] == ["ann", VISITOR]
+        await client.disconnect()
+
+
+async def test_failed_start_is_refused_if_a_flag_needs_a_worker(tmp_path):
+    with instance(tmp_path, with_fault("aiohttp", AT_WELCOME), "start --recover", SITE_UNEDITED="1") as site:
+        await site.prints("--recover needs a worker")
+        await until(lambda: site.process.poll() == 1)
+
+
+async def test_eventlet_0_33_is_a_worker(clients, tmp_path):
+    old = pinned(tmp_path / "old", "eventlet==0.33.3", "dnspython==2.3.0", "six==1.17.0")
+    with instance(tmp_path, f"{old} {COMMANDS['eventlet']}", SITE_UNEDITED="1") as site:
+        await site.links()
+        await check_guard(clients, site.url, site.folder, upgrade_has_cookie=False)
+
+
+@pytest.mark.parametrize(("version", "engine"), [("5.10.0", "4.8.0"), ("5.11.4", "4.12.2")])
+async def test_old_python_socketio_is_a_worker_only_on_request(clients, tmp_path, version, engine):
+    old = pinned(tmp_path / "old", f"python-socketio=={version}", f"python-engineio=={engine}")
+    with instance(tmp_path, f"{old} python -m wrapped plain") as service:
+        await service.prints("becomes a worker only if a flag such as --adapter replace")
+    with instance(tmp_path, f"{old} python -m wrapped plain", "start --adapter replace") as service:
+        await service.links()
+        client = await clients.connect(service.url)
+        sid = client.get_sid()
+        await client.eio.disconnect()
+        await service.prints(f"{sid} has left")
+        assert "Traceback" not in service.log()
+
+
+@pytest.mark.parametrize("variant", ["proxy", "gateway"])
+async def test_server_inside_a_wrapper_is_a_worker(clients, tmp_path, variant):
+    with instance(tmp_path, f"python -m wrapped {variant}") as service:
+        await service.links()
+        assert await (await clients.connect(service.url)).call("pid", timeout=TIMEOUT)
+
+
+@pytest.mark.parametrize(
+    ("command", "reason"),
+    [
+        ("python -m wrapped hidden", "does not visibly lead"),
+        ("python -m sites wsgiref $PORT", "is not supported"),
+        ("PYTHONPATH=${PYTHONPATH#*:} python -m wrapped plain", "the package starling-worker is missing"),
+    ],
+    ids=["hidden", "unsupported", "unloaded"],
+)
+async def test_cluster_refuses_a_stock_server_without_waiting_for_a_client(tmp_path, command, reason):
+    with instance(tmp_path, command, SITE_UNEDITED="1", **cluster()) as service:
+        await until(lambda: service.process.poll() == 1)
+        assert "a cluster needs a worker" in service.log() and reason in service.log()
+
+
+async def test_read_of_the_local_rooms_is_reported(clients, tmp_path):
+    with instance(tmp_path, "python -m wrapped plain", **cluster()) as service:
+        await service.links()
+        await (await clients.connect(service.url)).disconnect()
+        await service.prints("has left")
+        await service.command("status")
+        assert "manager.rooms" not in service.log()
+        assert await (await clients.connect(service.url)).call("members", timeout=TIMEOUT) == 1
+        await service.prints("the application reads manager.rooms")
