@@ -16,6 +16,7 @@
 //! | Layer | Module | Job |
 //! |---|---|---|
 //! | Entry points | `dispatch`, `tick` | Views, links, peer messages, store replies and timers |
+//! | | `caches` | The bound on all rooms' cached frames |
 //! | | `status` | Counts for operators and for a drain |
 //! | Operations | `election` | Failover, planned moves and changes of role |
 //! | | `partition`, `sorting` | Starting an epoch without a quorum, merging two, and ordering the result |
@@ -49,6 +50,7 @@ use bytes::Bytes;
 use crate::{NodeId, wire::message::Refusal};
 
 mod api;
+mod caches;
 mod cold_start;
 mod context;
 mod deletion;

@@ -18,6 +18,7 @@ use crate::{
 };
 
 mod announcements;
+mod departures;
 mod disk;
 mod durable_replies;
 mod edits;

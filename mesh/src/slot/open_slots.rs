@@ -219,6 +219,15 @@ impl OpenSlots {
         }
     }
 
+    pub(crate) fn for_each_cache(&mut self, visit: &mut impl FnMut(&mut RoomLog)) {
+        for (_, slot) in self.0.iter_mut() {
+            match slot {
+                Slot::Owner(slot_log) => slot_log.rooms.values_mut().for_each(|room| visit(&mut room.log)),
+                Slot::Subscriber(subscriber) => subscriber.rooms_mut().for_each(|room| visit(&mut room.log)),
+            }
+        }
+    }
+
     /// In one share of the slots: evicts expired frames, deduplication records and leases.
     pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &Context) {
         for (_, slot) in self.0.iter_mut().filter(|(number, _)| sweep.includes(**number)) {
@@ -226,6 +235,7 @@ impl OpenSlots {
                 Slot::Owner(slot_log) => {
                     slot_log.sweep(&cx.config.limits, now, now_ms);
                     slot_log.origins.age(|node| cx.is_reachable(node), now);
+                    slot_log.origins.forget(|node| cx.liveness.has_departed(node, now));
                 }
                 Slot::Subscriber(subscriber) => subscriber.leases_mut().expire(now),
             }

@@ -98,6 +98,10 @@ impl Subscriber {
         &self.rooms
     }
 
+    pub(crate) fn rooms_mut(&mut self) -> impl Iterator<Item = &mut Subscription> {
+        self.rooms.iter_mut().map(|(_, room)| room.as_mut())
+    }
+
     pub(crate) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Subscription> {
         self.rooms.get_mut(room).map(Box::as_mut)
     }

@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     context::{Context, Due, Sweep, lane_of},
-    log::SlotMap,
+    log::{SlotLog, SlotMap},
 };
 use crate::{
     NodeId,
@@ -130,12 +130,18 @@ impl Terms {
         self.states.remove(number);
     }
 
+    /// This node's copies of other owners' logs.
+    pub(crate) fn copies_mut(&mut self) -> impl Iterator<Item = &mut SlotLog> {
+        self.states.iter_mut().filter_map(|(_, state)| state.any_copy_mut())
+    }
+
     /// In one share of the slots: evicts what has expired from this node's copies of other owners' logs.
     pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &Context) {
         let states = self.states.iter_mut().filter(|(number, _)| sweep.includes(**number));
         for copy in states.filter_map(|(_, state)| state.any_copy_mut()) {
             copy.sweep_copy(&cx.config.limits, now, now_ms);
             copy.origins.age(|node| cx.is_reachable(node), now);
+            copy.origins.forget(|node| cx.liveness.has_departed(node, now));
         }
     }
 

@@ -133,6 +133,16 @@ impl Origins {
         self.marks.iter_mut().filter(|((node, _), _)| is_reachable(*node)).for_each(|(_, mark)| mark.age(now));
     }
 
+    /// Forgets the origins on nodes that have departed.
+    pub(crate) fn forget(&mut self, has_departed: impl Fn(NodeId) -> bool) {
+        let before = self.marks.len();
+        self.marks.retain(|(node, _), _| !has_departed(*node));
+        if self.marks.len() < before {
+            self.marks.shrink_to_fit();
+            self.resent.retain(|origin| !has_departed(origin.node));
+        }
+    }
+
     /// Records the reply to a publish, replacing any earlier reply.
     pub(crate) fn record(&mut self, origin: Origin, answer: Result<Position, Refusal>, now: Instant) {
         let mark = self.mark(origin, now);
@@ -265,6 +275,11 @@ impl<K: Clone + Eq + Hash> Window<K> {
             self.order.shrink_to(2 * self.order.len());
             self.positions.shrink_to(2 * self.order.len());
         }
+    }
+
+    fn retain(&mut self, keeps: impl Fn(&K) -> bool) {
+        self.positions.retain(|key, _| keeps(key));
+        self.order.retain(|(_, key)| keeps(key));
     }
 
     fn forget_oldest(&mut self) {

@@ -13,6 +13,9 @@ use super::{
 };
 use crate::wire::message::Frame;
 
+/// What a cached frame takes besides its payload: its fields, and about this much for its names.
+const FRAME_BYTES: usize = size_of::<Frame>() + 128;
+
 /// A room's recent frames, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct RoomLog {
@@ -53,6 +56,17 @@ impl RoomLog {
         while self.frames.len() > limits.log_items || self.bytes > limits.log_bytes {
             self.drop_oldest();
         }
+    }
+
+    /// An estimate of the memory that the frames take.
+    pub(crate) fn memory(&self) -> usize {
+        self.bytes + self.frames.len() * FRAME_BYTES
+    }
+
+    /// Evicts the older half of the frames, rounded up.
+    pub(crate) fn halve(&mut self) {
+        (0..self.frames.len().div_ceil(2)).for_each(|_| self.drop_oldest());
+        self.frames.shrink_to_fit();
     }
 
     /// The offset of the newest frame.

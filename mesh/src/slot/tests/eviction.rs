@@ -40,7 +40,7 @@ fn a_replica_forgets_expired_rooms_and_its_takeover_is_no_gap_in_the_quiet_ones(
 }
 
 #[test]
-fn the_replies_to_an_origin_that_has_stopped_publishing_are_forgotten() {
+fn the_replies_to_an_origin_that_has_stopped_publishing_or_departed_are_forgotten() {
     let (mut world, room) = with_room(3, 0, &[]);
     world.publish_numbers(1, &room, 0..100);
     world.settle();
@@ -50,4 +50,13 @@ fn the_replies_to_an_origin_that_has_stopped_publishing_are_forgotten() {
     assert_eq!(entries(&world), 101);
     world.pass(Duration::from_secs(1_300));
     assert_eq!(entries(&world), 1);
+
+    world.publish_numbers(1, &room, 100..200);
+    world.settle();
+    world.cut_all(1);
+    world.view(&[0, 2]);
+    world.pass(Duration::from_secs(500));
+    assert_eq!(entries(&world), 101, "the node may still return");
+    world.pass(Duration::from_secs(130));
+    assert_eq!(entries(&world), 0, "the node has departed");
 }
