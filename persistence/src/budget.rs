@@ -21,7 +21,7 @@ const RESERVE_SEGMENTS: u64 = 4;
 /// A `max_bytes` above this value is treated as unlimited.
 const LIMITED_BYTES_MAX: u64 = 1 << 50;
 /// Memory per record in the index. It counts against `max_bytes` when the store is in memory.
-const INDEX_BYTES_PER_RECORD: u64 = 16;
+pub(crate) const INDEX_BYTES_PER_RECORD: u64 = 16;
 /// A segment is compacted when at least one in this many of its bytes is dead. This bounds write amplification.
 const DEAD_ONE_IN: u64 = 16;
 /// Fewer dead bytes than this are just frame headers, which a compacted copy would also have.
@@ -97,6 +97,11 @@ impl Budget {
     /// This budget with a retention of at least `retention_ms`.
     pub(crate) fn retaining(self, retention_ms: u64) -> Budget {
         Budget { retention_ms: self.retention_ms.max(retention_ms), ..self }
+    }
+
+    /// This budget with at most `max_bytes`.
+    pub(crate) fn within(self, max_bytes: u64) -> Budget {
+        Budget { max_bytes: self.max_bytes.min(max_bytes), ..self }
     }
 
     /// The size of a segment in a store of `used` bytes. Without a limit it follows the content, so that an imported

@@ -50,6 +50,10 @@ pub(crate) struct Disk {
     budget: Budget,
     /// The retention that the caller needs now, if it exceeds that of `budget`.
     retention_ms: AtomicU64,
+    /// The size that the caller allows now, if it is below that of `budget`.
+    max_bytes: AtomicU64,
+    /// The size of the readable records that a full store has removed.
+    evicted: AtomicU64,
     index: Mutex<Index>,
     /// Lock order: `index` first, then this.
     unsynced: Mutex<Unsynced>,
@@ -79,11 +83,33 @@ impl Disk {
         let unsynced = Mutex::new(Unsynced { has_new_files: !files.is_empty(), files });
         let (index, saved, syncing, copied) = (index.into(), saved.into(), Mutex::default(), AtomicU64::new(0));
         let (retention_ms, appended) = (AtomicU64::new(0), AtomicU64::new(0));
-        Disk { volume, watchdog, budget, retention_ms, index, unsynced, syncing, saved, copied, appended }
+        let (max_bytes, evicted) = (AtomicU64::new(u64::MAX), AtomicU64::new(0));
+        Disk {
+            volume,
+            watchdog,
+            budget,
+            retention_ms,
+            max_bytes,
+            evicted,
+            index,
+            unsynced,
+            syncing,
+            saved,
+            copied,
+            appended,
+        }
     }
 
     pub(crate) fn budget(&self) -> Budget {
-        self.budget.retaining(self.retention_ms.load(Relaxed))
+        self.budget.retaining(self.retention_ms.load(Relaxed)).within(self.max_bytes.load(Relaxed))
+    }
+
+    pub(crate) fn limit_to(&self, max_bytes: u64) {
+        self.max_bytes.store(max_bytes, Relaxed);
+    }
+
+    pub(crate) fn evicted_bytes(&self) -> u64 {
+        self.evicted.load(Relaxed)
     }
 
     /// Keeps records for this long, or for the retention with which the store was opened if that is longer.
@@ -113,7 +139,7 @@ impl Disk {
     }
 
     pub(crate) fn space(&self) -> Result<Space, Fault> {
-        Ok(self.budget.space(&*self.index()?, self.volume.overhead(), self.copied.load(Relaxed)))
+        Ok(self.budget().space(&*self.index()?, self.volume.overhead(), self.copied.load(Relaxed)))
     }
 
     /// The size of all files; `None` in memory.
@@ -173,7 +199,7 @@ impl Disk {
             let (number, segments) = (index.next_frame(), index.segments_mut());
             let size: u64 = items.iter().map(Item::size).sum();
             self.appended.fetch_add(size, Relaxed);
-            let bytes_max = self.budget.segment_bytes(segments.totals().bytes).saturating_sub(size);
+            let bytes_max = self.budget().segment_bytes(segments.totals().bytes).saturating_sub(size);
             let id = segments.pin_head(bytes_max, self.budget().segment_age_ms(), now_ms);
             (segments.end(id), number)
         };
@@ -302,7 +328,16 @@ impl Disk {
     /// Removes the records up to `cutoff` from the index, and returns their count.
     pub(crate) fn trim(&self, cutoff: Cutoff, now_ms: u64, removal: Removal) -> Result<usize, Fault> {
         let slots = self.index()?.slots().len();
-        (0..slots).map(|slot| Ok(self.index()?.trim(slot, cutoff, now_ms, removal))).sum()
+        let trim = |slot| {
+            let mut index = self.index()?;
+            let before = index.segments().totals().live_bytes;
+            let count = index.trim(slot, cutoff, now_ms, removal);
+            if matches!(removal, Removal::Eviction) {
+                self.evicted.fetch_add(before - index.segments().totals().live_bytes, Relaxed);
+            }
+            Ok(count)
+        };
+        (0..slots).map(trim).sum()
     }
 
     pub(crate) fn expire(&self, now_ms: u64) -> Result<(), Fault> {

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use crate::{
     AppendError, CloseError, Cursor, Kind, MARKER_BYTES_MAX, OpenError, Opened, Page, Query, ROOM_BYTES_MAX, ReadError,
     Record, Retention, ScanPage, SlotInventory, Stats, Status,
-    budget::Budget,
+    budget::{Budget, INDEX_BYTES_PER_RECORD},
     clock::{self, WallClock},
     directory::Directory,
     error::Fault,
@@ -298,6 +298,28 @@ impl Store {
     /// Replaces the retention of rooms.
     pub fn set_retention(&self, retention: Arc<dyn Retention>) {
         self.0.queue.set_retention(Some(retention));
+    }
+
+    /// Keeps the store within `max_bytes`, or within the size with which it was opened if that is smaller. The limit
+    /// lasts until the next call, or until the store is reopened after an error.
+    pub fn limit_to(&self, max_bytes: u64) {
+        if let Some(session) = self.0.current.get() {
+            session.disk().limit_to(max_bytes);
+            if self.held_bytes() > max_bytes {
+                self.0.queue.signals.reclaimer.notify();
+            }
+        }
+    }
+
+    /// The size of all records and their index, including removed records whose space has not been reclaimed yet.
+    pub fn held_bytes(&self) -> u64 {
+        let totals = self.inspect(|index| index.segments().totals());
+        totals.bytes + totals.records * INDEX_BYTES_PER_RECORD
+    }
+
+    /// The size of the records that the store has removed for lack of space since it was last opened.
+    pub fn evicted_bytes(&self) -> u64 {
+        self.0.current.get().map_or(0, |session| session.disk().evicted_bytes())
     }
 
     /// The slots that had live records or a marker when [`open`] returned. It is empty if the disk could not be used
