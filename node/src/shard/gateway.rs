@@ -211,6 +211,7 @@ impl Gateway {
             self.webhooks.report_vacated(now);
         }
         self.rooms.deflater().end_turn(&self.env.context.metrics);
+        self.rooms.bodies().end_turn();
         self.tally.flush(&self.env.context.metrics);
         self.outgoing.take_tasks()
     }

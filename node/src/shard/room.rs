@@ -34,7 +34,10 @@ pub(crate) use self::log::Log;
 use self::{head::Head, listeners::ListenerTx};
 use crate::{
     formats::{conn_key::ConnKey, maps::HashSet},
-    shard::transport::deflate::{Deflater, Window},
+    shard::transport::{
+        bodies::Bodies,
+        deflate::{Deflater, Window},
+    },
 };
 pub(crate) use recoverable::{Batch, QueuedMessage, Recipient, RecoverableMembers};
 pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, JoinParams, Skip, Stream, StreamId};
@@ -219,6 +222,7 @@ pub(crate) struct Rooms {
     /// The streams whose logs were marked since the last sweep.
     marked: HashSet<StreamId>,
     deflater: Rc<Deflater>,
+    bodies: Bodies,
 }
 
 impl Rooms {
@@ -234,6 +238,10 @@ impl Rooms {
 
     pub(crate) fn deflater(&self) -> &Rc<Deflater> {
         &self.deflater
+    }
+
+    pub(crate) fn bodies(&mut self) -> &mut Bodies {
+        &mut self.bodies
     }
 
     /// The number of rooms on this shard, excluding internal ones.
@@ -343,6 +351,22 @@ impl Rooms {
             room.streams().any(|stream| stream.holds_for(member))
                 || room.recoverable.as_ref().is_some_and(|it| it.holds_for(member))
         })
+    }
+
+    /// Those of a socket's rooms that hold frames for it. Every join calls this, so for a socket in many rooms it
+    /// searches the rooms with undelivered frames instead.
+    pub(crate) fn holding_for(&self, member: &ConnKey, namespace: &str, own: &[RoomId]) -> SmallVec<[RoomId; 4]> {
+        let holds = |id: &RoomId| self.holds_for(*id, member);
+        if own.len() <= self.behind.len() + self.dirty_recoverable.len() + self.held.len() {
+            return own.iter().copied().filter(holds).collect();
+        }
+        let pending = self.behind.iter().map(|stream| stream.room).chain(self.dirty_recoverable.iter().copied());
+        let mut rooms: SmallVec<[RoomId; 4]> =
+            pending.chain(self.held.iter().map(|(_, id)| *id)).filter(holds).collect();
+        rooms.retain(|id| self.get(*id).is_some_and(|room| room.key.namespace() == namespace));
+        rooms.sort_unstable();
+        rooms.dedup();
+        rooms
     }
 
     /// Dequeues the stream that has waited longest. The caller must then call `served`.

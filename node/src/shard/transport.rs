@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `tcp`, `raw_socket` | The stream of a WebSocket |
 //! | `deflate` | WebSocket compression |
+//! | `bodies` | The parts of messages that several clients' backlogs share |
 //! | `poll_reply` | The response to a polling request |
 //! | `forwarded` | A client's request that another node has forwarded |
 
+pub(crate) mod bodies;
 pub(crate) mod deflate;
 pub(crate) mod forwarded;
 pub(crate) mod poll_reply;

@@ -101,10 +101,24 @@ impl Packet {
 }
 
 fn encode(text: &[&[u8]], attachments: &[Bytes]) -> Bytes {
-    const HEADER_BYTES_MAX: usize = 10;
+    /// What the encoder reserves for a header. With less, it would double the buffer, which the journal then keeps.
+    const HEADER_BYTES_MAX: usize = 14;
     let parts = text.iter().map(|part| part.len()).chain(attachments.iter().map(|data| HEADER_BYTES_MAX + data.len()));
     let mut frames = Vec::with_capacity(HEADER_BYTES_MAX + parts.sum::<usize>());
     frame::put_text(&mut frames, text);
     attachments.iter().for_each(|data| frame::put_binary(&mut frames, &[data]));
     frames.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_take_little_more_memory_than_their_length() {
+        for attachments in [vec![], vec![Bytes::from(vec![0; 100_000]); 2]] {
+            let frames = encode(&[&vec![b'x'; 100_000]], &attachments).try_into_mut().unwrap();
+            assert!(frames.capacity() < frames.len() + 100);
+        }
+    }
 }

@@ -14,11 +14,11 @@ use bytes::Bytes;
 
 use crate::shard::{
     room::{Rooms, StreamId},
-    transport::tcp::Tcp,
+    transport::{bodies::Sharing, tcp::Tcp},
 };
 use crate::state::client_limits::Stall;
 use lag::Lag;
-pub(crate) use lag::behind_max;
+pub(crate) use lag::{Footprint, behind_max};
 
 /// Maximum bytes per write while catching up.
 const CATCH_UP_BYTES: usize = 256 * 1024;
@@ -76,6 +76,10 @@ impl Outbox {
         self.lag.as_ref().map_or(0, |lag| lag.bytes())
     }
 
+    pub(crate) fn add_to(&self, footprint: &mut Footprint) {
+        self.lag.iter().for_each(|lag| footprint.add(lag));
+    }
+
     /// Whether there is a backlog of output that the kernel has not accepted.
     pub(crate) fn is_lagging(&self) -> bool {
         self.lag.is_some()
@@ -96,10 +100,14 @@ impl Outbox {
     }
 
     /// Writes frames shared with other connections. Bytes that the kernel does not accept are queued without a copy.
-    pub(crate) fn write_shared(&mut self, tcp: &Tcp, frames: &Bytes) -> Progress {
+    /// With `sharing`, the frames are this connection's own copy, and only their bodies are shared.
+    pub(crate) fn write_shared(&mut self, tcp: &Tcp, frames: &Bytes, sharing: Option<Sharing<'_>>) -> Progress {
         self.offer(tcp, frames, |lag, written| {
             lag.allow_for(frames);
-            lag.push_shared(frames.slice(written..));
+            match sharing {
+                Some(mut sharing) => lag.push_copy(frames, written, &mut sharing),
+                None => lag.push_shared(frames.slice(written..)),
+            }
         })
     }
 
@@ -273,7 +281,7 @@ mod tests {
                 outbox.own().extend_from_slice(&bytes);
                 outbox.flush(&near);
             } else if n % 5 == 0 {
-                outbox.write_shared(&near, &bytes.into());
+                outbox.write_shared(&near, &bytes.into(), (n % 2 == 0).then(|| rooms.bodies().before_token(0, "/")));
             } else {
                 turn(&mut outbox, &near, &mut rooms, if n % 3 == 0 { a } else { b }, &bytes);
             }

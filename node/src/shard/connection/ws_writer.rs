@@ -18,13 +18,14 @@ use bytes::Bytes;
 use protocol::engine::{frame, session::CloseReason};
 
 use super::{
-    outbox::{Outbox, Progress},
+    outbox::{Footprint, Outbox, Progress},
     probe::Probe,
 };
 use crate::shard::{
     counters::Tally,
     room::{Rooms, StreamId},
     transport::{
+        bodies::Sharing,
         deflate::{Deflater, Window},
         raw_socket::ReaderWaker,
         tcp::Tcp,
@@ -293,11 +294,18 @@ impl Wire {
         self.finish_write(progress, queue_bytes, tally)
     }
 
-    /// Writes frames shared with other connections, after the connection's own.
-    pub(crate) fn write_shared(&mut self, frames: &Bytes, queue_bytes: usize, tally: &mut Tally) -> Next {
+    /// Writes frames shared with other connections, after the connection's own. `sharing` is as in
+    /// [`Outbox::write_shared`].
+    pub(crate) fn write_shared(
+        &mut self,
+        frames: &Bytes,
+        sharing: Option<Sharing<'_>>,
+        queue_bytes: usize,
+        tally: &mut Tally,
+    ) -> Next {
         tally.writes += u64::from(!self.lags());
         self.show_offer(frames);
-        let progress = self.outbox.write_shared(&self.handle.tcp, frames);
+        let progress = self.outbox.write_shared(&self.handle.tcp, frames, sharing);
         self.finish_write(progress, queue_bytes, tally)
     }
 
@@ -329,6 +337,11 @@ impl Wire {
 
     pub(crate) fn backlog_bytes(&self) -> usize {
         self.outbox.backlog_bytes()
+    }
+
+    /// Adds the memory of the backlog.
+    pub(crate) fn add_to(&self, footprint: &mut Footprint) {
+        self.outbox.add_to(footprint);
     }
 
     /// As [`Outbox::mark_logs`].

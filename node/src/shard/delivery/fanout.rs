@@ -242,7 +242,7 @@ impl Fanout<'_> {
     /// Delivers the queued frames of a socket's rooms to it now, so that the next packet to it cannot overtake them.
     /// With `DisconnectScope::Connection`, does so for all sockets of its connection.
     pub(crate) fn deliver_socket(&mut self, socket_ref: &SocketRef, scope: DisconnectScope) {
-        for room in Members::new(self.clients, self.rooms).rooms_left_by(socket_ref, scope) {
+        for room in Members::new(self.clients, self.rooms).undelivered_rooms(socket_ref, scope) {
             self.deliver_member(room, socket_ref.key);
         }
     }
@@ -338,7 +338,7 @@ impl Fanout<'_> {
         let burst_bytes = self.env.burst_bytes();
         self.tally.skipped += skipped.len() as u64;
         match connection.websocket() {
-            Some(wire) if wire.lags() => {
+            Some(wire) if wire.lags() || bytes.len() as u64 > ROUND_BYTES => {
                 for (from, piece) in pieces(log, given, &skipped) {
                     let (next, cursor) = wire.write_turn((*id, from, piece), burst_bytes, self.tally);
                     *new_cursors += usize::from(cursor);

@@ -47,15 +47,25 @@ impl<'a> Members<'a> {
         if ids.len() <= FEW_ROOMS {
             return ids.iter().filter_map(|id| self.rooms.get(*id)).any(|own| own.key.room() == room);
         }
-        self.rooms.find(&RoomKey::new(&socket_ref.namespace, room)).is_some_and(|id| ids.contains(&id))
+        let room = self.rooms.find(&RoomKey::new(&socket_ref.namespace, room)).and_then(|id| self.rooms.get(id));
+        room.is_some_and(|room| room.contains(&socket_ref.key))
     }
 
     /// The rooms that a disconnect would remove a client from: those of the socket, or with
     /// `DisconnectScope::Connection` those of all sockets of its connection.
     pub(crate) fn rooms_left_by(self, socket_ref: &SocketRef, leaving: DisconnectScope) -> Vec<RoomId> {
+        self.sockets_in(socket_ref, leaving).flat_map(|socket| &socket.rooms).copied().collect()
+    }
+
+    /// Those of [`Members::rooms_left_by`] that hold frames for the client.
+    pub(crate) fn undelivered_rooms(self, socket_ref: &SocketRef, scope: DisconnectScope) -> Vec<RoomId> {
+        let holding = |socket: &Socket| self.rooms.holding_for(&socket_ref.key, &socket.namespace, &socket.rooms);
+        self.sockets_in(socket_ref, scope).flat_map(holding).collect()
+    }
+
+    fn sockets_in(self, socket_ref: &SocketRef, scope: DisconnectScope) -> impl Iterator<Item = &'a Socket> {
         let sockets = self.clients.get(socket_ref.key).map_or(&[][..], |connection| &connection.sockets);
-        let leaves = |socket: &&Socket| leaving != DisconnectScope::Namespace || socket.id == socket_ref.socket;
-        sockets.iter().filter(leaves).flat_map(|socket| &socket.rooms).copied().collect()
+        sockets.iter().filter(move |socket| scope != DisconnectScope::Namespace || socket.id == socket_ref.socket)
     }
 
     /// The connections of this shard that an audience selects, each once.

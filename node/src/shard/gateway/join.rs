@@ -147,7 +147,7 @@ impl Gateway {
         let Some(connection) = self.clients.get(socket_ref.key) else { return };
         let (parser, window) = (connection.parser(), connection.window());
         let (Some(socket), Some(room)) = (self.clients.socket_mut(socket_ref), self.rooms.get_mut(id)) else { return };
-        if !socket.rooms.contains(&id) {
+        if !room.contains(&socket_ref.key) {
             socket.rooms.push(id);
         }
         let encoding = Encoding { parser, positions: options.positions, presence: options.present, window };

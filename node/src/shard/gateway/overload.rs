@@ -21,7 +21,11 @@ use super::{
 use crate::{
     formats::conn_key::ConnKey,
     runtime::pressure::Level,
-    shard::{connection::clients::Clients, env::Env, message::ShedResult},
+    shard::{
+        connection::{clients::Clients, outbox::Footprint},
+        env::Env,
+        message::ShedResult,
+    },
 };
 
 /// The interval at which connections are closed under memory pressure.
@@ -137,7 +141,8 @@ impl Overload {
         let queues = || clients.iter().filter(|(_, it)| !it.shed).map(|(key, it)| (key, it.backlog_bytes()));
         let (total, longest) =
             queues().fold((0, 0), |(total, longest), (_, bytes)| (total + bytes, bytes.max(longest)));
-        if total.saturating_mul(env.context.shards.len()) as u64 <= allowed {
+        let allowed = allowed / env.context.shards.len() as u64;
+        if total as u64 <= allowed || queue_memory(clients) <= allowed {
             return Vec::new();
         }
         let least = BEHIND_MIN.max(longest / 4 * 3);
@@ -174,6 +179,16 @@ impl Overload {
         }
         closing
     }
+}
+
+/// The memory that closing all clients with a queue would free. A broadcast that waits for many counts once.
+fn queue_memory(clients: &Clients) -> u64 {
+    let mut footprint = Footprint::default();
+    for (_, connection) in clients.iter().filter(|(_, connection)| !connection.shed) {
+        footprint.add_own(connection.session.buffered_bytes());
+        connection.wire.iter().for_each(|wire| wire.add_to(&mut footprint));
+    }
+    footprint.bytes()
 }
 
 /// The connections that have not been shed, each with the time of its last input.

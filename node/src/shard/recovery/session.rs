@@ -139,6 +139,11 @@ impl Session {
         !self.crowded
     }
 
+    /// Whether the session has had too many rooms to be recovered.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.crowded
+    }
+
     /// Adds a room that a recovery rejoins, at the client's position there.
     pub(crate) fn rejoin(&mut self, id: RoomId, plan: &RejoinPlan) {
         let RejoinPlan { ref room, lineage, fence, after, options } = *plan;

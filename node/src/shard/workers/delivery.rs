@@ -36,6 +36,7 @@ use crate::{
         recovery::{missed::publisher_of, room_hash, unordered_key},
         room::{DeliveryOptions, RoomId},
         socket_ref::SocketRef,
+        transport::bodies::AFTER_TOKEN_BYTES,
     },
     worker::{
         command::Target,
@@ -143,7 +144,7 @@ impl<'a> Delivery<'a> {
                 continue;
             }
             recipients += 1;
-            self.deliver(key, namespace, message, Delivery::write_shared);
+            self.deliver(key, namespace, message, true);
         }
         self.fanout.tally.deliveries += recipients as u64;
         self.fanout.tally.by_name.note_broadcast(message.frames, recipients);
@@ -151,7 +152,7 @@ impl<'a> Delivery<'a> {
 
     /// Sends a message to a connection's socket in `namespace`.
     pub(super) fn send(&mut self, key: ConnKey, namespace: &str, message: Message<'_>) {
-        self.deliver(key, namespace, message, Delivery::write);
+        self.deliver(key, namespace, message, false);
     }
 
     /// Sends and counts a packet that a worker has addressed to this connection.
@@ -169,7 +170,7 @@ impl<'a> Delivery<'a> {
         });
     }
 
-    fn deliver(&mut self, key: ConnKey, namespace: &str, message: Message<'_>, write: fn(&mut Self, ConnKey, &Bytes)) {
+    fn deliver(&mut self, key: ConnKey, namespace: &str, message: Message<'_>, is_broadcast: bool) {
         if let Some(notice) = self.position_notice(key, message) {
             self.send(key, namespace, Message::of(&notice));
         }
@@ -177,7 +178,11 @@ impl<'a> Delivery<'a> {
         if !self.try_hold(key, namespace, frames) {
             self.take_from_rooms(key);
             let with_token = self.with_token(key, namespace, message);
-            write(self, key, with_token.as_ref().unwrap_or(frames));
+            let own = with_token.as_ref().unwrap_or(frames);
+            let token_bytes = with_token.as_ref().map(|it| it.len().saturating_sub(message.frames.len()));
+            if !is_broadcast || self.write_shared(key, namespace, own, token_bytes).is_none() {
+                self.write(key, own);
+            }
             if let Some(reset) = self.fanout.env.settings.offset_reset(frames).filter(|_| with_token.is_none()) {
                 self.write(key, &reset);
             }
@@ -281,9 +286,9 @@ impl<'a> Delivery<'a> {
         }
         let rooms_of = |key| {
             let sockets = clients.get(key).into_iter().flat_map(|connection| &connection.sockets);
-            sockets.flat_map(|socket| &socket.rooms).map(move |room| (*room, key))
+            sockets.flat_map(move |it| rooms.holding_for(&key, &it.namespace, &it.rooms)).map(move |room| (room, key))
         };
-        keys.flat_map(rooms_of).filter(|(room, key)| Some(*room) != except && rooms.holds_for(*room, key)).collect()
+        keys.flat_map(rooms_of).filter(|(room, _)| Some(*room) != except).collect()
     }
 
     /// Adds frames to the hold of the connection's socket in `namespace`. Returns false if there is no such hold.
@@ -299,18 +304,29 @@ impl<'a> Delivery<'a> {
         true
     }
 
-    /// As `write`, but large frames are not copied for each recipient.
-    fn write_shared(&mut self, key: ConnKey, frames: &Bytes) {
-        let Fanout { env, clients, tally, .. } = &mut self.fanout;
-        let is_shared = |parser| parser == Parser::Json && frames.len() > COPY_BYTES_MAX;
-        match clients.get_mut(key).filter(|it| is_shared(it.parser())).and_then(|connection| connection.websocket()) {
-            Some(wire) => {
-                let compressed = wire.handle().compress(frames).map(Bytes::from);
-                let next = wire.write_shared(compressed.as_ref().unwrap_or(frames), env.burst_bytes(), tally);
-                clients.after_write(key, next);
-            }
-            None => self.write(key, frames),
-        }
+    /// Writes a broadcast so that the recipients' backlogs share it. `token_bytes` is set if the frames are this client's
+    /// own copy. Returns `None` if they belong into the connection's own output instead.
+    fn write_shared(
+        &mut self,
+        key: ConnKey,
+        namespace: &str,
+        frames: &Bytes,
+        token_bytes: Option<usize>,
+    ) -> Option<()> {
+        let Fanout { env, clients, rooms, tally } = &mut self.fanout;
+        let connection = clients.get_mut(key)?;
+        let parser = connection.parser();
+        let wire = connection.websocket().filter(|wire| wire.lags() || frames.len() > COPY_BYTES_MAX)?;
+        let converted = if parser == Parser::Json { None } else { Some(socketio::transcode(frames, parser).ok()?) };
+        let unique_bytes = token_bytes.map_or(0, |bytes| bytes + AFTER_TOKEN_BYTES);
+        let compress =
+            |window| rooms.deflater().compress_frames(converted.as_ref().unwrap_or(frames), window, unique_bytes);
+        let copy = wire.handle().window().and_then(compress).map(Bytes::from).or(converted);
+        let sharing =
+            token_bytes.or(copy.as_ref().map(|_| 0)).map(|bytes| rooms.bodies().before_token(bytes, namespace));
+        let next = wire.write_shared(copy.as_ref().unwrap_or(frames), sharing, env.burst_bytes(), tally);
+        clients.after_write(key, next);
+        Some(())
     }
 
     /// Adds frames to a connection's own output.

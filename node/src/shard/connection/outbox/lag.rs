@@ -1,7 +1,8 @@
 //! The backlog of one lagging connection, and its limits.
 //!
 //! Invariants:
-//! - Segments hold whole frames, except at the start of the first one: `open` is where its next frame begins.
+//! - Segments hold whole frames, except for the first frame of the backlog: `open` is where the next one begins.
+//! - The first segment is never a spliced one.
 //! - Bytes shared with other connections are not copied: a segment is a cursor into a room's log, or shared `Bytes`.
 //! - Consecutive own bytes are merged into few segments, so a small reply costs only its bytes.
 //! - Room messages and own replies have separate limits, so a large reply over a slow link does not disconnect a
@@ -11,13 +12,16 @@
 //! - Both limits grow with the size of the queued messages, so a few large messages never disconnect a client that
 //!   reads them.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 
 use bytes::{Buf, Bytes, BytesMut};
 use protocol::engine::{burst_allowance, frame::next_frame_or_compressed};
 
 use crate::{
-    shard::room::{Rooms, StreamId},
+    shard::{
+        room::{Rooms, StreamId},
+        transport::bodies::Sharing,
+    },
     state::client_limits::Stall,
 };
 
@@ -28,6 +32,8 @@ const OWN_BYTES_MAX: usize = 8 * 1024 * 1024;
 const OWN_LARGE_FRAMES: usize = 4;
 /// A longer backlog of such bytes is divided, so that its memory is freed as the client reads.
 const OWN_SEGMENT_BYTES: usize = 1024 * 1024;
+/// Spliced frames are joined into writes of up to this size.
+const JOINED_BYTES_MAX: usize = 32 * 1024;
 /// How far a burst of small messages may push a backlog beyond `limits.queue_bytes`.
 const BURST_BYTES: usize = 4 * 1024 * 1024;
 
@@ -44,8 +50,55 @@ enum Segment {
     Own(BytesMut),
     /// Encoded room messages, shared by the recoverable members that have the same recovery positions.
     Shared(Bytes),
+    /// One frame as its header, a body that other connections share, and its end.
+    Spliced(Box<[Bytes; 3]>),
     /// A cursor: a range of a room's log.
     Room { stream: StreamId, from: u64, to: u64 },
+}
+
+/// Adds up the memory of several backlogs, and counts the bytes that they share once.
+#[derive(Default)]
+pub(crate) struct Footprint {
+    own: usize,
+    /// The longest remainder of each buffer, by the address of its end.
+    buffers: HashMap<usize, usize>,
+    /// The range of each log that any cursor needs.
+    logs: HashMap<StreamId, (u64, u64)>,
+}
+
+impl Footprint {
+    pub(crate) fn add_own(&mut self, bytes: usize) {
+        self.own += bytes;
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        let in_logs: u64 = self.logs.values().map(|(from, to)| to - from).sum();
+        (self.own + self.buffers.values().sum::<usize>()) as u64 + in_logs
+    }
+
+    pub(super) fn add(&mut self, lag: &Lag) {
+        self.own += lag.own_bytes + lag.segments.len() * size_of::<Segment>();
+        for segment in &lag.segments {
+            match segment {
+                Segment::Own(_) => {}
+                Segment::Shared(bytes) => self.add_shared(bytes),
+                Segment::Spliced(parts) => {
+                    let [header, body, end] = &**parts;
+                    self.own += size_of_val(&**parts) + header.len() + end.len();
+                    self.add_shared(body);
+                }
+                &Segment::Room { stream, from, to } => {
+                    let range = self.logs.entry(stream).or_insert((from, to));
+                    *range = (range.0.min(from), range.1.max(to));
+                }
+            }
+        }
+    }
+
+    fn add_shared(&mut self, bytes: &Bytes) {
+        let longest = self.buffers.entry(bytes.as_ptr_range().end.addr()).or_default();
+        *longest = bytes.len().max(*longest);
+    }
 }
 
 /// The unwritten output of a lagging connection, in order.
@@ -127,6 +180,65 @@ impl Lag {
         self.segments.push_back(Segment::Shared(bytes));
     }
 
+    /// Adds this connection's copy of room messages, except for the first `written` bytes, and shares their bodies.
+    pub(super) fn push_copy(&mut self, frames: &[u8], written: usize, sharing: &mut Sharing<'_>) {
+        let (mut end, mut queued) = (0, written);
+        while let Ok(Some((_, payload, length))) = next_frame_or_compressed(&frames[end..]) {
+            let (start, frame) = (end, &frames[end..end + length]);
+            end += length;
+            // The short rest of a partly written frame stays in one piece, so that a close frame can follow it.
+            if start < written && end <= written + JOINED_BYTES_MAX {
+                continue;
+            }
+            let Some(body) = sharing.body_of(&frame[payload.start..]) else { continue };
+            if queued < start {
+                self.push_shared(Bytes::copy_from_slice(&frames[queued..start]));
+            }
+            let [header, rest] =
+                [&frame[..payload.start], &frame[payload.start + body.len()..]].map(Bytes::copy_from_slice);
+            let skipped = written.saturating_sub(start);
+            self.room_bytes += length - skipped;
+            if skipped > 0 {
+                self.begin_frame([header, body, rest], skipped);
+            } else {
+                self.segments.push_back(Segment::Spliced(Box::new([header, body, rest])));
+            }
+            queued = end;
+        }
+        if queued < frames.len() {
+            self.push_shared(Bytes::copy_from_slice(&frames[queued..]));
+        }
+        self.unsplice_front();
+    }
+
+    /// Puts the parts of a frame at the front, without its first `skipped` bytes.
+    fn begin_frame(&mut self, mut parts: [Bytes; 3], mut skipped: usize) {
+        for part in &mut parts {
+            skipped -= part.split_to(skipped.min(part.len())).len();
+        }
+        self.open = parts.iter().map(Bytes::len).sum();
+        for part in parts.into_iter().rev().filter(|part| !part.is_empty()) {
+            self.segments.push_front(Segment::Shared(part));
+        }
+    }
+
+    /// Makes the first segment contiguous: joins small spliced frames, or divides a large one into its parts.
+    fn unsplice_front(&mut self) {
+        let mut joined = Vec::new();
+        while let Some(Segment::Spliced(parts)) = self.segments.front()
+            && joined.len() + parts.iter().map(Bytes::len).sum::<usize>() <= JOINED_BYTES_MAX
+        {
+            parts.iter().for_each(|part| joined.extend_from_slice(part));
+            self.segments.pop_front();
+        }
+        if !joined.is_empty() {
+            self.segments.push_front(Segment::Shared(joined.into_boxed_slice().into()));
+        } else if let Some(Segment::Spliced(parts)) = self.segments.pop_front_if(|it| matches!(it, Segment::Spliced(_)))
+        {
+            self.begin_frame(*parts, 0);
+        }
+    }
+
     /// Adds a range of a room's log. Returns whether that created a new cursor.
     pub(super) fn push_room(&mut self, stream: StreamId, from: u64, bytes: usize) -> bool {
         self.room_bytes += bytes;
@@ -146,22 +258,24 @@ impl Lag {
         match self.segments.front()? {
             Segment::Own(bytes) => Some(bytes),
             Segment::Shared(bytes) => Some(bytes),
+            Segment::Spliced(_) => None,
             Segment::Room { stream, from, to } => rooms.log(*stream, *from, *to),
         }
     }
 
     /// The shortest prefix of `front` that has at least `bytes` bytes and ends at a frame boundary.
     pub(super) fn front_frames<'a>(&'a self, rooms: &'a Rooms, bytes: usize) -> Option<&'a [u8]> {
-        let front = self.front(rooms)?;
+        let front = self.front(rooms).filter(|front| bytes <= front.len())?;
         front.get(..boundary(front, self.open, bytes))
     }
 
     /// Removes `written` bytes from the front.
     pub(super) fn advance(&mut self, written: usize, rooms: &mut Rooms) {
         self.has_read |= written > 0;
-        self.open = self.front_frames(rooms, written).map_or(0, |frames| frames.len() - written);
+        let next_frame = || self.front_frames(rooms, written).map_or(0, |frames| frames.len() - written);
+        self.open = self.open.checked_sub(written).unwrap_or_else(next_frame);
         let (waiting, finished) = match self.segments.front_mut() {
-            None => return,
+            None | Some(Segment::Spliced(_)) => return,
             Some(Segment::Own(bytes)) => {
                 bytes.advance(written);
                 (&mut self.own_bytes, bytes.is_empty())
@@ -179,6 +293,7 @@ impl Lag {
         if finished && let Some(Segment::Room { stream, .. }) = self.segments.pop_front() {
             rooms.release(stream);
         }
+        self.unsplice_front();
     }
 
     pub(super) fn mark_logs(&self, rooms: &mut Rooms) {
@@ -231,6 +346,33 @@ mod tests {
         let mut lag = Lag::default();
         lag.push_shared(vec![0; bytes].into());
         lag
+    }
+
+    #[test]
+    fn copies_with_other_tokens_share_their_bodies_and_arrive_intact() {
+        let (mut rooms, mut footprint, mut lags) = (Rooms::default(), Footprint::default(), Vec::new());
+        for written in [0, 1, 10, 500_000, 999_990, 1_000_030, 1_000_100, 1_003_000] {
+            let (token, mut frames) = (written.to_string(), Vec::new());
+            for size in [1_000_000, 10, 2_000, 2_000, 10, 50_000, 300] {
+                let body: Vec<u8> = (b'a'..=b'w').cycle().take(size).collect();
+                protocol::engine::frame::put_text(&mut frames, &[&body, token.as_bytes()]);
+            }
+            let mut lag = Lag::after(&frames, written);
+            lag.push_copy(&frames, written, &mut rooms.bodies().before_token(token.len(), "/"));
+            footprint.add(&lag);
+            lags.push((lag, frames, written));
+        }
+        assert!((1_050_000..1_100_000).contains(&footprint.bytes()), "{} bytes", footprint.bytes());
+        for (mut lag, frames, mut at) in lags {
+            while let Some(front) = lag.front(&rooms) {
+                let step = front.len().min(1_500);
+                assert!(front[..step] == frames[at..at + step] && lag.bytes() == frames.len() - at);
+                assert_eq!(boundary(&frames, 0, at + lag.open), at + lag.open);
+                lag.advance(step, &mut rooms);
+                at += step;
+            }
+            assert_eq!(at, frames.len());
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //!
 //! Invariants:
 //! - A turn is encoded once for all members at the same positions, and each member receives it in one write.
+//! - Members at other positions get copies, whose bodies they share while those wait in their backlogs.
 //! - Each event advances the token, so a client that received only part of a turn reports exactly that part.
 //! - Events for a session that is still recovering are buffered until the recovery completes.
 
@@ -20,16 +21,17 @@ use super::Fanout;
 use crate::{
     formats::conn_key::ConnKey,
     shard::{
+        connection::clients::Clients,
         delivery::{epochs, members::Members},
         env::Env,
-        recovery::{Phase, Positions, Session, room_hash},
+        recovery::{Phase, Positions, room_hash},
         room::{Batch, Encoding, QueuedMessage, Recipient, Room, RoomId},
-        transport::deflate::Deflater,
+        transport::{bodies::AFTER_TOKEN_BYTES, deflate::Deflater},
     },
 };
 
-/// The bytes of a packet that may follow its token: brackets, or in msgpack the name of the namespace.
-const AFTER_TOKEN_BYTES: usize = 32;
+/// Further encodings of a turn are not cached, because every member may be at positions of its own.
+const CACHE_BYTES_MAX: usize = 2 << 20;
 
 /// A queued room event, prepared so that a recovery token can be appended.
 struct TurnEvent<'a> {
@@ -70,7 +72,9 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: tur
     let has_volatile = turn.iter().any(|message| message.volatile);
     let bytes = turn.iter().map(|message| message.payload.len()).sum();
     // The cache of encoded events is keyed by encoding, by the first event, and by whether the member's queue is full.
-    let (namespace, mut cache) = (room.key.namespace(), HashMap::<_, EncodedTurns>::new());
+    let (mut cache, mut cached_bytes) = (HashMap::<_, EncodedTurns>::new(), 0);
+    let room = room.key.clone();
+    let namespace = room.namespace();
     for &(key, Recipient { encoding, next }) in members {
         let probe = clients.traced().probe(key).cloned();
         let Some(connection) = clients.get_mut(key) else { continue };
@@ -95,28 +99,47 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: tur
             }
         }
         let sent = addressed.filter(|event| !(is_full && event.message.volatile));
-        let (frames, count) = if skipped.is_empty() {
-            frames_for(session, sent, encoding, rooms.deflater(), cache.entry((encoding, next, is_full)).or_default())
+        let turns = skipped.is_empty().then(|| cache.entry((encoding, next, is_full)).or_default());
+        let (frames, count, token_bytes) = if let Some(cached) =
+            turns.as_ref().and_then(|it| it.get(&session.positions))
+        {
+            session.positions.copy_from(&cached.positions);
+            (cached.frames.clone(), cached.events, None)
         } else {
-            encode_turn(sent, encoding, rooms.deflater(), &mut session.positions)
+            let vacancy = turns.filter(|_| cached_bytes < CACHE_BYTES_MAX).map(|it| (it, session.positions.clone()));
+            let (frames, events, token_bytes) = encode_turn(sent, encoding, rooms.deflater(), &mut session.positions);
+            if let Some((turns, before)) = vacancy {
+                cached_bytes += frames.len();
+                turns.insert(
+                    before,
+                    EncodedTurn { positions: session.positions.clone(), frames: frames.clone(), events },
+                );
+            }
+            (frames, events, Some(token_bytes))
         };
         if frames.is_empty() {
             continue;
         }
         tally.deliveries += count;
         if let Some(wire) = connection.websocket() {
-            let next = wire.write_shared(&frames, env.burst_bytes(), tally);
+            let sharing = token_bytes.map(|bytes| rooms.bodies().before_token(bytes, namespace));
+            let next = wire.write_shared(&frames, sharing, env.burst_bytes(), tally);
             clients.after_write(key, next);
             continue;
         }
-        if let Err(error) = connection.send_frames(&frames) {
-            tracing::warn!(%error, "skipped messages that cannot be encoded for the client's parser");
-        }
-        if connection.polls_too_slowly(env.burst_bytes()) {
-            clients.mark_broken(key, CloseReason::SlowConsumer);
-        }
-        clients.mark_dirty(key);
+        queue_for_poll(clients, key, &frames, env);
     }
+}
+
+fn queue_for_poll(clients: &mut Clients, key: ConnKey, frames: &Bytes, env: &Env) {
+    let Some(connection) = clients.get_mut(key) else { return };
+    if let Err(error) = connection.send_frames(frames) {
+        tracing::warn!(%error, "skipped messages that cannot be encoded for the client's parser");
+    }
+    if connection.polls_too_slowly(env.burst_bytes()) {
+        clients.mark_broken(key, CloseReason::SlowConsumer);
+    }
+    clients.mark_dirty(key);
 }
 
 /// For each recoverable member, the indexes of the events in `turn` that exclude it.
@@ -146,31 +169,13 @@ impl TurnEvent<'_> {
     }
 }
 
-/// Returns the events encoded for a session, from `cache` if possible, and their number. Advances the session's
-/// recovery positions.
-fn frames_for<'a>(
-    session: &mut Session,
-    events: impl Iterator<Item = &'a TurnEvent<'a>>,
-    encoding: Encoding,
-    deflater: &Deflater,
-    cache: &mut EncodedTurns,
-) -> (Bytes, u64) {
-    if let Some(cached) = cache.get(&session.positions) {
-        session.positions.copy_from(&cached.positions);
-        return (cached.frames.clone(), cached.events);
-    }
-    let before = session.positions.clone();
-    let (frames, events) = encode_turn(events, encoding, deflater, &mut session.positions);
-    cache.insert(before, EncodedTurn { positions: session.positions.clone(), frames: frames.clone(), events });
-    (frames, events)
-}
-
+/// Advances `positions`, and returns the encoded events, their number, and the length of the last token.
 fn encode_turn<'a>(
     events: impl Iterator<Item = &'a TurnEvent<'a>>,
     encoding: Encoding,
     deflater: &Deflater,
     positions: &mut Positions,
-) -> (Bytes, u64) {
+) -> (Bytes, u64, usize) {
     let (mut frames, mut count) = (Vec::new(), 0);
     let mut token = positions.to_token();
     for TurnEvent { message, at, event, notice } in events {
@@ -195,5 +200,5 @@ fn encode_turn<'a>(
     }
     // Members at other positions get the same events with other tokens, and can share the compression of the rest.
     let compress = |window| deflater.compress_frames(&frames, window, token.len() + AFTER_TOKEN_BYTES);
-    (encoding.window.and_then(compress).unwrap_or(frames).into(), count)
+    (encoding.window.and_then(compress).unwrap_or(frames).into(), count, token.len())
 }

@@ -36,13 +36,19 @@ impl<'a> Tracked<'a> {
     }
 
     pub(crate) fn join(&mut self, room: &RoomState) -> Option<Checkpoint> {
+        if self.0.is_crowded() {
+            return None;
+        }
         // A recovered session lists its rooms before the socket joins them.
         if self.0.room_mut(room.id).is_some() {
             self.note_subscribed(room);
             return None;
         }
         let joined = JoinedRoom { room: room.id, fence: room.fence, options: JoinOptions::default() };
-        self.0.add_room(joined, WORKER_ROOMS_MAX);
+        if !self.0.add_room(joined, WORKER_ROOMS_MAX) {
+            // No record lists them any more, and every later join would search them.
+            self.0.rooms = Vec::new();
+        }
         Some(Checkpoint { joined: vec![room.key.room().to_owned()], ..Checkpoint::default() })
     }
 
