@@ -35,10 +35,10 @@ use prometheus_client::registry::Registry;
 
 pub use by::{By, ByThread, ByTwo, Highest};
 pub use label::{
-    ApiResult, BridgeDrop, CloseReason, Credential, Direction, DropReason, ForwardKind, ForwardResult, HandshakeError,
-    Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
-    RecoveryResult, RejectReason, ReloadResult, Replay, ReplayResult, Sent, SlotRole, Source, StatusResult,
-    TokenResult, Transport, UpgradeResult, UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerGap,
+    ApiResult, BridgeDrop, CloseReason, Credential, Direction, DropReason, Evicted, ForwardKind, ForwardResult,
+    HandshakeError, Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path,
+    Purpose, Queue, RecoveryResult, RejectReason, ReloadResult, Replay, ReplayResult, Sent, SlotRole, Source,
+    StatusResult, TokenResult, Transport, UpgradeResult, UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerGap,
     WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport, WorkerWait,
 };
 
@@ -284,6 +284,8 @@ metrics! {
     log_lines_dropped: Counter = "Log lines dropped because standard error was slow or unwritable";
     http_connections_shed: Counter = "HTTP connections that were closed because memory or descriptors ran short";
     memory_limit_bytes: Gauge = "Memory limit for load shedding; 0 without a limit";
+    memory_budget_bytes: Gauge = "Memory that the journal, history in memory and the backlogs of links may share";
+    memory_evicted_bytes: By<Evicted, Counter> = "Bytes that were evicted from memory before they had expired";
     memory_pressure: Gauge = "Load shed under memory pressure: 0 none, 1 new connections, 2 polling sessions, 3 slow consumers, 4 \
          volatile messages, 5 all publishes";
     bridge_up: Gauge = "1 while the bridge is connected to Redis; 0 without a bridge";

@@ -1,12 +1,13 @@
 //! What every thread runs on. Each has its own Tokio runtime, so tasks never move between threads.
 //!
 //! - Time and pacing: `clock`, `time`, `rate`, `pace`, `echo`.
-//! - Queues and memory: `mailbox`, `pressure`.
+//! - Queues and memory: `mailbox`, `memory_budget`, `pressure`.
 //! - Random ids: `random`.
 
 pub(crate) mod clock;
 pub(crate) mod echo;
 pub(crate) mod mailbox;
+pub(crate) mod memory_budget;
 pub(crate) mod pace;
 pub(crate) mod pressure;
 pub(crate) mod random;

@@ -146,6 +146,9 @@ impl Checker<'_> {
         if let Some(path) = &self.config.server.health_path {
             self.url_path("server.health_path", path, "for example \"/healthz\"");
         }
+        if let Some(path) = &self.config.liveness_path {
+            self.url_path("server.liveness_path", path, "for example \"/starling-live\"");
+        }
         let prefix = &socketio.builtin_prefix;
         if prefix.is_empty() || prefix.len() > 32 || prefix.chars().any(char::is_control) || prefix.starts_with("auth:")
         {

@@ -156,6 +156,7 @@ keys! {
              a key\n(admin.keys).";
         server.demo: "Serve the demo chat page at `/`. Default: true only on loopback, without a configuration file or workers.";
         server.health_path: "Path on the client port that responds like /readyz, such as \"/healthz\", for platforms that probe only that port.";
+        server.liveness_path in liveness_path: "Path on the client port that responds like /livez. Unlike `health_path`, it does not depend on the application.";
         server.allowed_origins: "Origins of other sites and apps that may connect: \"https://chat.example.com\", \"https://*.example.com\",\n\"capacitor://localhost\", or \"*\" for all. Pages of the same host and clients without Origin may always connect.";
         server.trusted_proxies: "Networks of proxies whose X-Forwarded-For, -Proto and -Host headers are trusted, such as \
              \"10.0.0.0/8\".\nThese headers are ignored from all other addresses.";
@@ -318,7 +319,8 @@ keys! {
             events are off.";
         workers.history: "Rooms whose broadcasts get one order across all workers and a history, as patterns such as\n\
             \"chat:*\". store.history sets how much they keep.";
-        workers.timeout: "How long a worker may send nothing, not even its pings, before the node ends its link.";
+        workers.timeout: "How long a worker may send nothing, not even its pings, before the node ends its link. Its own application\n\
+            also gets the time of its heartbeat, unless this key is set.";
         workers.resume_timeout: "How long a node holds the connections of a worker with `resume` while no worker can take them.";
         workers.recovery_window: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
         workers.offline_after: "How long a user must have had no socket before a worker gets the event `offline`.";

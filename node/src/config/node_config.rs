@@ -33,6 +33,8 @@ pub struct NodeConfig {
     pub(crate) upstream_wait: Duration,
     /// Whether clients share connections to the application.
     pub(crate) upstream_pool: bool,
+    /// The path of the liveness probe on the client port.
+    pub(crate) liveness_path: Option<String>,
     /// Further certificates of the client port.
     pub(crate) certificates: Vec<TlsFiles>,
     /// The certificate of the admin port.
@@ -89,6 +91,7 @@ impl NodeConfig {
             upstream: None,
             upstream_wait: Duration::from_secs(15),
             upstream_pool: true,
+            liveness_path: None,
             certificates: Vec::new(),
             admin_tls: TlsFiles::default(),
             admin_url: None,

@@ -175,6 +175,8 @@ impl Carrier {
         let hold = HOLD_MAX.min(HOLD_PER_LINK * u32::try_from(self.outlets.len()).unwrap_or(u32::MAX));
         let now = clock::now();
         self.mesh.transmit(|_| self.outlets.values().for_each(|outlet| outlet.flush(hold, now)));
+        let pressure = &self.node.context().pressure;
+        self.outlets.values().for_each(|outlet| outlet.with_outbox(|outbox| outbox.follow_budget(pressure)));
     }
 }
 

@@ -39,6 +39,8 @@ use crate::{
 
 /// How often the list of nodes is compared with the one that the worker has.
 const CLUSTER_INTERVAL: Duration = Duration::from_millis(200);
+/// No worker keeps more operations than this for a new link.
+const WORKER_BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// Serves a link that another node carries for one of its workers. It may be called on any thread.
 pub(crate) fn accept_carried(context: &Arc<Context>, carrier: NodeId, head: Bytes, stream: MeshStream) {
@@ -217,6 +219,13 @@ fn welcome(context: &Context, hello: &Hello) -> Value {
     })
 }
 
+/// The limits for a worker that shares this node's machine and memory.
+fn limits(context: &Context) -> Value {
+    // A power of two changes rarely.
+    let backlog_bytes = 1_u64 << context.pressure.backlog_bytes_max().min(WORKER_BACKLOG_BYTES_MAX).ilog2();
+    json!({"silence_ms": context.settings().own_pause().as_millis(), "backlog_bytes": backlog_bytes})
+}
+
 /// Sends `CLUSTER` whenever it changes. Never returns.
 async fn announce(context: &Context, link: &Link, mut directory: Directory) {
     let (mut links, mut sent) = (context.workers.subscribe(), Value::Null);
@@ -226,7 +235,9 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
         crate::runtime::random::select! {
             () = &mut check => {
                 check.set(next_tick(CLUSTER_INTERVAL));
-                if !directory.refresh(context).await && sent["guarded"] == context.workers.facts().is_guarded() {
+                let is_current = sent["guarded"] == context.workers.facts().is_guarded()
+                    && (!link.hello().is_own || sent["limits"] == limits(context));
+                if !directory.refresh(context).await && is_current {
                     continue;
                 }
             }
@@ -237,7 +248,7 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
         let ids = |keep: fn(&Hello) -> bool| -> Vec<&str> {
             linked.iter().map(|link| link.hello()).filter(|hello| keep(hello)).map(|hello| &*hello.id).collect()
         };
-        let cluster = json!({
+        let mut cluster = json!({
             "nodes": directory.nodes(),
             "workers": ids(|_| true),
             "own": ids(|hello| hello.is_own),
@@ -245,6 +256,9 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
             "guarded": context.workers.facts().is_guarded(),
             "draining": draining,
         });
+        if link.hello().is_own {
+            cluster["limits"] = limits(context);
+        }
         if cluster != sent && !directory.nodes().is_empty() {
             link.send(Event::Cluster(&cluster));
             sent = cluster;

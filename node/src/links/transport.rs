@@ -223,6 +223,7 @@ impl Reader {
         }
         if read.is_err() {
             set_silent(true);
+            limit = context.settings().worker_timeout(link.is_some_and(|link| link.hello().is_own));
             if context.application.has_inspector() {
                 limit = limit.max(BREAKPOINT_MAX);
             }

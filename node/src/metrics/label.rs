@@ -42,11 +42,13 @@ macro_rules! label {
 
 mod causes;
 mod cluster;
+mod memory;
 mod upstream;
 mod workers;
 
 pub(crate) use causes::CauseClass;
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
+pub use memory::Evicted;
 pub use upstream::UpstreamResult;
 pub use workers::{
     ReplayResult, StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport,

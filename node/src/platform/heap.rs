@@ -14,6 +14,8 @@ pub(crate) struct HeapStats {
     pub(crate) resident: u64,
     /// The part of `resident` that is not in use: recently freed memory and fragmentation.
     pub(crate) spare: u64,
+    /// The part of `spare` in whole pages, which the allocator is about to return to the system.
+    pub(crate) returning: u64,
 }
 
 #[cfg(feature = "jemalloc")]
@@ -22,7 +24,8 @@ pub(crate) fn heap_stats() -> Option<HeapStats> {
     epoch::advance().ok()?;
     let (allocated, resident) = (stats::allocated::read().ok()? as u64, stats::resident::read().ok()? as u64);
     let spare = resident.saturating_sub(allocated + stats::metadata::read().ok()? as u64);
-    Some(HeapStats { allocated, resident, spare })
+    let fragmented = (stats::active::read().ok()? as u64).saturating_sub(allocated);
+    Some(HeapStats { allocated, resident, spare, returning: spare.saturating_sub(fragmented) })
 }
 
 /// Returns `None`, because without jemalloc there are no allocator statistics.

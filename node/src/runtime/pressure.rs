@@ -76,7 +76,7 @@ pub(crate) struct Shortage {
 }
 
 impl Shortage {
-    /// `growth` is the memory that the node has recently taken, and `http_bytes` that of its HTTP connections.
+    /// `growth` is the memory that the node has recently taken besides journal and history, and `http_bytes` that of its HTTP connections.
     pub(crate) fn assess(limit: u64, available: u64, growth: u64, http_bytes: u64) -> Shortage {
         let is_used = |percent: u64| available <= limit / 100 * (100 - percent);
         // A container that swaps has nothing available, whatever the node does.
@@ -97,6 +97,13 @@ pub(crate) struct Pressure {
     /// 0 stands for no limit.
     queue_bytes_max: AtomicU64,
     is_severe: AtomicBool,
+    /// 0 stands for no limit.
+    cache_bytes_max: AtomicU64,
+    /// 0 stands for no limit.
+    backlog_bytes_max: AtomicU64,
+    cache_bytes: AtomicU64,
+    /// The longest backlog since the last sample.
+    backlog_bytes: AtomicU64,
 }
 
 impl Pressure {
@@ -122,6 +129,46 @@ impl Pressure {
     /// Publishes a new level to all threads.
     pub(crate) fn set(&self, level: Level) {
         self.level.store(level as u8, Ordering::Relaxed);
+    }
+}
+
+/// The shares of the memory budget that other threads enforce, and what those threads hold.
+impl Pressure {
+    pub(crate) fn set_shares(&self, caches: Option<u64>, backlog: u64) {
+        self.cache_bytes_max.store(caches.unwrap_or(0), Ordering::Relaxed);
+        self.backlog_bytes_max.store(backlog, Ordering::Relaxed);
+    }
+
+    /// The most bytes in the rooms' caches of all shards. `None` while the heap is too small to hold more.
+    pub(crate) fn cache_bytes_max(&self) -> Option<usize> {
+        usize::try_from(self.cache_bytes_max.load(Ordering::Relaxed)).ok().filter(|bytes| *bytes > 0)
+    }
+
+    /// The most bytes that may wait for one peer.
+    pub(crate) fn backlog_bytes_max(&self) -> usize {
+        let bytes = usize::try_from(self.backlog_bytes_max.load(Ordering::Relaxed)).ok();
+        bytes.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
+    }
+
+    /// Replaces one shard's part of [`Pressure::cache_bytes`].
+    pub(crate) fn replace_cache_bytes(&self, before: usize, after: usize) {
+        self.cache_bytes.fetch_add((after as u64).wrapping_sub(before as u64), Ordering::Relaxed);
+    }
+
+    pub(crate) fn cache_bytes(&self) -> u64 {
+        self.cache_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Records that this many bytes wait for a peer.
+    pub(crate) fn note_backlog(&self, bytes: usize) {
+        if bytes as u64 > self.backlog_bytes.load(Ordering::Relaxed) {
+            self.backlog_bytes.fetch_max(bytes as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// The longest backlog since the last call.
+    pub(crate) fn take_backlog_bytes(&self) -> u64 {
+        self.backlog_bytes.swap(0, Ordering::Relaxed)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Everything on the client port besides Engine.IO: the health check, the client bundle and the demo page.
+//! Everything on the client port besides Engine.IO: the probes, the client bundle and the demo page.
 //!
 //! Invariants: trailing slashes do not distinguish paths; a request with Engine.IO's parameters always reaches
 //! Engine.IO, so `socketio.path = "/"` can share its path with the health check or the demo page.
@@ -9,8 +9,9 @@ use http_body_util::Full;
 
 use crate::{
     net::query::Query,
+    runtime::clock,
     server::{assets::Assets, transport::Body},
-    state::NodeState,
+    state::{NodeState, health::Report},
 };
 
 /// Whether a request's path is the configured one. Clients and proxies add or remove trailing slashes.
@@ -35,7 +36,7 @@ pub(super) fn is_for_application(uri: &Uri, socketio_path: &str) -> bool {
     !is_engine_io_path(uri, socketio_path) || (socketio_path == "/" && !names_transport(uri))
 }
 
-/// The response if the request is for the health check or a file.
+/// The response if the request is for a probe or a file.
 pub(super) fn respond<B>(context: &NodeState, assets: &Assets, request: &Request<B>) -> Option<Response<Body>> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return None;
@@ -47,14 +48,16 @@ pub(super) fn respond<B>(context: &NodeState, assets: &Assets, request: &Request
         return None;
     }
     if settings.config.server.health_path.as_deref().is_some_and(|health| is_same_path(path, health)) {
-        return Some(readiness(context));
+        return Some(probe(context.health.ready()));
+    }
+    if settings.config.liveness_path.as_deref().is_some_and(|liveness| is_same_path(path, liveness)) {
+        return Some(probe(context.health.live(clock::now())));
     }
     assets.respond(path, request.headers()).map(|asset| asset.map(Full::new))
 }
 
-/// The response of `/readyz` without the reasons for failed checks, which can name files and internal hosts.
-fn readiness(context: &NodeState) -> Response<Body> {
-    let mut report = context.health.ready();
+/// The response to a probe, without the reasons for failed checks, which can name files and internal hosts.
+fn probe(mut report: Report) -> Response<Body> {
     for check in &mut report.checks {
         check.why = None;
     }

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - Idle connections go first: those of the address that has most, and of these the ones idle longest.
+//! - A connection that a balancer is about to use again goes last. Closing it fails a request, and another one replaces it.
 //! - A request is cut off only if no idle connection is left to close, and a public address has most of the connections.
 
 use std::{
@@ -16,15 +17,27 @@ use slab::Slab;
 use tokio::sync::Notify;
 
 use super::ip_limits::{Client, MANY_CONNECTIONS, dominates};
+use crate::net::address;
 
 /// A connection that has been idle for less is probably about to send a request. It stays, unless its address has many.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 /// The same before its first request, which a busy shard may not have read yet, and which a client would not repeat.
 const SILENT_MIN: Duration = Duration::from_secs(10);
+/// A balancer that has not used a connection for this long no longer needs it.
+const POOLED_MIN: Duration = Duration::from_secs(10);
 /// One step closes at most one in this many connections.
 const STEP_SHARE: usize = 8;
 /// The pause between two steps, for each connection. It bounds the share of time that goes into choosing.
 const PAUSE_PER_CONNECTION: Duration = Duration::from_micros(2);
+
+/// What a step may close besides the connections that have long been unused, and the idle ones of a public crowd.
+#[derive(Clone, Copy)]
+pub(super) struct Reach {
+    /// Idle connections that may belong to a balancer's pool.
+    pub(super) pools: bool,
+    /// The open requests of a dominant address.
+    pub(super) requests: bool,
+}
 
 #[derive(Clone, Copy)]
 enum Activity {
@@ -67,11 +80,11 @@ impl HttpConnection {
     }
 
     /// From when the connection counts as unused. `None` during a request.
-    fn unused_from(&self) -> Option<Instant> {
+    fn unused_from(&self, reach: Reach) -> Option<Instant> {
         let activity = *self.activity();
         match activity {
             Activity::New(since) => Some(since + SILENT_MIN),
-            Activity::Idle(since) => Some(since + IDLE_MIN),
+            Activity::Idle(since) => Some(since + if reach.pools { IDLE_MIN } else { POOLED_MIN }),
             Activity::Busy => None,
         }
     }
@@ -116,13 +129,13 @@ impl HttpConnections {
     }
 
     /// Closes a share of the connections, and returns how many.
-    pub(super) fn shed(&self, may_cut_requests: bool, now: Instant) -> usize {
+    pub(super) fn shed(&self, reach: Reach, now: Instant) -> usize {
         let all = self.begin_step(now);
         let step = all.len().div_ceil(STEP_SHARE);
-        let idle = idle_in_order(&all, now);
+        let idle = idle_in_order(&all, reach, now);
         let mut closed = idle.len().min(step);
         idle[..closed].iter().for_each(|connection| connection.close_idle());
-        if may_cut_requests && closed < step {
+        if reach.requests && closed < step {
             let counts = count_by_address(all.iter().map(Arc::as_ref));
             let dominant = all.iter().filter(|it| dominates(it.address, counts[&it.address.into()], all.len()));
             for connection in dominant.take(step - closed) {
@@ -148,11 +161,13 @@ impl HttpConnections {
     }
 }
 
-fn idle_in_order(all: &[Arc<HttpConnection>], now: Instant) -> Vec<&HttpConnection> {
-    let mut idle: Vec<_> = all.iter().filter_map(|it| Some((it.as_ref(), it.unused_from()?))).collect();
+fn idle_in_order(all: &[Arc<HttpConnection>], reach: Reach, now: Instant) -> Vec<&HttpConnection> {
+    let mut idle: Vec<_> = all.iter().filter_map(|it| Some((it.as_ref(), it.unused_from(reach)?))).collect();
     let counts = count_by_address(idle.iter().map(|(connection, _)| *connection));
     let count = |connection: &HttpConnection| counts[&connection.address.into()];
-    idle.retain(|(connection, from)| *from <= now || count(connection) >= MANY_CONNECTIONS);
+    let is_crowd =
+        |it: &HttpConnection| count(it) >= MANY_CONNECTIONS && (reach.pools || address::is_public(it.address));
+    idle.retain(|(connection, from)| *from <= now || is_crowd(connection));
     idle.sort_by_cached_key(|(connection, from)| (Reverse(count(connection)), *from));
     idle.into_iter().map(|(connection, _)| connection).collect()
 }
@@ -173,6 +188,22 @@ mod tests {
     use crate::runtime::clock;
 
     #[test]
+    fn a_balancer_keeps_the_connections_that_it_uses() {
+        let rows = [
+            ("10.0.0.1", 9, false, 0),
+            ("10.0.0.1", 10, false, 25),
+            ("10.0.0.1", 0, true, 25),
+            ("203.0.113.7", 0, false, 25),
+        ];
+        for (address, idle_seconds, pools, expected) in rows {
+            let (connections, now) = (HttpConnections::default(), clock::now());
+            (0..200).for_each(|_| connections.insert(address.parse().unwrap(), now).1.set_idle(now));
+            let closed = connections.shed(Reach { pools, requests: false }, now + Duration::from_secs(idle_seconds));
+            assert_eq!(closed, expected, "{address} after {idle_seconds} s");
+        }
+    }
+
+    #[test]
     fn requests_are_cut_only_for_a_public_address_that_has_most_connections() {
         for (crowd, may_cut, expected) in [("203.0.113.7", true, 25), ("203.0.113.7", false, 0), ("10.0.0.1", true, 0)]
         {
@@ -180,7 +211,7 @@ mod tests {
             let open = |address: &str| connections.insert(address.parse().unwrap(), now).1;
             let visitor = open("203.0.113.8");
             (0..199).for_each(|_| open(crowd).set_busy());
-            assert_eq!(connections.shed(may_cut, now), expected);
+            assert_eq!(connections.shed(Reach { pools: true, requests: may_cut }, now), expected);
             assert!(visitor.aborted().now_or_never().is_none());
         }
     }

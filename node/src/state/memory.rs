@@ -1,4 +1,5 @@
-//! Samples the memory use of this process and of its container or machine, and publishes the memory pressure.
+//! Samples the memory use of this process and of its container or machine, publishes the memory pressure, and
+//! applies the memory budget.
 //!
 //! Invariants:
 //! - Memory is sampled several times a second, because a flood can fill gigabytes in a second.
@@ -9,22 +10,24 @@
 use std::time::{Duration, Instant};
 
 use crate::{
-    config::{Config, Size},
-    metrics::RejectReason,
+    config::{Config, Size, StoreKind},
+    logging::log_limit::warn_limited,
+    metrics::{Evicted, RejectReason},
     platform::{self, MemoryGauge, SharedMemory},
     runtime::{
         clock,
+        memory_budget::{self, Shares},
         pressure::{self, Level, Limit, Shortage},
         time::next_tick,
     },
-    state::NodeState,
+    state::{NodeState, http_connections::Reach},
 };
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 /// The interval while less than half of the memory, and less than `AMPLE_BYTES`, is available.
 const SAMPLE_CLOSELY: Duration = Duration::from_millis(50);
 const AMPLE_BYTES: u64 = 1 << 30;
-/// How often the heap is measured while more than half of the memory is available. Nothing is short then, and the
+/// How often the heap is measured while most of the memory is available. Nothing is short then, and the
 /// allocator's statistics cost more than the rest of a sample.
 const MEASURE_HEAP_EVERY: Duration = Duration::from_secs(2);
 /// How often the limits are read again, because a running container can be resized.
@@ -55,9 +58,38 @@ struct Sampler {
     machine_bytes: Option<u64>,
     /// The last reading. `None` if `limits.memory_bytes` is set, because only the node's own memory counts then.
     shared: Option<SharedMemory>,
-    /// The size of the heap without recent growth. It follows a decrease at once, and an increase slowly.
+    heap: Heap,
+    /// The bytes that the store had evicted at the last sample.
+    store_evicted: u64,
+}
+
+/// The last measurement of the heap, in bytes.
+#[derive(Default)]
+struct Heap {
+    measured_at: Option<Instant>,
+    allocated: u64,
+    /// Freed memory that the system still counts as used.
+    returning: u64,
+    /// The size without journal, history and `growth`. It follows a decrease at once, and an increase slowly.
     settled: Option<u64>,
-    heap_measured_at: Option<Instant>,
+    growth: u64,
+}
+
+impl Heap {
+    fn measure(&mut self, resident: u64, held: Shares, is_ample: bool, now: Instant) {
+        let elapsed = self.measured_at.map_or(Duration::MAX, |at| now - at).min(MEASURE_HEAP_EVERY);
+        if is_ample && elapsed < MEASURE_HEAP_EVERY {
+            return;
+        }
+        let (allocated, returning) = platform::heap_stats().map_or((resident, 0), |it| (it.allocated, it.returning));
+        let other = allocated.saturating_sub(held.retained());
+        let settled = self.settled.unwrap_or(other).min(other);
+        let growth = other - settled;
+        let step = u64::try_from(u128::from(growth) * elapsed.as_millis() / SETTLING_MS).unwrap_or(0);
+        // The allocator also counts pages that were never written.
+        let returning = returning.min(resident.saturating_sub(allocated));
+        *self = Heap { measured_at: Some(now), allocated, returning, settled: Some(settled + step), growth };
+    }
 }
 
 impl Sampler {
@@ -86,7 +118,8 @@ impl Sampler {
         let Some(resident) = resident() else { return };
         let settings = context.settings();
         self.shared = if settings.config.limits.memory_bytes.is_none() { self.gauge.read() } else { None };
-        let shortage = self.assess(context, resident);
+        let held = held(context);
+        let shortage = self.assess(context, resident, held);
         // The application's memory raises the level only if shedding can make a difference.
         let limit = match self.shared.filter(|_| settings.config.launch.is_some() && shortage.is_severe) {
             Some(shared) => Limit::Remainder(resident.saturating_add(shared.available)),
@@ -94,32 +127,81 @@ impl Sampler {
         };
         update_level(context, resident, limit);
         context.pressure.set_shortage(shortage);
-        if shortage.sheds_idle || context.pressure.level() > Level::Calm {
-            context.shed_http(RejectReason::Memory, shortage.is_severe, clock::now());
+        let is_calm = context.pressure.level() == Level::Calm;
+        if shortage.sheds_idle || !is_calm {
+            let reach = Reach { pools: !is_calm, requests: shortage.is_severe };
+            context.shed_http(RejectReason::Memory, reach, clock::now());
+        }
+        if let Some(most) = self.shares(context, resident, held) {
+            self.enforce(context, held, most);
         }
     }
 
-    fn assess(&mut self, context: &NodeState, resident: u64) -> Shortage {
+    fn assess(&mut self, context: &NodeState, resident: u64, held: Shares) -> Shortage {
         let Some(SharedMemory { limit, available }) = self.shared else { return Shortage::default() };
-        let now = clock::now();
-        let elapsed = self.heap_measured_at.map_or(Duration::MAX, |at| now - at).min(MEASURE_HEAP_EVERY);
-        if available > limit / 2 && elapsed < MEASURE_HEAP_EVERY {
-            return Shortage::default();
-        }
-        self.heap_measured_at = Some(now);
-        let heap = platform::heap_stats().map_or(resident, |heap| heap.allocated);
-        let settled = self.settled.unwrap_or(heap).min(heap);
-        let step = u128::from(heap - settled) * elapsed.as_millis() / SETTLING_MS;
-        self.settled = Some(settled + u64::try_from(step).unwrap_or(0));
+        let is_ample = available > limit / 2 && held.retained() + held.backlog < available / 4;
+        self.heap.measure(resident, held, is_ample, clock::now());
         let http_bytes = context.permits.http().count() as u64 * HTTP_CONNECTION_BYTES;
-        Shortage::assess(limit, available, heap - settled, http_bytes)
+        Shortage::assess(limit, available, self.heap.growth, http_bytes)
     }
+
+    /// The most that journal, history and backlogs may hold. `None` if the memory could not be read.
+    fn shares(&self, context: &NodeState, resident: u64, held: Shares) -> Option<Shares> {
+        if let Some(Size(limit)) = context.settings().config.limits.memory_bytes {
+            let limit = if limit == 0 { u64::MAX } else { limit };
+            context.metrics.memory_budget_bytes.set(0);
+            return Some(held.within_configured(limit, if resident > limit / 2 { in_use(resident) } else { resident }));
+        }
+        let SharedMemory { limit, available } = self.shared?;
+        // Slow consumers and floods are shed first, so their memory evicts nothing while shedding can still free it.
+        let is_calm = context.pressure.level() == Level::Calm;
+        let sheddable = if is_calm { self.heap.growth.min(2 * available) } else { 0 };
+        let budget = memory_budget::budget(limit, available + self.heap.returning + held.retained() + sheddable);
+        context.metrics.memory_budget_bytes.set(i64::try_from(budget).unwrap_or(i64::MAX));
+        Some(held.divide(budget))
+    }
+
+    fn enforce(&mut self, context: &NodeState, held: Shares, most: Shares) {
+        let (journal, evicted) = (context.workers.journal(), &context.metrics.memory_evicted_bytes);
+        journal.limit_to(usize::try_from(most.journal).unwrap_or(usize::MAX), clock::wall_us());
+        evicted.of(Evicted::Journal).inc_by(journal.take_evicted_bytes());
+        context.metrics.worker_journal_bytes.set(i64::try_from(journal.bytes()).unwrap_or(i64::MAX));
+        let may_exceed = self.heap.allocated.saturating_sub(held.journal + held.store) > most.caches;
+        context.pressure.set_shares(may_exceed.then_some(most.caches), most.backlog);
+        if has_store_in_memory(context) {
+            context.store.limit_to(most.store);
+            let total = context.store.evicted_bytes();
+            let bytes = total.saturating_sub(std::mem::replace(&mut self.store_evicted, total));
+            if bytes > 0 {
+                evicted.of(Evicted::History).inc_by(bytes);
+                warn_limited!(kept_bytes = held.store, "the memory for history is full; evicting the oldest messages");
+            }
+        }
+    }
+}
+
+fn has_store_in_memory(context: &NodeState) -> bool {
+    context.settings().config.store.kind == StoreKind::Memory
+}
+
+fn held(context: &NodeState) -> Shares {
+    Shares {
+        journal: context.workers.journal().bytes() as u64,
+        store: if has_store_in_memory(context) { context.store.held_bytes() } else { 0 },
+        caches: context.pressure.cache_bytes(),
+        backlog: context.pressure.take_backlog_bytes(),
+    }
+}
+
+/// The resident bytes without those that the allocator keeps free.
+fn in_use(resident: u64) -> u64 {
+    resident.saturating_sub(platform::heap_stats().map_or(0, |heap| heap.spare))
 }
 
 fn update_level(context: &NodeState, resident: u64, limit: Limit) {
     let before = context.pressure.level();
     let short = pressure::level(before, resident, limit) > Level::Calm;
-    let used = resident.saturating_sub(short.then(platform::heap_stats).flatten().map_or(0, |heap| heap.spare));
+    let used = if short { in_use(resident) } else { resident };
     let (level, limit) = (pressure::level(before, used, limit), limit.bytes());
     if level == before {
         return;

@@ -19,6 +19,7 @@ use super::{
     application::Application,
     departures::Departures,
     health::Health,
+    http_connections::Reach,
     old_peers::OldPeers,
     reloads::Reloads,
     repair_queue::Repairs,
@@ -132,13 +133,13 @@ impl NodeState {
     /// Makes room, because a socket has got one of the last descriptors.
     pub(crate) fn free_descriptors(&self, now: Instant) {
         self.permits.note_scarce_descriptors(now);
-        self.shed_http(RejectReason::Descriptors, true, now);
+        self.shed_http(RejectReason::Descriptors, Reach { pools: true, requests: true }, now);
     }
 
     /// Closes a share of the HTTP connections, idle ones first, because `resource` is short.
-    pub(crate) fn shed_http(&self, resource: RejectReason, may_cut_requests: bool, now: Instant) {
-        let may_cut_requests = may_cut_requests && !self.settings().config.is_set_by_operator("limits.per_ip");
-        let closed = self.permits.http().shed(may_cut_requests, now);
+    pub(super) fn shed_http(&self, resource: RejectReason, mut reach: Reach, now: Instant) {
+        reach.requests &= !self.settings().config.is_set_by_operator("limits.per_ip");
+        let closed = self.permits.http().shed(reach, now);
         if closed > 0 {
             self.metrics.http_connections_shed.inc_by(closed as u64);
             warn_limited!(short_of = resource.as_str(), closed, "closing HTTP connections, idle ones first");

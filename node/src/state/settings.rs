@@ -24,6 +24,9 @@ use crate::{
 /// instead if it is shorter.
 const POLLING_CLOSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// The silence of a link begins with its last ping, which can precede a pause by some seconds.
+const PAUSE_MARGIN: Duration = Duration::from_secs(5);
+
 /// In worker mode, attachments may add this many times `socketio.max_payload` to a message, up to a fixed size.
 const ATTACHED_PAYLOADS: usize = 32;
 const ATTACHED_BYTES_MAX: usize = 32 << 20;
@@ -78,6 +81,17 @@ impl Settings {
     /// The longest time that a node takes to notice an unreachable client.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.session.ping_interval + self.session.ping_timeout
+    }
+
+    /// The least time for which the node and its own application wait for each other. On a stock server, clients outlast
+    /// a pause of up to one heartbeat.
+    pub(crate) fn own_pause(&self) -> Duration {
+        if self.config.is_set_by_operator("workers.timeout") { Duration::ZERO } else { self.heartbeat() + PAUSE_MARGIN }
+    }
+
+    /// How long a worker may be silent. `is_own` if this node has started it.
+    pub(crate) fn worker_timeout(&self, is_own: bool) -> Duration {
+        self.config.workers.timeout.max(if is_own { self.own_pause() } else { Duration::ZERO })
     }
 
     /// How long messages are retained for the sessions of a worker that requests a recovery window of `millis`.

@@ -20,6 +20,8 @@ use tokio::sync::Notify;
 
 /// An event has arrived if its link has lasted this much longer. The mesh ends a silent link sooner.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(15);
+/// A peer without a link for this long has probably departed, so its sockets are no longer listed singly.
+const DEPARTED_AFTER: Duration = Duration::from_secs(600);
 /// The most socket ids in one list. Their JSON fits into a request.
 const SOCKETS_MAX: usize = 16_384;
 
@@ -55,6 +57,7 @@ struct Route {
     /// The last two periods of [`IN_FLIGHT_MAX`] that had events, each with its start, newest first.
     periods: Vec<(Instant, Addressees)>,
     undelivered: Addressees,
+    unlinked_at: Option<Instant>,
 }
 
 /// One node's record of external events.
@@ -120,8 +123,15 @@ impl External {
 
     pub(crate) fn note_link_down(&self, node: NodeId, now: Instant) {
         let mut routes = self.routes();
-        let Route { is_linked, periods, undelivered } = routes.entry(node).or_default();
-        *is_linked = false;
+        routes.retain(|_, route| {
+            if route.is_linked || route.unlinked_at.is_none_or(|at| now < at + DEPARTED_AFTER) {
+                return true;
+            }
+            route.undelivered.all |= !std::mem::take(&mut route.undelivered.ids).is_empty();
+            route.undelivered.all
+        });
+        let Route { is_linked, periods, undelivered, unlinked_at } = routes.entry(node).or_default();
+        (*is_linked, *unlinked_at) = (false, Some(now));
         let recent = periods.drain(..).filter(|(start, _)| now < *start + 2 * IN_FLIGHT_MAX);
         recent.for_each(|(_, sockets)| undelivered.merge(&sockets));
     }

@@ -20,7 +20,10 @@ mod tests;
 
 use std::{
     collections::HashSet,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -70,6 +73,9 @@ pub(crate) struct Journal {
     state: Mutex<State>,
     retention: WorkerRetention,
     demand: Demand,
+    /// How far the memory budget has lowered the limit below `BYTES_MAX`.
+    withheld_bytes: AtomicUsize,
+    evicted_bytes: AtomicU64,
 }
 
 impl Journal {
@@ -130,14 +136,35 @@ impl Journal {
     pub(crate) fn append(&self, namespace: &str, entry: Entry) {
         let now_us = entry.time_us;
         self.logs.append(namespace, entry);
-        if self.bytes() <= BYTES_MAX {
+        self.evict_if_full(now_us);
+    }
+
+    /// Keeps the journal within `bytes` from now on, or within its fixed limit if that is lower.
+    pub(crate) fn limit_to(&self, bytes: usize, now_us: u64) {
+        self.withheld_bytes.store(BYTES_MAX.saturating_sub(bytes), Relaxed);
+        self.evict_if_full(now_us);
+    }
+
+    /// The bytes that a full journal has evicted since the last call.
+    pub(crate) fn take_evicted_bytes(&self) -> u64 {
+        self.evicted_bytes.swap(0, Relaxed)
+    }
+
+    fn evict_if_full(&self, now_us: u64) {
+        let limit = BYTES_MAX - self.withheld_bytes.load(Relaxed);
+        if self.bytes() <= limit {
             return;
         }
         let (mut logs, mut state) = self.lock();
         // Another shard may have evicted meanwhile.
-        if self.bytes() > BYTES_MAX {
-            state.coverage.exclude(&logs.evict(|room| self.demand.has(room.namespace(), room.room(), now_us)));
-            warn_limited!("the journal is full; the sessions that need its evicted entries will not be recovered");
+        let before = self.bytes();
+        if before > limit {
+            state.coverage.exclude(&logs.evict(limit, |room| self.demand.has(room.namespace(), room.room(), now_us)));
+            self.evicted_bytes.fetch_add((before - self.bytes()) as u64, Relaxed);
+            warn_limited!(
+                limit,
+                "the journal is full; the sessions that need its evicted entries will not be recovered"
+            );
         }
     }
 

@@ -3,10 +3,9 @@
 // traffic stays in a private network namespace. It needs root.
 
 import assert from "node:assert/strict";
-import { randomUUID } from "node:crypto";
-import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import { parseArgs } from "node:util";
+import { Container } from "../../support/container.mjs";
 import { addAddresses, isolate } from "../../support/machines.mjs";
 import { pause } from "../../support/wait.mjs";
 import { Application } from "../run/harness.mjs";
@@ -28,28 +27,11 @@ const ballast = [];
 let tick = 0;
 setInterval(() => io.to("members").emit("said", tick++), 100);
 io.on("connection", (socket) => socket.join(socket.handshake.auth.stalls ? "stalled" : "members"));
+app.get("/journal", (_, response) => response.send(String(Array.from({ length: 100 }, (_, n) => io.to("empty" + n).emit("data", "x".repeat(1e4))).length)));
 const stalled = () => [...io.sockets.sockets.values()].filter((socket) => socket.handshake.auth.stalls);
 app.get("/room", (_, response) => response.send(io.to("stalled").emit("data", "x".repeat(1e6)) && String(stalled().length)));
 app.get("/each", (_, response) => response.send(String(stalled().map((socket) => socket.emit("data", "x".repeat(6000))).length)));
 app.get("/grow", (_, response) => response.send(String(ballast.push(Buffer.alloc(2 ** 20, 1)))));`;
-
-/** A new cgroup: below this process's own with version 1, and beside it with version 2, which allows no other place. */
-function createGroup() {
-  const groups = readFileSync("/proc/self/cgroup", "utf8");
-  const version1 = groups.match(/:memory:(.*)/)?.[1];
-  const parent = version1 ? `/memory${version1}` : groups.match(/^0::(.*)\//m)[1];
-  const folder = `/sys/fs/cgroup${parent}/starling-trial-${randomUUID()}`;
-  mkdirSync(folder);
-  writeFileSync(`${folder}/${version1 ? "memory.limit_in_bytes" : "memory.max"}`, String(capBytes));
-  const field = (file, name) => Number(readFileSync(`${folder}/${file}`, "utf8").match(`(?:^|\n)${name} (\\d+)`)[1]);
-  return {
-    launcher: ["sh", "-c", 'echo $$ > "$0" && exec "$@"', `${folder}/cgroup.procs`],
-    used: () => field("memory.stat", version1 ? "total_rss" : "anon"),
-    kills: () => field(version1 ? "memory.oom_control" : "memory.events", "oom_kill"),
-    isEmpty: () => readFileSync(`${folder}/cgroup.procs`, "utf8") === "",
-    remove: () => rmdirSync(folder),
-  };
-}
 
 /** Makes the application take memory until this share of the cap is used. */
 async function fill(app, group, share) {
@@ -68,12 +50,20 @@ async function stall(app, path, transport) {
   for (const line of lines) line.ws?.terminate();
 }
 
+/** Slow consumers must be closed before the journal loses anything. */
+async function stallBesideJournal(app) {
+  for (let megabytes = 0; megabytes < values.megabytes / 10; megabytes++) await Promise.all([app.page("/journal"), pause(50)]);
+  await stall(app, "/room", "websocket");
+  assert.equal(await metric(app, 'memory_evicted_bytes_total{from="journal"}'), 0);
+}
+
 const flooding = (request, awaitsResponse) => (app) => flood(app, { count: connections, from: FLOODER, request, awaitsResponse });
 
 /** `share` of the cap is used before `load` begins. */
 const SCENARIOS = [
   { name: "WebSockets that never read their own events", load: (app) => stall(app, "/each", "websocket") },
   { name: "WebSockets that never read a room", share: 0.4, load: (app) => stall(app, "/room", "websocket") },
+  { name: "WebSockets that never read, beside a journal", flags: ["--recover"], share: 0.3, load: stallBesideJournal },
   { name: "polling clients that stop polling", load: (app) => stall(app, "/each", "polling") },
   { name: "a flood of idle page connections", load: flooding(PAGE_REQUEST, true) },
   { name: "a flood of unfinished requests", share: 0.4, load: flooding(PAGE_REQUEST.slice(0, -2), false) },
@@ -88,8 +78,8 @@ async function visit(app) {
 }
 
 /** @returns {Promise<string>} the figures */
-async function run(app, group, { share = 0, load, isHarmless = false }) {
-  await serve(app, CODE, { launcher: group.launcher });
+async function run(app, group, { share = 0, flags = [], load, isHarmless = false }) {
+  await serve(app, CODE, { words: ["start", ...flags], launcher: group.launcher });
   const agent = new http.Agent({ localAddress: VISITOR });
   const members = [...(await crowd(app, 10, { agent })), ...(await crowd(app, 2, { agent, transports: ["polling"] }))];
   await fill(app, group, share);
@@ -119,7 +109,7 @@ async function run(app, group, { share = 0, load, isHarmless = false }) {
 const selected = SCENARIOS.filter(({ name }) => name.includes(values.only));
 let failed = 0;
 for (const scenario of selected) {
-  const [app, group] = [await Application.create(), createGroup()];
+  const [app, group] = [await Application.create(), new Container(values.megabytes)];
   try {
     console.log(`ok ${scenario.name}: ${await run(app, group, scenario)}`);
   } catch (error) {
@@ -127,8 +117,7 @@ for (const scenario of selected) {
     console.log(`FAILED ${scenario.name}: ${error.message}\n${app.output.slice(-2000)}`);
   } finally {
     await app.kill();
-    await app.until(group.isEmpty);
-    group.remove();
+    await group.remove();
   }
 }
 console.log(`${selected.length - failed} passed, ${failed} failed`);

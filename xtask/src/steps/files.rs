@@ -58,6 +58,7 @@ const RULES: &[Rule] = &[
             "tests/workers/run/run_deploys",
             "tests/workers/setup/package",
             "tests/workers/start/failed_steps",
+            "tests/workers/start/pauses",
         ],
     ),
     rule("worker-js", Rest, JS, &["tests/workers"]),

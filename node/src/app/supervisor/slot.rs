@@ -184,7 +184,7 @@ impl<'a> Slot<'a> {
             // An application may change its user only after it listens.
             privileges::warn_if_only_node_is_root(instance.processes(), instance.workers().members()).await;
         }
-        if self.vitals.has_hung_too_long(now) && !node.settings().config.development {
+        if self.vitals.has_hung_too_long(node.settings().own_pause(), now) && !node.settings().config.development {
             self.stop(Occasion::Restart).await;
             self.back_off("it has not responded for five minutes");
         }

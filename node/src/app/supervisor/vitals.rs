@@ -67,8 +67,9 @@ impl Vitals {
         self.state == state && now >= self.since + time
     }
 
-    pub(super) fn has_hung_too_long(&self, now: Instant) -> bool {
-        self.has_been(State::Hung, HANG_MAX, now)
+    /// `allowed` is the pause that the application's heartbeat allows.
+    pub(super) fn has_hung_too_long(&self, allowed: Duration, now: Instant) -> bool {
+        self.has_been(State::Hung, HANG_MAX.max(allowed), now)
     }
 
     fn trouble(&self, now: Instant) -> Option<&'static str> {
@@ -113,7 +114,8 @@ mod tests {
         vitals.observe(State::Serving, at(200));
         vitals.observe(State::Hung, at(210));
         vitals.observe(State::Hung, at(400));
-        assert_eq!([509, 510].map(|seconds| vitals.has_hung_too_long(at(seconds))), [false, true]);
+        assert_eq!([509, 510].map(|seconds| vitals.has_hung_too_long(Duration::ZERO, at(seconds))), [false, true]);
+        assert!(!vitals.has_hung_too_long(2 * HANG_MAX, at(809)));
     }
 
     #[test]

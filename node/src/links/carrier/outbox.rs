@@ -12,7 +12,7 @@ use std::{
 
 use bytes::{Buf as _, Bytes};
 
-use crate::formats::maps::HashMap;
+use crate::{formats::maps::HashMap, runtime::pressure::Pressure};
 
 /// The most bytes that may wait, whatever the worker requests.
 const BYTES_MAX: usize = 1 << 30;
@@ -42,6 +42,10 @@ pub(super) struct Outbox {
     runs: VecDeque<Bytes>,
     bytes: usize,
     bytes_max: usize,
+    /// The limit that the worker has requested. The memory budget can keep `bytes_max` below it.
+    requested_bytes: usize,
+    /// The bytes that an overflow has discarded because of the memory budget.
+    evicted_bytes: usize,
     dropped: u32,
     /// For each bucket of rooms, the number of the peer's shards that may have members.
     interest: HashMap<u32, u8>,
@@ -51,7 +55,18 @@ pub(super) struct Outbox {
 
 impl Outbox {
     pub(super) fn new(bytes_max: usize) -> Outbox {
-        Outbox { bytes_max: bytes_max.min(BYTES_MAX), ..Outbox::default() }
+        let bytes_max = bytes_max.min(BYTES_MAX);
+        Outbox { bytes_max, requested_bytes: bytes_max, ..Outbox::default() }
+    }
+
+    /// Applies the memory budget to later frames, and reports the bytes that wait.
+    pub(super) fn follow_budget(&mut self, pressure: &Pressure) {
+        self.bytes_max = self.requested_bytes.min(pressure.backlog_bytes_max());
+        pressure.note_backlog(self.bytes);
+    }
+
+    pub(super) fn evicted_bytes(&self) -> usize {
+        self.evicted_bytes
     }
 
     pub(super) fn phase(&self) -> Phase {
@@ -76,7 +91,8 @@ impl Outbox {
         if volatile && waiting > VOLATILE_BYTES_MAX.min(self.bytes_max / 4) {
             self.dropped = self.dropped.saturating_add(1);
         } else if waiting > self.bytes_max {
-            *self = Outbox { phase: Phase::Overflowed, dropped: self.dropped, ..Outbox::default() };
+            let evicted_bytes = if waiting > self.requested_bytes { 0 } else { self.bytes };
+            *self = Outbox { phase: Phase::Overflowed, dropped: self.dropped, evicted_bytes, ..Outbox::default() };
         } else {
             self.bytes += frames.len();
             self.runs.push_back(frames);
@@ -172,6 +188,19 @@ mod tests {
         outbox.finish();
         outbox.push_own("after a gap".into(), false);
         assert_eq!((outbox.phase(), outbox.front()), (Phase::Overflowed, None));
+    }
+
+    #[test]
+    fn the_memory_budget_lowers_the_limit() {
+        let (mut outbox, pressure) = (Outbox::new(1_000), Pressure::default());
+        pressure.set_shares(None, 200);
+        outbox.push_own(vec![0; 300].into(), false);
+        outbox.follow_budget(&pressure);
+        outbox.push("too much".into(), false);
+        assert_eq!(
+            (outbox.phase(), outbox.evicted_bytes(), pressure.take_backlog_bytes()),
+            (Phase::Overflowed, 300, 300)
+        );
     }
 
     #[test]

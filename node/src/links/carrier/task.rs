@@ -29,6 +29,7 @@ use crate::{
         quic::{self, QuicStream},
     },
     logging::log_limit::warn_limited,
+    metrics::Evicted,
     runtime::time::sleep,
     shard::handler::Node,
     state::Mesh,
@@ -116,7 +117,10 @@ impl Task {
     }
 
     fn abort_cause(&self) -> End {
-        if self.outlet.with_outbox(|outbox| outbox.phase()) == Phase::Overflowed {
+        if let bytes @ 1.. = self.outlet.with_outbox(|outbox| outbox.evicted_bytes()) {
+            self.node.context().metrics.memory_evicted_bytes.of(Evicted::Backlog).inc_by(bytes as u64);
+            (EndCause::Overflow, "the node reads too slowly, and this instance is short of memory".to_owned())
+        } else if self.outlet.with_outbox(|outbox| outbox.phase()) == Phase::Overflowed {
             (EndCause::Overflow, "the node reads too slowly: more than maxBufferSize is waiting".to_owned())
         } else if self.is_silent.load(Relaxed) {
             (EndCause::Unreachable, NO_REPLY.to_owned())

@@ -245,7 +245,7 @@ impl Hub {
     fn flush(&mut self, done: oneshot::Sender<()>) {
         let heartbeat = wire::encode(&Header { id: None, place: self.next, stored: Vec::new() }, &[]);
         let behind = self.outboxes.values().filter(|outbox| outbox.is_behind());
-        let deliveries = behind.map(|outbox| outbox.send(None, heartbeat.clone())).collect();
+        let deliveries = behind.map(|outbox| outbox.send(&self.context, None, heartbeat.clone())).collect();
         self.tasks.spawn(async move {
             outbox::outcomes(deliveries, usize::MAX).await;
             drop(done);
@@ -260,7 +260,7 @@ impl Hub {
             self.outboxes.entry(peer).or_insert_with(open);
         }
         let bytes = wire::encode(header, frames);
-        self.outboxes.values().map(|outbox| outbox.send(header.id, bytes.clone())).collect()
+        self.outboxes.values().map(|outbox| outbox.send(&self.context, header.id, bytes.clone())).collect()
     }
 
     fn apply(&mut self, header: Header, operations: Operations, relays: bool) -> oneshot::Receiver<()> {

@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     logging::log_limit::warn_limited,
+    metrics::Evicted,
     runtime::{clock, random, time::sleep},
     shard::context::Context,
     worker::emitted::BatchId,
@@ -116,10 +117,19 @@ impl Outbox {
     }
 
     /// Queues an encoded batch.
-    pub(super) fn send(&self, id: Option<BatchId>, bytes: Bytes) -> Delivery {
+    pub(super) fn send(&self, context: &Context, id: Option<BatchId>, bytes: Bytes) -> Delivery {
         let (done, outcome) = oneshot::channel();
         let weight = u32::try_from(size_of::<Item>() + bytes.len()).unwrap_or(u32::MAX).min(QUEUE_BYTES / 2);
+        let waiting = QUEUE_BYTES as usize - self.free.available_permits();
+        context.pressure.note_backlog(waiting);
         match self.free.clone().try_acquire_many_owned(weight) {
+            // A node that replies slows the emitters down instead.
+            Ok(_) if waiting > context.pressure.backlog_bytes_max() && *self.pace.borrow() == Pace::Silent => {
+                context.metrics.memory_evicted_bytes.of(Evicted::Backlog).inc_by(bytes.len() as u64);
+                warn_limited!(
+                    "a node is behind the emitters while memory is short; it will close its clients' transports"
+                );
+            }
             Ok(share) => drop(self.items.send(Item { id, bytes, queued_at: clock::now(), done, _share: share })),
             Err(_) => warn_limited!("a node is 64 MiB behind the emitters; it will close its clients' transports"),
         }

@@ -33,6 +33,7 @@ use crate::{
     },
 };
 
+mod caches;
 mod gauges;
 mod store;
 mod stored;
@@ -53,6 +54,7 @@ pub(super) struct SlotDriver {
     handover_replies: Vec<oneshot::Sender<Handover>>,
     stored: StoredRequests,
     gauges: Gauges,
+    caches: caches::Caches,
     stuck: StuckSlots,
     /// The version of the slots' view; 0 on a standalone node.
     view_version: u64,
@@ -236,6 +238,7 @@ impl SlotDriver {
             handover_replies: Vec::new(),
             stored: StoredRequests::default(),
             gauges: Gauges::default(),
+            caches: caches::Caches::default(),
             stuck: StuckSlots::default(),
             view_version: 0,
         };
@@ -361,6 +364,10 @@ impl SlotDriver {
     pub(super) fn report_handover(&mut self) {
         let handover = self.slots.handover();
         self.handover_replies.drain(..).for_each(|to| reply(to, handover));
+    }
+
+    pub(super) fn trim_caches(&mut self, now: Instant) {
+        self.caches.check(&mut self.slots, &self.context, now);
     }
 
     /// Samples the gauges if a second has passed since the last sample, and returns whether it did. `held_bytes` is the

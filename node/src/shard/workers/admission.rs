@@ -96,7 +96,7 @@ impl<'a, G: Host> Admission<'a, G> {
         membership.enter_namespace(socket);
         membership.apply(socket, &Change::Join(admit.rooms));
         if admit.replay {
-            let deadline = self.now + self.gateway.env().settings.config.workers.timeout;
+            let deadline = self.now + self.gateway.env().settings.worker_timeout(link.hello().is_own);
             self.gateway.delivery().hold(socket.clone(), deadline);
             let (namespace, token) = (&socket.namespace, &self.gateway.workers().peers.token(link.id()));
             self.gateway.workers().connections.notify(socket.key, |conn| Event::Admitted { conn, namespace, token });

@@ -21,10 +21,8 @@ use super::{
 use crate::formats::positions::{Positions, room_hash};
 
 pub(super) const BYTES_MAX: usize = 128 << 20;
-/// What a full journal shrinks to.
-const BYTES_GOAL: usize = BYTES_MAX / 4 * 3;
-/// What the rooms without known sessions may keep of that in any case. They may have sessions on other nodes.
-const UNWANTED_BYTES_MIN: usize = BYTES_GOAL / 3;
+/// The rooms without known sessions may keep one in this many bytes in any case. They may have sessions on other nodes.
+const UNWANTED_SHARE: usize = 3;
 /// Enough for the most that one session may miss, with the entries' overhead.
 const LOG_BYTES_MAX: usize = 6 << 20;
 /// A full journal cuts no log below this size. If that is not enough, it drops the oldest entries.
@@ -188,14 +186,15 @@ impl LockedLogs<'_> {
         evicted.chain(dropped).filter(|(source, position)| *position > after.of(*source)).collect()
     }
 
-    /// Frees a quarter of a full journal, first in the rooms that are not wanted.
-    pub(super) fn evict(&mut self, is_wanted: impl Fn(&RoomKey) -> bool) -> Positions {
+    /// Shrinks the logs to three quarters of `limit`, first in the rooms that are not wanted.
+    pub(super) fn evict(&mut self, limit: usize, is_wanted: impl Fn(&RoomKey) -> bool) -> Positions {
+        let goal = limit / 4 * 3;
         let (mut wanted, mut others) = (Vec::new(), Vec::new());
         for ((room, class), log) in self.iter_mut() {
             if *class == Class::Socket || is_wanted(room) { wanted.push(log) } else { others.push(log) }
         }
-        let before_us = shrink(&mut others, BYTES_GOAL.saturating_sub(size_of_all(&wanted)).max(UNWANTED_BYTES_MIN));
-        let before_us = before_us.max(shrink(&mut wanted, BYTES_GOAL - size_of_all(&others)));
+        let before_us = shrink(&mut others, goal.saturating_sub(size_of_all(&wanted)).max(goal / UNWANTED_SHARE));
+        let before_us = before_us.max(shrink(&mut wanted, goal - size_of_all(&others)));
         let (logs, dropped) = self.remove_empty();
         self.evictions.push(logs, dropped, before_us);
         self.evictions.forget(0)

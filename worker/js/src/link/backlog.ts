@@ -28,7 +28,8 @@ interface Receiver {
 
 export class Backlog {
   readonly #positions: { readonly mark: Mark };
-  readonly #bytesMax: number;
+  readonly #capacity: number;
+  #bytesMax: number;
   readonly #receivers = new Map<Node, Receiver>();
   /** Copies, oldest first. The frames themselves would keep the slabs of all other output alive. */
   readonly #segments: { frames: Buffer; end: Mark }[] = [];
@@ -44,7 +45,7 @@ export class Backlog {
   /** All of it must fit into the buffer of a new link, which has `bufferMax` bytes. */
   constructor(positions: { readonly mark: Mark }, bufferMax: number) {
     this.#positions = positions;
-    this.#bytesMax = Math.min(BYTES_MAX, bufferMax / 2);
+    this.#bytesMax = this.#capacity = Math.min(BYTES_MAX, bufferMax / 2);
     this.#losses = new Losses(Math.min(NOTICE_BYTES_MAX, bufferMax / 4));
   }
 
@@ -56,6 +57,11 @@ export class Backlog {
   /** Whether the nodes should confirm their operations at this tick. */
   get isConfirmationDue(): boolean {
     return this.#ticks % CONFIRM.ticks === 0 || this.#bytes > CONFIRM.share * this.#bytesMax;
+  }
+
+  /** Follows the memory budget of the instance. */
+  limitTo(bytes: number): void {
+    this.#bytesMax = Math.min(this.#capacity, bytes);
   }
 
   /** Takes the result of `frames.at` for the newest position. Operations before the first link concern no client. */

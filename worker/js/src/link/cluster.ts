@@ -399,6 +399,10 @@ export class Cluster {
       this.#fanout = new Fanout(this.links);
       this.#handler.welcome(link, frame.body.settings);
     } else if (frame.kind === "cluster") {
+      if (frame.body.limits) {
+        link.allowSilence(frame.body.limits.silence_ms);
+        this.backlog.limitTo(frame.body.limits.backlog_bytes);
+      }
       this.#listed(link, view, frame.body);
     }
   }

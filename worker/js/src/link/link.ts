@@ -192,6 +192,11 @@ export class Link {
     this.#carrier = new Carrier({ transport: this.#transport, send: (frame, volatile) => this.send(frame, volatile) });
   }
 
+  /** Waits at least this long for a silent node. */
+  allowSilence(ms: number): void {
+    this.#transport.allowSilence?.(ms);
+  }
+
   startTimings(): void {
     if (this.isOpen) this.#timings = new Timings((frame) => this.send(frame));
   }

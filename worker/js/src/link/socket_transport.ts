@@ -36,6 +36,7 @@ export class SocketTransport implements Transport {
   #responsive = true;
   #lastSign = 0;
   #dropped = 0;
+  #silentTicksMax = SILENT_TICKS_MAX;
 
   constructor(socket: Socket, revision: number, bufferMax: number) {
     this.revision = revision;
@@ -119,6 +120,10 @@ export class SocketTransport implements Transport {
     }
   }
 
+  allowSilence(ms: number): void {
+    this.#silentTicksMax = Math.max(SILENT_TICKS_MAX, Math.ceil(ms / TICK_MS));
+  }
+
   keepProcessAlive(isOn: boolean): void {
     this.#socket[isOn ? "ref" : "unref"]();
   }
@@ -134,8 +139,8 @@ export class SocketTransport implements Transport {
 
   #tick(): void {
     const silentTicks = tickCount() - this.#lastSign;
-    if (silentTicks > SILENT_TICKS_MAX) {
-      return this.#listener?.failed("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * TICK_MS} ms`);
+    if (silentTicks > this.#silentTicksMax) {
+      return this.#listener?.failed("link_lost", `the node sent nothing for ${this.#silentTicksMax * TICK_MS} ms`);
     }
     if (silentTicks >= this.#suspectTicks) this.#setResponsive(false);
     if (++this.#ticks % PING_TICKS !== 0) return;

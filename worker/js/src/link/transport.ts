@@ -38,6 +38,8 @@ export interface Transport {
   endPass(): void;
   /** Input stops for as long as any reader has paused it. */
   setPaused(reader: object, isPaused: boolean): void;
+  /** Waits at least this long for a silent node. The carrier of a link decides that itself. */
+  allowSilence?(ms: number): void;
   keepProcessAlive(isOn: boolean): void;
   /** Ends the transport after the frames that were sent. */
   end(): void;

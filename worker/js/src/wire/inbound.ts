@@ -47,6 +47,8 @@ export interface Listing {
   own?: string[];
   guarded?: boolean;
   draining?: boolean;
+  /** Only from the node that supervises this process. */
+  limits?: { silence_ms: number; backlog_bytes: number };
 }
 
 export interface Handshake {

@@ -44,7 +44,7 @@ class _Receiver:
 class Backlog:
     def __init__(self, max_buffer: int) -> None:
         """All of it must fit into the buffer of a new link, which has `max_buffer` bytes."""
-        self._max_bytes = min(_MAX_BYTES, max_buffer // 2)
+        self._max_bytes = self._capacity = min(_MAX_BYTES, max_buffer // 2)
         self._receivers: dict[object, _Receiver] = {}
         self._segments: deque[tuple[bytearray, Mark]] = deque()
         self._size = 0
@@ -65,6 +65,10 @@ class Backlog:
     def is_confirmation_due(self) -> bool:
         """Whether the nodes should confirm their operations at this tick."""
         return self._ticks % _CONFIRM_TICKS == 0 or self._size > _CONFIRM_SHARE * self._max_bytes
+
+    def limit_to(self, max_bytes: int) -> None:
+        """Follows the memory budget of the instance."""
+        self._max_bytes = min(self._capacity, max_bytes)
 
     def keep(self, position: int, frame: bytes, *, shared: bool, visible: bool) -> None:
         """Operations before the first link concern no client."""

@@ -60,6 +60,7 @@ class Link:
         self.urgent = True
         self.hold = 0.0
         self.changes = 0
+        self._silence_ticks = _SILENCE_TICKS
         self.failure: StarlingError | None = None
         self.on_output: Callable[[], object] = lambda: None
         self.on_failure: Callable[[], object] = lambda: None
@@ -183,10 +184,14 @@ class Link:
             self.send(_outgoing.credit(self._consumed))
             self._consumed = 0
 
+    def allow_silence(self, seconds: float) -> None:
+        """Waits at least this long for a silent node."""
+        self._silence_ticks = max(_SILENCE_TICKS, round(seconds / TICK_SECONDS))
+
     def tick(self) -> None:
         self._ticks += 1
-        if self.quiet_ticks > _SILENCE_TICKS:
-            self.fail(StarlingError("timeout", f"the node sent nothing for {_SILENCE_TICKS * TICK_SECONDS:g} s"))
+        if self.quiet_ticks > self._silence_ticks:
+            self.fail(StarlingError("timeout", f"the node sent nothing for {self._silence_ticks * TICK_SECONDS:g} s"))
         elif self._ticks % _PING_TICKS == 0:
             self.send(_outgoing.PING)
 

@@ -124,6 +124,9 @@ class Links:
 
     def on_cluster(self, link: Link, cluster: Json) -> None:
         link.draining = bool(cluster.get("draining"))
+        if limits := cluster.get("limits"):
+            link.allow_silence(limits["silence_ms"] / 1000)
+            self._backlog.limit_to(limits["backlog_bytes"])
         self._members = {each["node"] for each in cluster["nodes"]}
         self._forget_rules()
         for node in self._members:

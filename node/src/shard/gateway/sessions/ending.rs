@@ -60,8 +60,9 @@ impl Gateway {
         }
     }
 
-    /// Closes the connections that the memory pressure requires, if any.
+    /// Trims the rooms' caches, and closes the connections that the memory pressure requires, if any.
     pub(in crate::shard::gateway) fn relieve_memory(&mut self, now: Instant) {
+        self.slots.trim_caches(now);
         let longest = self.overload.longest_queues(&self.env, &mut self.clients, now);
         for &key in &longest {
             self.tally.rejected.push(RejectReason::Memory);

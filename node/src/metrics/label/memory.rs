@@ -1,0 +1,14 @@
+//! The label values of the metrics about memory.
+
+use super::Label;
+
+label! {
+    /// What a node has evicted to stay within its memory budget.
+    #[non_exhaustive]
+    Evicted as "from" {
+        Journal = "journal", "Operations that a disconnected session may need.";
+        Cache = "cache", "Copies of stored messages, which are then read from the store.";
+        History = "history", "The oldest messages of a store in memory.";
+        Backlog = "backlog", "Operations that waited for another node.";
+    }
+}

@@ -1,0 +1,94 @@
+//! One budget for what a node keeps only in case it is needed: the journal, history in memory, and the backlogs of links.
+//!
+//! Invariant: the journal yields first, then history, and the backlogs last. The journal keeps a share, because a store
+//! fills any space that it gets.
+
+const MIB: u64 = 1 << 20;
+/// The budget is one in this many of the bytes that are left. The rest is for bursts, and for the application's next
+/// process in a reload.
+const LEFT_SHARE: u64 = 3;
+/// That rest need not be larger than this.
+const RESERVE_BYTES_MAX: u64 = 256 * MIB;
+/// The budget is at least one in this many bytes of the whole memory, because evicting more would free too little.
+const WHOLE_SHARE: u64 = 50;
+/// History leaves one in this many bytes to a journal that needs them.
+const JOURNAL_SHARE: u64 = 3;
+/// The rooms' caches get one in this many of the history's bytes.
+const CACHE_SHARE: u64 = 4;
+const JOURNAL_BYTES_MIN: u64 = MIB;
+/// Enough for a few messages of the default maximum size.
+const HISTORY_BYTES_MIN: u64 = 4 * MIB;
+const BACKLOG_BYTES_MIN: u64 = 8 * MIB;
+
+/// A number of bytes for each user of the budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shares {
+    pub(crate) journal: u64,
+    /// A store in memory.
+    pub(crate) store: u64,
+    /// The newest messages of each room, which the shards cache.
+    pub(crate) caches: u64,
+    /// What waits for the peer that is furthest behind. The other peers' queues share those bytes.
+    pub(crate) backlog: u64,
+}
+
+impl Shares {
+    pub(crate) const UNLIMITED: Shares =
+        Shares { journal: u64::MAX, store: u64::MAX, caches: u64::MAX, backlog: u64::MAX };
+
+    /// The bytes that stay until they expire or are evicted.
+    pub(crate) fn retained(self) -> u64 {
+        self.journal + self.store + self.caches
+    }
+
+    /// The most that each user may have, if they hold `self` now.
+    pub(crate) fn divide(self, budget: u64) -> Shares {
+        let rest = budget.saturating_sub(self.backlog);
+        let journal = rest.saturating_sub(self.store + self.caches).max(rest / JOURNAL_SHARE);
+        let history = (rest - self.journal.min(rest / JOURNAL_SHARE)).max(HISTORY_BYTES_MIN);
+        let caches = history / CACHE_SHARE;
+        Shares {
+            journal: journal.max(JOURNAL_BYTES_MIN),
+            store: history - self.caches.min(caches),
+            caches,
+            backlog: budget.max(BACKLOG_BYTES_MIN),
+        }
+    }
+
+    /// The shares under `limits.memory_bytes`, of which `used` are in use. The journal ends below the first level of
+    /// pressure, and the others have their fixed limits.
+    pub(crate) fn within_configured(self, limit: u64, used: u64) -> Shares {
+        let journal = (limit / 10 * 7 + self.journal).saturating_sub(used);
+        Shares { journal: journal.max(JOURNAL_BYTES_MIN), ..Shares::UNLIMITED }
+    }
+}
+
+/// The budget in a container or machine of `whole` bytes, of which everything else leaves `left`.
+pub(crate) fn budget(whole: u64, left: u64) -> u64 {
+    (left / LEFT_SHARE).max(left.saturating_sub(RESERVE_BYTES_MAX)).max(whole / WHOLE_SHARE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_journal_yields_before_history_and_both_before_a_backlog() {
+        let kept = |budget, backlog| {
+            let held = Shares { journal: 60 * MIB, store: 30 * MIB, caches: 0, backlog: backlog * MIB };
+            let most = held.divide(budget * MIB);
+            [most.journal.min(held.journal), most.store.min(held.store), most.backlog.min(held.backlog)]
+                .map(|it| it / MIB)
+        };
+        assert_eq!(kept(100, 10), [60, 30, 10]);
+        assert_eq!(kept(60, 10), [20, 30, 10]);
+        assert_eq!(kept(40, 10), [10, 20, 10]);
+        assert_eq!(kept(40, 50), [1, 4, 40]);
+    }
+
+    #[test]
+    fn the_budget_follows_what_is_left() {
+        let sizes = [(256, 210), (256, 30), (256, 0), (16_384, 2_048)];
+        assert_eq!(sizes.map(|(whole, left)| budget(whole * MIB, left * MIB) / MIB), [70, 10, 5, 1_792]);
+    }
+}
