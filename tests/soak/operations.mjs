@@ -1,6 +1,6 @@
-// The operations of the soak trial. Each ends with five instances, or with five nodes and three separate workers.
+// The operations of the soak trial. Each ends with as many nodes and workers as it began with.
 //
-// A restart would hide a leak, so no operation stops the first two nodes or one of the workers.
+// A restart would hide a leak, so no operation stops the first two of five nodes, the first of three, or one of the workers.
 
 import { once } from "node:events";
 import { renameSync } from "node:fs";
@@ -11,13 +11,14 @@ import { WAIT_MS } from "../chaos/workers/setup.mjs";
 import { STEPS, killWorker, replaceNode, replaceWorker, restartNode, shuffler, startNode } from "../chaos/workers/steps.mjs";
 import { readBackup } from "./history.mjs";
 
-const LASTING_NODES = 2;
+/** In small containers, every operation replaces an instance. */
+const REPLACEMENTS = ["restart-node", "restart-node", "drop+restart-node", "kill-node"];
 /** Connections begin to move to a new worker within this time. */
 const SPREAD_MS = 10_000;
 
 /** The processes that run from the start to the end. */
-export const lasting = ({ nodes, workers }) => ({ nodes: nodes.slice(0, LASTING_NODES), worker: workers.find(({ node }) => node === nodes[0]) ?? workers[0] });
-const otherNodes = ({ fleet }) => fleet.nodes.slice(LASTING_NODES);
+export const lasting = ({ nodes, workers, options }) => ({ nodes: nodes.slice(0, Math.floor(options.nodes / 2)), worker: workers.find(({ node }) => node === nodes[0]) ?? workers[0] });
+const otherNodes = ({ fleet }) => fleet.nodes.slice(lasting(fleet).nodes.length);
 const otherWorkers = ({ fleet }) => fleet.workers.filter((worker) => worker !== lasting(fleet).worker);
 
 const issueForNodes = (subject, issuer) => issue(subject, { names: ["127.0.0.1"], issuer, isLeaf: true, days: 365 });
@@ -75,14 +76,15 @@ export const OPERATIONS = {
   "scale-up": STEPS["scale-nodes"].run,
   "scale-down": scaleDown,
   drop: STEPS.drop.run,
+  "drop+restart-node": (trial) => STEPS.drop.run(trial).then(() => trial.served()).then(() => OPERATIONS["restart-node"](trial)),
   backup: (trial) => readBackup(trial.oneOf(trial.fleet.nodes), trial.setup.dir),
   "renew-certificate": renewCertificate,
 };
 
 /** The names of operations in a seeded order, without end. No kind repeats until every kind has run. */
-export function* randomOperations({ seed, separate }) {
+export function* randomOperations({ seed, separate, containers }) {
   const shuffle = shuffler(seed);
   // An instance has a fixed number of processes.
   const names = Object.keys(OPERATIONS).filter((name) => separate || name !== "scale-workers");
-  for (;;) yield* shuffle(names);
+  for (;;) yield* shuffle(containers ? REPLACEMENTS : names);
 }

@@ -11,13 +11,19 @@ const MIB = 2 ** 20;
 /** History and the records of sessions accumulate for ten minutes, and expire some minutes later. */
 export const WARM_UP_MS = 15 * 60_000;
 const SAMPLES_MIN = 8;
-/** For each quantity, the growth that is noise. Resident memory includes what the allocator has not returned yet. */
-const NOISE = { "heap MiB": 1, "resident MiB": 8, descriptors: 8, "disk MiB": 2 };
+/** For each quantity, the growth that is noise. Resident memory includes what the allocator has not returned yet, and a full journal evicts a quarter at a time. */
+const NOISE = { "heap MiB": 1, "resident MiB": 8, descriptors: 8, "disk MiB": 2, "MiB without the journal": 3, "journal MiB": 12, "used MiB": 12 };
 
 function diskBytes(path) {
   // The store may delete a file at any time.
   const found = statSync(path, { throwIfNoEntry: false });
   return found?.isDirectory() ? readdirSync(path).reduce((sum, name) => sum + diskBytes(join(path, name)), 0) : (found?.size ?? 0);
+}
+
+/** The memory budget would shrink the journal to make up for a leak, so the rest of the heap is a series of its own. */
+async function inContainer(node, { "heap MiB": heap, descriptors }, container) {
+  const journal = (await node.metric("starling_worker_journal_bytes")) / MIB;
+  return { [node.name]: { "MiB without the journal": heap - journal, "journal MiB": journal, descriptors }, container: { "used MiB": container.used() / MIB } };
 }
 
 export class Resources {
@@ -43,7 +49,8 @@ export class Resources {
     // Clients gather on the nodes that last, so their connections are not counted.
     for (const node of nodes) values[node.name] = ofProcess(node, (await node.metric("starling_heap_allocated_bytes")) - (await node.metric("starling_trace_record_bytes")), await node.metric("starling_connections"));
     values[worker.name] = ofProcess(worker, workerHeap);
-    values["all nodes"] = { "disk MiB": fleet.nodes.reduce((sum, { name }) => sum + diskBytes(join(this.#dir, name)), 0) / MIB };
+    if (fleet.options.containers) Object.assign(values, await inContainer(nodes[0], values[nodes[0].name], fleet.options.containers[0]));
+    else values["all nodes"] = { "disk MiB": fleet.nodes.reduce((sum, { name }) => sum + diskBytes(join(this.#dir, name)), 0) / MIB };
     const sample = { at: now() - this.#start, values };
     this.#samples.push(sample);
     appendFileSync(join(this.#dir, "samples.jsonl"), `${JSON.stringify(sample)}\n`);

@@ -21,6 +21,7 @@ const EXAMPLES = 2;
 const RECORDS_MAX = 10;
 /** The least time between an operation and a sample. */
 const CALM_MS = 5000;
+const REPLACEMENTS_PER_HOUR = 50;
 
 /** A slot takes memory from its first use on. The visitors' rooms would need hours to reach all 4,096, which would look like a leak. */
 async function openSlots(node) {
@@ -59,7 +60,20 @@ export class Soak {
     for (const { name, median, growth, allowed, isFlat } of trends ?? []) {
       console.log(`${isFlat ? "flat " : "GROWS"}  ${name}: ${median.toFixed(1)}, changed by ${growth.toFixed(1)} in the second half (at most ${allowed.toFixed(1)})`);
     }
-    return this.#failedRounds === 0 && (trends ?? []).every(({ isFlat }) => isFlat);
+    const isContained = !this.#options.containers || (await this.#endContainers());
+    return this.#failedRounds === 0 && isContained && (trends ?? []).every(({ isFlat }) => isFlat);
+  }
+
+  /** Removes the containers. Returns whether the kernel killed nothing, although the journal was full and enough instances were replaced. */
+  async #endContainers() {
+    const [{ containers, duration }, { fleet }] = [this.#options, this.#trial];
+    const kills = containers.reduce((sum, container) => sum + container.kills(), 0);
+    const evicted = (await fleet.nodes[0]?.metric("starling_memory_evicted_bytes_total", { from: "journal" })) ?? 0;
+    const wanted = Math.floor((REPLACEMENTS_PER_HOUR * duration) / 3_600_000);
+    console.log(`${this.#rounds} replacements (at least ${wanted}), ${kills} processes killed for memory, ${Math.round(evicted / 2 ** 20)} MiB evicted from the first journal`);
+    fleet.killAll();
+    await Promise.all(containers.map((container) => container.remove()));
+    return kills === 0 && evicted > 0 && this.#rounds >= wanted;
   }
 
   *#steps() {

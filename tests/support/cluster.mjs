@@ -44,7 +44,8 @@ export class Node {
   }
 
   async start() {
-    this.child = spawn(this.binary, [this.command ?? "serve", ...this.flags], {
+    const [program, ...words] = [...(this.launcher ?? []), this.binary, this.command ?? "serve", ...this.flags];
+    this.child = spawn(program, words, {
       stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, ...this.environment },
     });

@@ -123,6 +123,7 @@ function sendTraffic() {
   const group = ++ticks % groups;
   const namespace = namespaceFor(group);
   for (const room of [`room:${group}`, `chat:${group}`]) emit(namespace.to(room), room);
+  if (settings.ballast) io.to(`ballast:${ticks % 50}`).emit("ballast", "x".repeat(settings.ballast));
   for (const [socket] of [...members].filter(([, own]) => own === group)) {
     emit(socket, socket.id);
     if (Math.floor(ticks / groups) % 3 === 0) requestAck(socket);

@@ -178,6 +178,8 @@ async def send_traffic(tasks: asyncio.TaskGroup) -> None:
         namespace = namespace_of(group)
         await emit(f"room:{group}", namespace)
         await emit(f"chat:{group}", namespace)
+        if ballast := SETTINGS.get("ballast"):
+            await sio.emit("ballast", "x" * ballast, to=f"ballast:{tick % 50}")
         for sid in list(members):
             if sid in members and members[sid].group == group:
                 await emit(sid, namespace)

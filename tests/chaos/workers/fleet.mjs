@@ -154,6 +154,11 @@ export class Fleet {
     return this.lose(member, () => {});
   }
 
+  /** Ends all nodes after a trial. The workers that they supervise end with them. */
+  killAll() {
+    for (const { child } of this.#nodes) child?.kill("SIGKILL");
+  }
+
   /** Loses a process as with its machine: its connections stay open while `during` runs. */
   lose(member, during) {
     return this.#end("kill", member, async (members) => {

@@ -22,7 +22,7 @@ export class InstanceFleet extends Fleet {
 
   /** Starts all instances at once. @param {Version} version */
   async start(version) {
-    const [{ nodes: count, hasDisks }, block] = [this.options, await reserveBlock()];
+    const [{ nodes: count, hasDisks, containers }, block] = [this.options, await reserveBlock()];
     // The port after that of the mesh is for the processes of the other instances.
     const ports = Array.from({ length: count + 1 }, (_, index) => ({ client: block[4 * index], admin: block[4 * index + 1], mesh: block[4 * index + 2] }));
     const cluster = { STARLING_CLUSTER: ports.slice(0, count).map(({ mesh }) => `127.0.0.1:${mesh}`).join(), STARLING_SECRET: randomBytes(32).toString("hex") };
@@ -31,7 +31,7 @@ export class InstanceFleet extends Fleet {
       const { client, admin, mesh } = ports[index];
       const addresses = { PORT: client, STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${admin}`, STARLING_CLUSTER__MESH_LISTEN: `127.0.0.1:${mesh}` };
       const environment = { ...cluster, ...addresses, ...(hasDisks && { STARLING_STORE__DIR: this.path(name) }), PYTHONDONTWRITEBYTECODE: "1" };
-      return Object.assign(new Node(name, [...flags, ...level, "--", ...this.processes.commandLine(name)], ports[index], environment), { command: "start", readyMs: WAIT_MS });
+      return Object.assign(new Node(name, [...flags, ...level, "--", ...this.processes.commandLine(name)], ports[index], environment), { command: "start", readyMs: WAIT_MS, launcher: containers?.[index]?.launcher });
     });
     await Promise.all(nodes.slice(0, count).map((node) => this.startNode(node, version)));
   }

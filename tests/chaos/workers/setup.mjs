@@ -4,6 +4,8 @@
  * @typedef {object} Setup
  * @property {boolean} separate whether nodes and workers are separate processes, instead of instances of `starling start`
  * @property {boolean} [hasDisks] whether instances keep their stores on disk, as separate nodes always do
+ * @property {import("../../support/container.mjs").Container[]} [containers] one for each instance
+ * @property {number} [ballast] the bytes that each worker sends to a room without members at each tick
  * @property {"js" | "python"} language
  * @property {boolean} resume
  * @property {boolean} recovery whether sessions can be recovered

@@ -85,9 +85,9 @@ export class Workers {
     const worker = new Worker(`w${this.#all.length}`, this.#arrivals.get(tag));
     this.#arrivals.delete(tag);
     this.#all.push(worker);
-    const [{ groups, tick, closeWindow, signIn, routeBy, presence, dir }, journal] = [this.#options, this.#journalOf(worker)];
+    const [{ groups, tick, closeWindow, signIn, routeBy, presence, ballast, dir }, journal] = [this.#options, this.#journalOf(worker)];
     writeFileSync(journal, "");
-    const settings = { name: worker.name, journal, groups, tick, packages, closeWindow, signIn, routeBy, presence, dir, broken };
+    const settings = { name: worker.name, journal, groups, tick, packages, closeWindow, signIn, routeBy, presence, ballast, dir, broken };
     await worker.command({ command: "configure", ...settings, ...workerOptions(this.#options, release) });
     return worker;
   }

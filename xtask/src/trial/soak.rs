@@ -21,8 +21,9 @@ pub(crate) struct Options {
     /// Clients that stay throughout. Besides them, one visitor arrives each second.
     #[arg(long, default_value_t = 40)]
     clients: u32,
-    /// Five instances of `starling start`, or five nodes with three separate workers.
-    #[arg(long, default_value = "start", value_parser = ["start", "separate"])]
+    /// Five instances of `starling start`, five nodes with three separate workers, or three instances of 256 MiB each,
+    /// which needs root.
+    #[arg(long, default_value = "start", value_parser = ["start", "separate", "small"])]
     setup: String,
     /// The workers' language.
     #[arg(long, default_value = "js", value_parser = ["js", "python"])]
