@@ -79,6 +79,11 @@ pub(super) fn fetch(node: &AdminArgs) -> Option<Summary> {
 }
 
 impl Summary {
+    /// Why the application serves as a stock server, if it does.
+    pub(super) fn stock_because(&self) -> Option<&str> {
+        self.instances.iter().find_map(|instance| instance.application.stock_because.as_deref())
+    }
+
     fn of(report: WorkersReport) -> Summary {
         let (mut workers, mut nodes_without_worker) = (BTreeMap::<String, Worker>::new(), Vec::new());
         let nodes = report.nodes.len();

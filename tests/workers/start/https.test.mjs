@@ -78,6 +78,12 @@ test("the children of a cluster serve HTTPS as workers", async (t) => {
   assert.equal(await greeting(app, `https://127.0.0.1:${app.port}`, { ca: root.cert }), "page as a worker");
 });
 
+test("without a flag the server stays stock, which doctor reports", async (t) => {
+  const app = await service(t, site(FIRST));
+  await app.until(async () => (await visit(app, root)) === PAGE);
+  await app.until(async () => /^warn +instance .*stock server.*--workers 2/m.test((await app.command(["doctor"])).output));
+});
+
 test("a flag is refused for a server that requests client certificates", async (t) => {
   const app = await service(t, site({ ...FIRST, requestCert: true }), ["--recover"]);
   assert.equal(await app.exited, 1);

@@ -44,7 +44,11 @@ fn health(Description { port, admin, key, outline, .. }: &Description) -> Vec<Fi
     let fail = |what: &str, remedy| Finding::fail(INSTANCE, format!("on port {port}: {what}"), remedy);
     match status::examine(&node) {
         Err(error) => vec![fail(&error.to_string(), "run this command as the application's user, and read its log")],
-        Ok((status, _, problems)) if problems.is_empty() => {
+        Ok((status, workers, problems)) if problems.is_empty() => {
+            if let Some(reason) = workers.as_ref().and_then(|it| it.stock_because()) {
+                let found = format!("the application serves as a stock server, because {reason}");
+                return vec![Finding::warn(INSTANCE, found, "see docs/reference/applications.md")];
+            }
             let size = status.report.members.iter().filter(|member| !member.left).count();
             let seeds = outline.as_ref().map(|it| it.seeds.join(", ")).filter(|seeds| !seeds.is_empty());
             let cluster = seeds.map(|seeds| format!(", in a cluster of {size} at {seeds}")).unwrap_or_default();
