@@ -16,7 +16,7 @@ import { pause, until } from "../support/wait.mjs";
 
 const PATIENCE_MS = 20_000;
 const PASSWORD = "not-the-default";
-/** What a cluster needs, as docs/how-to/move-from-redis.md has it. */
+/** What a cluster needs, as docs/how-to/redis-bridge.md has it. */
 const USER = `starling on >${PASSWORD} resetchannels &socket.io#* &socket.io-request#* &socket.io-response#* &socket.io-starling# &talk
   resetkeys ~socket.io-starling#* +@pubsub +@connection +set +eval`;
 const WEBSOCKET = { transports: ["websocket"] };
