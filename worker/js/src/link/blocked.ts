@@ -9,6 +9,8 @@ import { onTick, TICK_MS } from "./ticks.js";
 /** The event loop counts as blocked for as long as a timer with this period is late, if that is at least `LATE_MS`. */
 const PROBE_MS = 50;
 const LATE_MS = 10;
+/** The probe runs after a tick with this much work. Twice as much could not yet be mistaken for a block. */
+const BUSY_MS = PROBE_MS / 2;
 
 export class BlockedTime {
   #ms = 0;
@@ -34,7 +36,7 @@ export class BlockedTime {
     // A process that is frozen while it waits seems idle, but its tick is late.
     this.#add(this.#timer ? now - this.#probedAt - PROBE_MS : Math.max(busy - PROBE_MS, elapsed - TICK_MS));
     [this.#tickedAt, this.#probedAt, this.#idleAtTick] = [now, now, idle];
-    if (busy >= LATE_MS) {
+    if (busy >= BUSY_MS) {
       this.#timer ??= setInterval(() => this.#probe(), PROBE_MS).unref();
     } else {
       clearInterval(this.#timer);
