@@ -70,7 +70,8 @@ export const APPLICATIONS = {
     title: "boardgame.io",
     sparse: 80,
     busy: 240,
-    warmUp: 2000,
+    // Each message follows two other events.
+    warmUp: 700,
     folder: "tests/apps/boardgame",
     packages: "tests/apps",
     command: [process.execPath, "server.mjs"],

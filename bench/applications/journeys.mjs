@@ -44,7 +44,11 @@ export async function warmUp(sides, application, { scale }) {
   for (const side of sides) {
     const generator = new Generator(side.targets, [file, planOf([inGroups(scale * WARM_UP.users)], WARM_UP.holdsMax, "hold 1s")]);
     await generator.advance();
-    for (let sent = 0; sent < scale * INSTANCES * application.warmUp; ) sent += (await generator.advance()).rate;
+    for (let sent = 0; sent < scale * INSTANCES * application.warmUp; ) {
+      const { rate } = await generator.advance();
+      assert.ok(rate > 0, `the users of ${side.title} send nothing`);
+      sent += rate;
+    }
     await generator.finish();
   }
 }

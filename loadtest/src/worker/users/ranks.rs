@@ -1,7 +1,7 @@
 //! Numbers the sequences of probes that a user can receive, and encodes those numbers in markers.
 //!
-//! A lane has a sequence for each seat of a group, or for each user if its probes go to all. The *rank* of a sequence is
-//! its index in a tracker. A marker's run id depends on the group and on the high bits of the rank, so the probes of
+//! A lane has a sequence for each seat of a group, or for each user if its probes go to all. The *rank* of a sequence
+//! is its index in a tracker. A marker's run id depends on the group and on the high bits of the rank, so the probes of
 //! other groups are foreign, and the marker's width does not limit the number of users.
 
 use std::ops::Range;
