@@ -68,7 +68,7 @@ export class Soak {
   async #endContainers() {
     const [{ containers, duration }, { fleet }] = [this.#options, this.#trial];
     const kills = containers.reduce((sum, container) => sum + container.kills(), 0);
-    const evicted = (await fleet.nodes[0]?.metric("starling_memory_evicted_bytes_total", { from: "journal" })) ?? 0;
+    const evicted = (await fleet.nodes[0]?.metric("starling_memory_evicted_bytes_total", { kind: "journal" })) ?? 0;
     const wanted = Math.floor((REPLACEMENTS_PER_HOUR * duration) / 3_600_000);
     console.log(`${this.#rounds} replacements (at least ${wanted}), ${kills} processes killed for memory, ${Math.round(evicted / 2 ** 20)} MiB evicted from the first journal`);
     fleet.killAll();

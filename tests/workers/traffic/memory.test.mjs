@@ -45,13 +45,13 @@ test("sessions with tokens of their own share the bodies of broadcasts", async (
 
 test("journal and history yield to the application's memory, and a session still recovers", async (t) => {
   const { app, container } = await contained(t, ["--recover"], { STARLING_WORKERS__HISTORY: "chat:*", STARLING_STORE__KIND: "memory" });
-  const evicted = (from) => metric(app, `memory_evicted_bytes_total{from="${from}"}`);
+  const evicted = (kind) => metric(app, `memory_evicted_bytes_total{kind="${kind}"}`);
   while (container.used() < 90 * MIB) await app.page("/grow");
   for (let round = 0; round < 60; round++) {
     assert.equal(await app.page(`/send/chat:${round}-N/20/50000`), "200 ");
     await app.until(async () => (await metric(app, "store_queue_bytes")) === 0);
   }
-  for (const from of ["journal", "cache", "history"]) await app.until(async () => (await evicted(from)) > 0);
+  for (const kind of ["journal", "cache", "history"]) await app.until(async () => (await evicted(kind)) > 0);
   await app.until(async () => (await metric(app, "history_bytes")) + (await metric(app, "worker_journal_bytes")) < 24 * MIB);
 
   const [client] = await crowd(app, 1, { reconnection: false });

@@ -54,7 +54,7 @@ async function stall(app, path, transport) {
 async function stallBesideJournal(app) {
   for (let megabytes = 0; megabytes < values.megabytes / 10; megabytes++) await Promise.all([app.page("/journal"), pause(50)]);
   await stall(app, "/room", "websocket");
-  assert.equal(await metric(app, 'memory_evicted_bytes_total{from="journal"}'), 0);
+  assert.equal(await metric(app, 'memory_evicted_bytes_total{kind="journal"}'), 0);
 }
 
 const flooding = (request, awaitsResponse) => (app) => flood(app, { count: connections, from: FLOODER, request, awaitsResponse });
