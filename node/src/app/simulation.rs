@@ -17,7 +17,7 @@
 //! `tests/docs/simulation.md` describes the faults and the limits of the model.
 
 mod backend;
-mod burst_test;
+mod carrier_tests;
 mod checks;
 mod client;
 mod config;

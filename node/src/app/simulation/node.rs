@@ -135,6 +135,12 @@ impl Node {
         })
     }
 
+    /// Starts the last step of a shutdown, which ends the links.
+    pub(super) fn close_links(&self) -> JoinHandle<()> {
+        let context = self.context.clone();
+        self.tasks.spawn_local(async move { context.workers.close().await })
+    }
+
     /// Records what the supervisor would: that a process of this node has this worker, and serves.
     pub(super) fn supervise(&self, worker: &str) {
         self.context.application.add_worker(worker);
