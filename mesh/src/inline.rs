@@ -113,6 +113,28 @@ impl Drop for InlineTask {
     }
 }
 
+/// Makes a wake-up inside [`run_woken`] wait until the task that causes it has been polled. QUIC wakes a stream's reader
+/// under the connection's lock, on which a reader on another thread would block at once.
+pub(crate) struct DeferredWaker(Arc<Shared>);
+
+impl DeferredWaker {
+    pub(crate) fn new() -> DeferredWaker {
+        DeferredWaker(Arc::new(Shared { future: Mutex::new(None), host: Mutex::new(Waker::noop().clone()) }))
+    }
+
+    /// The waker to register in place of `waker`.
+    pub(crate) fn wrap(&self, waker: &Waker) -> Waker {
+        lock(&self.0.host).clone_from(waker);
+        self.0.clone().into()
+    }
+}
+
+impl std::fmt::Debug for DeferredWaker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DeferredWaker").finish_non_exhaustive()
+    }
+}
+
 impl Shared {
     fn poll(self: &Arc<Self>, future: &mut Option<Boxed>) -> Poll<()> {
         // Taken out meanwhile, so that a future that panics is never polled again.

@@ -140,7 +140,7 @@ impl Reception {
         let mut period_end = clock::now();
         while self.holder.load(Relaxed) == MESH_THREAD {
             self.packets(MESH_THREAD).await;
-            self.wake_endpoint();
+            self.receive();
             let now = clock::now();
             if now >= period_end {
                 period_end = now + PERIOD;
@@ -155,7 +155,7 @@ impl Reception {
     async fn listen(&self) {
         loop {
             self.packets(MESH_THREAD).await;
-            self.wake_endpoint();
+            self.receive();
         }
     }
 
@@ -189,6 +189,11 @@ impl Reception {
             Poll::Ready(Err(_)) | Poll::Pending => return Some(Poll::Pending),
         }
         Some(Poll::Ready(()))
+    }
+
+    /// Processes the waiting packets on this thread.
+    fn receive(&self) {
+        inline::run_woken(inline::RECEIVING, || self.wake_endpoint());
     }
 
     fn wake_endpoint(&self) {
@@ -239,7 +244,7 @@ impl Receiver {
                 None => assist && reception.is_lent.load(Relaxed),
             };
         if is_due {
-            inline::run_woken(inline::RECEIVING, || reception.wake_endpoint());
+            reception.receive();
         }
     }
 }

@@ -21,7 +21,9 @@ use tokio::{
 };
 
 use crate::{
-    MAX_HEAD, PipeError, priority,
+    MAX_HEAD, PipeError,
+    inline::DeferredWaker,
+    priority,
     windows::{self, STREAMS},
     wire::header::{Kind, frame},
 };
@@ -68,7 +70,8 @@ impl Streams {
         let (send, recv) = halves;
         // This fails only on a closed stream, which the next write reports.
         let _ = send.set_priority(priority::BULK);
-        Stream { send, recv, remote: connection.remote_address(), is_shut_down: false, _permit: permit }
+        let (reader, remote) = (DeferredWaker::new(), connection.remote_address());
+        Stream { send, recv, reader, remote, is_shut_down: false, _permit: permit }
     }
 }
 
@@ -81,6 +84,7 @@ impl Streams {
 pub struct Stream {
     send: SendStream,
     recv: RecvStream,
+    reader: DeferredWaker,
     remote: SocketAddr,
     is_shut_down: bool,
     _permit: OwnedSemaphorePermit,
@@ -95,7 +99,8 @@ impl Stream {
 
 impl AsyncRead for Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        AsyncRead::poll_read(Pin::new(&mut self.recv), cx, buffer)
+        let waker = self.reader.wrap(cx.waker());
+        AsyncRead::poll_read(Pin::new(&mut self.recv), &mut Context::from_waker(&waker), buffer)
     }
 }
 
