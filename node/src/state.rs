@@ -4,7 +4,7 @@
 //! - Admission of clients: `admission` and `ip_limits` (connection limits), `http_connections` (shedding).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling run`: `application`.
-//! - Other nodes: `view`, `peers`, `absences`, `exits`, `distance`, `old_peers`.
+//! - Other nodes: `view`, `peers`, `absences`, `exits`, `heartbeats`, `distance`, `old_peers`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
@@ -19,6 +19,7 @@ pub(crate) mod epoch_marks;
 pub(crate) mod exits;
 pub(crate) mod forwarding;
 pub(crate) mod health;
+pub(crate) mod heartbeats;
 pub(crate) mod http_connections;
 pub(crate) mod ip_limits;
 pub(crate) mod memory;

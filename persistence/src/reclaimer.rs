@@ -15,11 +15,13 @@ use crate::{
     index::Removal,
     queue::Stop,
     scrub::Scrub,
-    session::{IDLE, Session},
+    session::Session,
     trimmer::Trimmer,
     volume::{CATALOG_FREE_BYTES, WRITE_FREE_BYTES},
 };
 
+/// How often the free space is checked and the gauges are updated.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a stopping store checks whether its queue is empty.
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 
@@ -75,7 +77,7 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
         }
         session.update_gauges()?;
         let until_due = next_sweep.min(scrub.due()).saturating_duration_since(clock::now());
-        queue.signals.reclaimer.wait(seen, if stop.is_some() { DRAIN_POLL } else { until_due.min(IDLE) });
+        queue.signals.reclaimer.wait(seen, if stop.is_some() { DRAIN_POLL } else { until_due.min(CHECK_INTERVAL) });
     }
 }
 

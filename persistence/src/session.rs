@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// How long a thread sleeps when nothing wakes it.
-pub(crate) const IDLE: Duration = Duration::from_secs(1);
+pub(crate) const IDLE: Duration = Duration::from_secs(10);
 
 /// The session that serves reads, if there is one. Clones share it.
 #[derive(Clone, Default)]

@@ -47,6 +47,7 @@ use crate::{
     state::{
         distance,
         health::Condition,
+        heartbeats::is_heartbeat,
         repair,
         replicated_set::{self, ReplicatedSet as _},
         tombstones::Tombstones,
@@ -114,6 +115,10 @@ impl Peers {
     }
 
     fn frame(&self, from: mesh::NodeId, frame: Bytes) {
+        // A heartbeat need not wake the shards. At each tick they compare the bytes that the lanes have received.
+        if is_heartbeat(&frame) {
+            return;
+        }
         if Direct::is(&frame) {
             return self.direct(from, frame);
         }

@@ -23,7 +23,10 @@ use crate::{
     config::{KeyRow, NodeConfig, Problem, Sources, changes, merge_reloadable, preflight},
     metrics::ReloadResult,
     platform,
-    runtime::{clock, time::next_tick},
+    runtime::{
+        clock,
+        time::{IDLE_TICK, next_tick},
+    },
     state::{NodeState, settings::Settings},
 };
 
@@ -81,7 +84,7 @@ impl ConfigReloader {
         loop {
             let why = tokio::select! {
                 _ = hangup.signal.recv() => "SIGHUP",
-                () = next_tick(MOUNT_CHECK_INTERVAL) => {
+                () = next_tick(if mounted.is_some() { MOUNT_CHECK_INTERVAL } else { IDLE_TICK }) => {
                     let now = self.mounted();
                     if now == mounted {
                         continue;

@@ -24,14 +24,17 @@ use std::{
 use bytes::Bytes;
 use mesh::slot::Slots;
 use tokio::{
-    task::{LocalSet, yield_now},
+    task::{spawn_local, yield_now},
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use self::packets::Packets;
 use crate::{
-    runtime::{self, clock, mailbox},
+    runtime::{
+        self, clock, mailbox,
+        time::{IDLE_TICK, until_tick},
+    },
     server::{self, ClientPort, forward, transport::readers::Readers},
     shard::{
         Shard, cluster_commands,
@@ -45,8 +48,6 @@ use crate::{
     state::health::Condition,
 };
 
-/// The longest time between two iterations of the shard's event loop.
-const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The timeout for a peer's reply about a slot. A backfill page may wait for a busy disk. A dead peer is detected
 /// sooner, when its link fails.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(6);
@@ -73,8 +74,7 @@ pub(crate) type SavedSlots = BTreeMap<u16, Bytes>;
 /// # Errors
 /// The runtime or the listener could not be set up; nothing was served.
 pub(crate) fn run(start: Start) -> std::io::Result<SavedSlots> {
-    let runtime = runtime::single_threaded()?;
-    LocalSet::new().block_on(&runtime, serve(start))
+    runtime::run_local(serve(start))?
 }
 
 async fn serve(start: Start) -> std::io::Result<SavedSlots> {
@@ -103,8 +103,9 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
 /// Runs the shard's event loop until the shard stops. Cancel safe, because `Shard::turn` never awaits.
 async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Receiver<Message>) {
     let thread = usize::from(shard.number());
-    // Both outlive the iterations, so that a short turn does not register them again.
-    let (mut ending, mut timer) = (pin!(shard.ending()), pin!(sleep(Duration::ZERO)));
+    spawn_local(wake_at_end(shard.clone()));
+    // It outlives the iterations, so that a short turn does not register it again.
+    let mut timer = pin!(sleep(Duration::ZERO));
     let mut heartbeat_at = clock::now();
     let mut packets = Packets::new(shard.context().mesh.as_ref());
     while !shard.is_ending() {
@@ -123,7 +124,6 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
                     () = packets.ready() => {}
                     () = readers.ready() => {}
                     () = &mut timer => {}
-                    () = &mut ending => {}
                 }
             };
             shard.wait_for_input(other_input).await;
@@ -131,7 +131,7 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
         let now = clock::now();
         shard.context().health.beat(thread, now);
         if heartbeat_at <= now {
-            heartbeat_at = now + HEARTBEAT;
+            heartbeat_at = now + until_tick(IDLE_TICK);
         }
         if let Some(lag) = shard.context().metrics.event_loop_lag_seconds.of(thread).filter(|_| due <= now) {
             lag.set((now - due).as_secs_f64());
@@ -153,6 +153,12 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
             std::thread::yield_now();
         }
     }
+}
+
+/// Wakes the event loop when the shard stops, which saves each turn the poll of that signal.
+async fn wake_at_end(shard: Rc<Shard>) {
+    shard.ending().await;
+    shard.with(|_| ());
 }
 
 fn start(shard: &Rc<Shard>, readers: &mut Readers, task: Task) {

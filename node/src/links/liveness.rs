@@ -8,10 +8,10 @@ use std::{convert::Infallible, time::Duration};
 use mesh::NodeId;
 
 use crate::{
-    runtime::time::next_tick,
+    runtime::time::{IDLE_TICK, next_tick},
     state::NodeState,
     trace::{Kind, Note},
-    worker::{event::Event, link::Link},
+    worker::{command::Hello, event::Event, link::Link},
 };
 
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,14 +47,23 @@ impl PeerSilence {
     }
 }
 
+/// How often a worker that serves this node's clients gets `PING`.
+pub(super) fn ping_interval(node: &NodeState, worker: &Hello) -> Duration {
+    match worker.revision {
+        0..2 => PING_INTERVAL,
+        6.. if node.is_only_node_of(worker) => IDLE_TICK,
+        _ => QUICK_PING_INTERVAL,
+    }
+}
+
 /// Sends `PING`, and records the silence of a carried link. The reader of any other link does that itself.
 pub(super) async fn watch(node: &NodeState, link: &Link) -> Infallible {
     if let Some(carrier) = link.hello().carrier {
         return watch_carried(node, link, PeerSilence::new(carrier)).await;
     }
     loop {
-        let revised = if link.only_broadcasts() { FOREIGN_PING_INTERVAL } else { QUICK_PING_INTERVAL };
-        next_tick(if link.hello().is_revised() { revised } else { PING_INTERVAL }).await;
+        let interval = ping_interval(node, link.hello());
+        next_tick(if link.only_broadcasts() { interval.max(FOREIGN_PING_INTERVAL) } else { interval }).await;
         link.send(Event::Ping);
     }
 }

@@ -24,7 +24,7 @@ use crate::{
     logging::log_limit::warn_limited,
     runtime::{
         clock,
-        time::{next_tick, sleep},
+        time::{IDLE_TICK, next_tick, sleep},
     },
     shard::{context::Context, workers::journals},
     state::{anti_entropy, health::Condition},
@@ -92,10 +92,11 @@ pub(crate) async fn watch(context: &Context) {
                 admit_clients(context, &links).await;
             }
         }
+        let interval = if is_complete && !links.is_empty() { IDLE_TICK } else { POLL_INTERVAL };
         tokio::select! {
             biased;
             _ = changes.changed() => {}
-            () = next_tick(if is_behind { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }) => {}
+            () = next_tick(if is_behind { STARTUP_POLL_INTERVAL } else { interval }) => {}
         }
     }
 }

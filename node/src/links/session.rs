@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use super::{
     carrier::Carrier,
     directory::{Directory, Port},
-    quic,
+    liveness, quic,
     socket::LinkSocket,
     transport::{End, Transport},
     vetting::Vetting,
@@ -30,7 +30,10 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{CauseClass, WorkerLinkEnd},
-    runtime::{clock, time::next_tick},
+    runtime::{
+        clock,
+        time::{IDLE_TICK, next_tick},
+    },
     shard::{context::Context, handler::Node, trace::causes},
     state::{MeshStream, shutdown::Urgency},
     trace::{Kind, Note, Subject},
@@ -212,6 +215,7 @@ fn welcome(context: &Context, hello: &Hello) -> Value {
             "redis": context.outbound.is_some(),
             "timings": true,
             "reports": true,
+            "ping_ms": liveness::ping_interval(context, hello).as_millis(),
             "carries": context.carries_links_of(hello),
             "history": settings.config.workers.history,
             "replay": {"events": settings.config.replay.events, "rooms": settings.config.replay.rooms},
@@ -229,12 +233,13 @@ fn limits(context: &Context) -> Value {
 /// Sends `CLUSTER` whenever it changes. Never returns.
 async fn announce(context: &Context, link: &Link, mut directory: Directory) {
     let (mut links, mut sent) = (context.workers.subscribe(), Value::Null);
+    let interval = if context.is_only_node_of(link.hello()) { IDLE_TICK } else { CLUSTER_INTERVAL };
     let mut draining = false;
     let mut check = pin!(next_tick(Duration::ZERO));
     loop {
         crate::runtime::random::select! {
             () = &mut check => {
-                check.set(next_tick(CLUSTER_INTERVAL));
+                check.set(next_tick(interval));
                 let is_current = sent["guarded"] == context.workers.facts().is_guarded()
                     && (!link.hello().is_own || sent["limits"] == limits(context));
                 if !directory.refresh(context).await && is_current {

@@ -8,7 +8,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::time::MissedTickBehavior;
 use xxhash_rust::xxh3::xxh3_64;
 
 const WALL_START_US: u64 = 1_800_000_000_000_000;
@@ -89,26 +88,5 @@ pub(crate) fn timeout<F: Future>(limit: Duration, future: F) -> impl Future<Outp
             output = future => Ok(output),
             () = elapsed => Err(Elapsed),
         }
-    }
-}
-
-pub(crate) struct Interval {
-    period: Duration,
-    next: Option<Instant>,
-}
-
-pub(crate) fn interval(period: Duration) -> Interval {
-    Interval { period, next: None }
-}
-
-impl Interval {
-    pub(crate) fn set_missed_tick_behavior(&mut self, behavior: MissedTickBehavior) {
-        assert_eq!(behavior, MissedTickBehavior::Delay, "no other is simulated");
-    }
-
-    pub(crate) async fn tick(&mut self) {
-        let now = || NOW.get().unwrap_or_else(|| tokio::time::Instant::now().into_std());
-        sleep(self.next.map_or(Duration::ZERO, |next| next.saturating_duration_since(now()))).await;
-        self.next = Some(now() + self.period);
     }
 }

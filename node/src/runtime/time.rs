@@ -2,21 +2,28 @@
 
 use std::time::Duration;
 
-pub(crate) use tokio::time::MissedTickBehavior;
 #[cfg(not(test))]
-pub(crate) use tokio::time::{interval, sleep, timeout};
+pub(crate) use tokio::time::{sleep, timeout};
 
 use super::clock;
 #[cfg(test)]
-pub(crate) use super::simulated::{interval, sleep, timeout};
+pub(crate) use super::simulated::{sleep, timeout};
+
+/// The only period at which an idle node without a cluster wakes its threads.
+pub(crate) const IDLE_TICK: Duration = Duration::from_secs(1);
 
 /// Completes at the next multiple of `period` in wall time, which is at most `period` away.
 ///
 /// Wake-ups are most of what an idle node costs. Periodic tasks that wait with this share them, and so do the packets
 /// of nodes whose clocks agree.
 pub(crate) fn next_tick(period: Duration) -> impl Future<Output = ()> {
+    sleep(until_tick(period))
+}
+
+/// How long [`next_tick`] would wait.
+pub(crate) fn until_tick(period: Duration) -> Duration {
     let elapsed_us = clock::wall_us().checked_rem(clock::micros(period)).unwrap_or(0);
-    sleep(period.saturating_sub(Duration::from_micros(elapsed_us)))
+    period.saturating_sub(Duration::from_micros(elapsed_us))
 }
 
 #[cfg(test)]

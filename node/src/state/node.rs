@@ -19,6 +19,7 @@ use super::{
     application::Application,
     departures::Departures,
     health::Health,
+    heartbeats::Heartbeats,
     http_connections::Reach,
     old_peers::OldPeers,
     reloads::Reloads,
@@ -64,6 +65,7 @@ pub(crate) struct NodeState {
     pub(crate) absences: Absences,
     pub(crate) departures: Departures,
     pub(crate) exits: Exits,
+    pub(crate) heartbeats: Heartbeats,
     pub(crate) old_peers: OldPeers,
     pub(crate) application: Application,
     pub(crate) workers: Registry,
@@ -80,6 +82,11 @@ impl NodeState {
     /// Whether this node carries a worker's links to the other nodes.
     pub(crate) fn carries_links_of(&self, worker: &Hello) -> bool {
         worker.is_own && self.mesh.is_some() && self.settings().config.carries_links()
+    }
+
+    /// Whether a worker is a process of this node, and has no other node to which it could turn.
+    pub(crate) fn is_only_node_of(&self, worker: &Hello) -> bool {
+        worker.is_own && self.mesh.is_none()
     }
 
     /// The current settings. The returned value is a snapshot, so call this again to see a reload.

@@ -33,6 +33,8 @@ struct Shared {
     seeded_peers: usize,
     /// The packets that each open link has received.
     links: Mutex<BTreeMap<NodeId, u64>>,
+    /// The bytes that each lane of each peer has brought.
+    received: Mutex<BTreeMap<(NodeId, u8), u64>>,
     /// The peers whose lanes refuse frames.
     full: Mutex<BTreeSet<NodeId>>,
     sent: Mutex<Vec<(NodeId, Sent)>>,
@@ -41,8 +43,8 @@ struct Shared {
 /// The simulation's side.
 impl Mesh {
     pub(crate) fn new(view: Arc<View>) -> Mesh {
-        let (seeded_peers, (links, full, sent)) = (view.members.len() - 1, Default::default());
-        Mesh(Arc::new(Shared { view: ArcSwap::new(view), seeded_peers, links, full, sent }))
+        let (seeded_peers, (links, received, full, sent)) = (view.members.len() - 1, Default::default());
+        Mesh(Arc::new(Shared { view: ArcSwap::new(view), seeded_peers, links, received, full, sent }))
     }
 
     pub(crate) fn set_view(&self, view: Arc<View>) {
@@ -59,6 +61,10 @@ impl Mesh {
 
     pub(crate) fn count_packet(&self, from: NodeId) {
         self.0.links.lock().unwrap().entry(from).and_modify(|packets| *packets += 1);
+    }
+
+    pub(crate) fn count_frame(&self, from: NodeId, lane: u8, frame: &[u8]) {
+        *self.0.received.lock().unwrap().entry((from, lane)).or_default() += frame.len() as u64;
     }
 
     pub(crate) fn set_full(&self, nodes: BTreeSet<NodeId>) {
@@ -98,8 +104,8 @@ impl Mesh {
         0
     }
 
-    pub(crate) fn received_bytes(&self, _: NodeId, _: u8) -> u64 {
-        0
+    pub(crate) fn received_bytes(&self, from: NodeId, lane: u8) -> u64 {
+        self.0.received.lock().unwrap().get(&(from, lane)).copied().unwrap_or(0)
     }
 
     pub(crate) fn received_packets(&self, from: NodeId) -> Option<u64> {

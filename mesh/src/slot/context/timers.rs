@@ -156,7 +156,9 @@ impl Timers {
         if self.sweep_at.is_some_and(|at| at > now) {
             return None;
         }
-        self.sweep_at = Some(now + SWEEP);
+        // Without ticks, the sweep shares the wake-up of the node's other timers, which is at each whole second.
+        let shift = Duration::from_millis(if self.ticked.is_none() { self.now_ms % 1_000 } else { 0 });
+        self.sweep_at = Some(now + SWEEP.saturating_sub(shift));
         self.sweep_turn = (self.sweep_turn + 1) % AUDIT_TURNS;
         Some(Sweep { turn: self.sweep_turn, shards: u16::from(shards.max(1)) })
     }

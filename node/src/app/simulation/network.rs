@@ -268,7 +268,10 @@ impl Path {
         to.mesh.count_packet(from);
         for sent in self.in_flight.drain(..) {
             match sent {
-                Sent::Frame(lane, frame) => to.receive(Event::Frame { from, lane, frame }),
+                Sent::Frame(lane, frame) => {
+                    to.mesh.count_frame(from, lane, &frame);
+                    to.receive(Event::Frame { from, lane, frame });
+                }
                 Sent::Request(body, reply) => {
                     let (responder, replied) = Responder::channel();
                     self.replies.push((replied, reply));

@@ -132,6 +132,7 @@ pub(super) fn assemble(
         absences: Default::default(),
         departures: Default::default(),
         exits: Default::default(),
+        heartbeats: Default::default(),
         trace: Arc::default(),
         old_peers: Default::default(),
         workers,

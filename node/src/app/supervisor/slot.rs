@@ -16,7 +16,10 @@ use super::{
     vitals::{State, Troubles, Vitals},
     workers::POLL_INTERVAL,
 };
-use crate::{links::vetting::Vetting, runtime::time::next_tick};
+use crate::{
+    links::vetting::Vetting,
+    runtime::time::{IDLE_TICK, next_tick},
+};
 
 /// A process that does not serve is examined this often. A reason is reported when it has been found twice in a row.
 const SLOW_START: Duration = Duration::from_secs(5);
@@ -112,9 +115,15 @@ impl<'a> Slot<'a> {
             sleep_until(self.due.min(Instant::now() + WATCH_INTERVAL)).await;
             return if Instant::now() >= self.due { Change::StartDue } else { Change::CheckDue };
         };
+        let mut changes = self.launcher.node().workers.subscribe();
+        // A missed ping precedes a hang by more than a tick.
+        let is_calm = self.vitals.has_been(State::Serving, STARTED_AFTER, Instant::now())
+            && !instance.workers().links().iter().any(|link| link.silence().has_missed_ping());
+        let interval = if is_calm { IDLE_TICK } else { WATCH_INTERVAL };
         tokio::select! {
             status = instance.exited() => Change::Exited(status),
-            () = next_tick(if self.findings.serves { WATCH_INTERVAL } else { POLL_INTERVAL }) => Change::CheckDue,
+            _ = changes.changed(), if is_calm => Change::CheckDue,
+            () = next_tick(if self.findings.serves { interval } else { POLL_INTERVAL }) => Change::CheckDue,
         }
     }
 

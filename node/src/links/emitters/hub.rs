@@ -8,6 +8,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -31,10 +32,7 @@ use crate::{
     formats::maps::HashMap,
     links::directory::{self, Peer},
     logging::log_limit::warn_limited,
-    runtime::{
-        clock, random,
-        time::{MissedTickBehavior, interval},
-    },
+    runtime::{clock, random, time::next_tick},
     shard::context::Context,
     worker::{
         command::Command,
@@ -52,8 +50,7 @@ const OVERHEAD_BYTES: usize = 512;
 /// Serves emitters. Never returns.
 pub(crate) async fn run(context: &Arc<Context>) {
     let Some(mut inputs) = context.workers.emitted().take_receiver() else { return std::future::pending().await };
-    let (mut hub, mut ticks) = (Hub::new(context.clone()), interval(HEARTBEAT));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut hub, mut tick) = (Hub::new(context.clone()), pin!(next_tick(Duration::ZERO)));
     loop {
         random::select! {
             () = context.workers.completed(), if hub.admitting_us.is_none() => hub.admitting_us = Some(clock::wall_us()),
@@ -64,7 +61,10 @@ pub(crate) async fn run(context: &Arc<Context>) {
                 Input::Flush(done) => hub.flush(done),
             },
             Some(_) = hub.tasks.join_next() => {}
-            _ = ticks.tick() => hub.tick(),
+            () = &mut tick => {
+                tick.set(next_tick(HEARTBEAT));
+                hub.tick();
+            }
         }
     }
 }

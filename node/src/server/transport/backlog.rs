@@ -46,6 +46,11 @@ impl Backlog {
         late
     }
 
+    /// Whether the client has not caught up.
+    pub(super) fn is_standing(&self) -> bool {
+        self.standing.is_some()
+    }
+
     /// Ends the backlog, for example after a read that found no data.
     pub(super) fn clear(&mut self) {
         self.standing = None;

@@ -33,6 +33,8 @@ const PARSE_BYTES: usize = 1_000;
 /// One fragment beyond `limits.fragments` is allowed per this many bytes, because browsers and libraries split large
 /// messages by size.
 const BYTES_PER_FRAGMENT: usize = 4_096;
+/// The shortest header of a client's frame, with its mask.
+const HEADER_BYTES_MIN: usize = 6;
 
 /// Why no further message can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +105,8 @@ pub(super) struct Parser {
     received: usize,
     /// The bytes read since the last complete message.
     pending: usize,
+    /// All input was one frame, which has been parsed. Another read would only make tungstenite allocate a buffer.
+    is_exhausted: bool,
     /// When the message must be complete.
     deadline: Option<Instant>,
 }
@@ -125,6 +129,7 @@ impl Parser {
             max: 0,
             received: 0,
             pending: 0,
+            is_exhausted: false,
             deadline: None,
         }
     }
@@ -138,6 +143,7 @@ impl Parser {
         }
         self.received = self.received.saturating_add(bytes.len());
         self.pending += bytes.len();
+        self.is_exhausted = false;
     }
 
     /// The highest number of frames in one message that count against `limits.fragments`.
@@ -228,6 +234,7 @@ impl Parser {
                 Some(_) => continue,
             };
             (self.deadline, self.pending) = (None, 0);
+            self.is_exhausted = self.received < data.len() + 2 * HEADER_BYTES_MIN && self.is_at_boundary();
             match self.contents.pop_front().unwrap_or(Content::Uncompressed) {
                 Content::Uncompressed if is_text => return text(data),
                 Content::Uncompressed => return Ok(Some(Message::Binary(data))),
@@ -240,6 +247,9 @@ impl Parser {
 
     /// Returns the next message as it arrived or control frame, or `None` when the available bytes are used up.
     fn next_raw(&mut self, stream: &mut (impl Read + Write)) -> Result<Option<tungstenite::Message>, ParseError> {
+        if self.is_exhausted {
+            return Ok(None);
+        }
         self.limit_frames();
         match self.context.read(stream) {
             Ok(message) => Ok(Some(message)),

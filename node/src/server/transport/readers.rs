@@ -10,8 +10,10 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    future::poll_fn,
     io,
     rc::Rc,
+    task,
     time::{Duration, Instant},
 };
 
@@ -81,8 +83,10 @@ impl Readers {
             return shard.with(|gateway| gateway.handle_websocket_closed(key, &line, false, Some(1013), clock::now()));
         }
         line.set_reader(waker);
+        let reads_until_blocked = line.tcp().is_tls() || !shard.context().settings().config.workers.enabled;
         let reader = Reader::start(shard, key, line, rest);
-        self.entries.insert(Entry { reader, ready: Readiness::default(), is_queued: false });
+        let ready = Readiness { reads_until_blocked, ..Readiness::default() };
+        self.entries.insert(Entry { reader, ready, is_queued: false });
         self.schedule_read(token);
     }
 
@@ -98,10 +102,11 @@ impl Readers {
 
     /// Completes when a socket has an event or a reader was woken. Cancel safe.
     pub(crate) async fn ready(&mut self) {
-        tokio::select! {
-            biased;
-            _ = self.poller.readable() => {}
-            Some(token) = self.woken.recv() => self.schedule_read(token),
+        let woken = poll_fn(|cx| {
+            if self.poller.poll_read_ready(cx).is_ready() { task::Poll::Ready(None) } else { self.woken.poll_recv(cx) }
+        });
+        if let Some(token) = woken.await {
+            self.schedule_read(token);
         }
     }
 
@@ -144,6 +149,7 @@ impl Readers {
             let Some(entry) = self.entries.get_mut(event.token().0) else { continue };
             let hung_up = event.is_read_closed() || event.is_error();
             entry.ready.readable |= hung_up || event.is_readable();
+            entry.ready.reads_until_blocked |= hung_up;
             entry.ready.writable |= hung_up || event.is_writable();
             entry.enqueue(event.token(), &mut self.queue);
         }

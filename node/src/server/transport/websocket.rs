@@ -45,10 +45,12 @@ type ReadFlow<T = ()> = ControlFlow<Option<(bool, Option<u16>)>, T>;
 /// The state of a socket, as far as the poller has reported it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Readiness {
-    /// A read may return data. Only a read that would block clears this, although a short one has emptied the socket
-    /// too: the extra read often finds the rest of a burst, which then shares the writes to a room's members.
+    /// A read may return data.
     pub(super) readable: bool,
     pub(super) writable: bool,
+    /// Another read follows a short one. It finds the end of the stream after a hang-up, and with TLS the input behind
+    /// a buffered record. Without workers it often finds the rest of a burst, which then shares the writes to a room.
+    pub(super) reads_until_blocked: bool,
 }
 
 /// When a reader must run again.
@@ -168,6 +170,7 @@ impl Reader {
                 let left = read == scratch.len() || self.line.tcp().has_tls_input();
                 let late = self.backlog.record_read(left, clock::now)
                     && !shard.context().settings().client_limits.paces_messages();
+                ready.readable = ready.reads_until_blocked || self.backlog.is_standing();
                 let flow = self.parse(shard, &mut scratch[..read], late);
                 // The time that one large message takes to arrive does not count as a backlog.
                 if self.incomplete.as_ref().is_some_and(|parser| parser.pending_bytes() > scratch.len()) {

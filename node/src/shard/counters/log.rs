@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use crate::{
     metrics::{DropReason, Label, Metrics, RejectReason},
-    runtime::{clock, time::next_tick},
+    runtime::{
+        clock,
+        time::{IDLE_TICK, next_tick},
+    },
 };
 
-/// How often the counters are read.
-const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// The shortest time between two lines for one reason.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 /// Refusals that are part of normal operation, and so are not warnings.
@@ -49,7 +50,7 @@ pub(crate) async fn log_refusals(metrics: &Metrics) {
     let mut rejected = [Logged::default(); RejectReason::ALL.len()];
     let mut dropped = [Logged::default(); DropReason::ALL.len()];
     loop {
-        next_tick(CHECK_EVERY).await;
+        next_tick(IDLE_TICK).await;
         let now = clock::now();
         for (why, logged) in RejectReason::ALL.iter().zip(&mut rejected) {
             let Some(count) = logged.due(metrics.rejected.of(*why).get(), now) else { continue };

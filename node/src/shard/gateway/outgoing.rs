@@ -121,10 +121,12 @@ impl Outgoing {
             }
         }
         self.flush_bridge(env);
+        if self.best_effort.is_empty() && self.frames.is_empty() {
+            return Vec::new();
+        }
         let (best_effort, frames) = (std::mem::take(&mut self.best_effort), std::mem::take(&mut self.frames));
         let addressees = std::mem::take(&mut self.addressees);
-        let has_frames = !(best_effort.is_empty() && frames.is_empty());
-        let Some(mesh) = env.context.mesh.as_ref().filter(|_| has_frames) else { return Vec::new() };
+        let Some(mesh) = &env.context.mesh else { return Vec::new() };
         let lanes: Vec<(NodeId, u8)> = frames.iter().map(|(node, lane, _)| (*node, *lane)).collect();
         let (unreached, sent) = mesh.transmit(|mesh| (mesh.send_spare(best_effort), mesh.send_batch(frames)));
         tally.unreached += unreached as u64;

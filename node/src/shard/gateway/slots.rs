@@ -31,6 +31,7 @@ use crate::{
         message::{Message, SlotEvent, SlotRequest, StoreMessage, StoredReply, StoredRequest, reply},
         room::Rooms,
     },
+    state::heartbeats::is_heartbeat,
 };
 
 mod caches;
@@ -304,6 +305,7 @@ impl SlotDriver {
                 self.stored.finish(token, answer);
             }
             Output::Answer { ask, answer } => return Some((ask.shard, SlotEvent::Answer { token: ask.token, answer })),
+            Output::Send { to, frame, .. } if is_heartbeat(&frame) => self.send_heartbeat(to, &frame, outgoing),
             Output::Send { to, lane, frame } => outgoing.send_to_peer(to, lane, frame),
             Output::Toss { to, lane, frame } => outgoing.send_best_effort(to, lane, frame),
             Output::Append { frame, bytes } => self.store.apply(&frame, bytes, tally),
@@ -329,6 +331,13 @@ impl SlotDriver {
             }
         }
         None
+    }
+
+    /// Uses the lanes of all shards, because the peer does not read the lane of a shard that is behind.
+    fn send_heartbeat(&self, to: NodeId, frame: &Bytes, outgoing: &mut Outgoing) {
+        if self.context.heartbeats.claim(self.shard, clock::now()) {
+            (0..LANES).take(self.context.shards.len()).for_each(|lane| outgoing.send_to_peer(to, lane, frame.clone()));
+        }
     }
 
     /// Takes the changes in the occupancy of rooms whose slots this shard owns.

@@ -118,6 +118,10 @@ impl Tcp {
         self.tls.as_ref().is_some_and(|tls| has_input(&tls.borrow()))
     }
 
+    pub(crate) fn is_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// Has `registry` report the socket under the waker's token whenever it becomes readable or writable. Input that
     /// TLS has already decrypted is not reported.
     ///

@@ -10,7 +10,7 @@ use mesh::{NodeId, wire::request};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    runtime::{clock, time::sleep},
+    runtime::{clock, time::next_tick},
     shard::context::Context,
     worker::{
         batch::WorkerMessage,
@@ -70,7 +70,7 @@ pub(crate) async fn announce_start(context: &Context) {
 /// Drops the journal's old entries, and old reports. Never returns.
 pub(crate) async fn expire(context: &Context) {
     loop {
-        sleep(EXPIRY_INTERVAL).await;
+        next_tick(EXPIRY_INTERVAL).await;
         let journal = context.workers.journal();
         journal.expire(clock::wall_us());
         let linked = context.workers.links().into_iter().map(|link| link.hello().source());
