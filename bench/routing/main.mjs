@@ -1,18 +1,19 @@
 // `cargo xtask trial routing`: what a broadcast costs over QUIC, over TCP links, and on stock servers with Redis.
 //
-// The three clusters of one size run together, and take turns in short slices. Each figure is the median of the rounds.
+// The three clusters of one size and a single instance take turns in short slices. Each figure is the median of the rounds.
 // The cost of an event excludes what the same processes take when they are idle.
 
 import { parseArgs } from "node:util";
 import { isolate } from "../../tests/support/machines.mjs";
 import { pause } from "../../tests/support/wait.mjs";
 import { median } from "../statistics.mjs";
+import { countLossAtKills } from "./kills.mjs";
 import { saturate } from "./saturation.mjs";
 import { ALL, ONE, Side, SYSTEMS } from "./side.mjs";
 
-const DEFAULTS = { application: "node", sizes: "1,3,12", rounds: "5", bytes: "100", workers: "8" };
+const DEFAULTS = { application: "node", sizes: "3,12", rounds: "5", bytes: "100", workers: "8", kills: "10" };
 const { values } = parseArgs({ options: Object.fromEntries(Object.entries(DEFAULTS).map(([name, value]) => [name, { type: "string", default: value }])) });
-const [rounds, bytes, workers] = [values.rounds, values.bytes, values.workers].map(Number);
+const [rounds, bytes, workers, kills] = [values.rounds, values.bytes, values.workers, values.kills].map(Number);
 const [EVENTS, GAP_MS, IDLE_MS, SETTLE_MS] = [150, 10, 10_000, 3000];
 /** Node.js compiles a function only after many calls. */
 const WARM_UP_EVENTS = values.application === "node" ? 3000 : 100;
@@ -20,6 +21,7 @@ const WARM_UP_EVENTS = values.application === "node" ? 3000 : 100;
 /** Returns the rows of the table for clusters of this size. @param {number} size @returns {Promise<string[]>} */
 async function compare(size) {
   const sides = Object.keys(SYSTEMS).map((system) => new Side(system, values.application, size));
+  sides.unshift(new Side("QUIC", values.application, 1));
   try {
     for (const side of sides) await side.start();
     for (const side of sides) await side.send({ room: ALL, events: WARM_UP_EVENTS, gapMs: 0, bytes });
@@ -47,7 +49,7 @@ function row(side, slices, idle) {
   const forBoth = (/** @type {(room: string) => string} */ figure) => [ALL, ONE].map(figure).join(" / ");
   const cells = [
     side.size,
-    side.system,
+    side.size > 1 ? side.system : "none",
     // Python uses `send`, which the kernel does not count as a write.
     values.application === "node" ? perEvent(ALL, "writes").toFixed(1) : "–",
     (1000 * perEvent(ALL, "senderMs")).toFixed(0),
@@ -70,4 +72,5 @@ console.log(`${values.application}, events of ${bytes} bytes. Of two figures, th
 console.log(`| ${COLUMNS.join(" | ")} |\n|${"---|".repeat(COLUMNS.length)}`);
 for (const size of values.sizes.split(",").filter(Boolean)) console.log((await compare(Number(size))).join("\n"));
 if (workers > 0) await saturate({ workers, rounds, bytes });
+if (kills > 0) await countLossAtKills({ kills, bytes });
 process.exit(0);

@@ -126,7 +126,7 @@ impl Mesh {
     }
 
     /// Calls `queue`, then transmits the frames that it queued on this thread, which saves waking the mesh thread. The
-    /// work is bounded to about twenty packets for each of a few links; the mesh thread transmits the rest.
+    /// work is bounded to about twenty packets for each of some dozen links; the mesh thread does the rest.
     pub fn transmit<T>(&self, queue: impl FnOnce(&Mesh) -> T) -> T {
         inline::run_woken(inline::SENDING, || queue(self))
     }

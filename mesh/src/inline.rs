@@ -33,9 +33,9 @@ pub(crate) struct Budget {
     polls_per_task: usize,
 }
 
-/// Enough for every lane of a few links. One poll of a link sends about twenty packets at most, so large transfers and
-/// sends to many peers continue on the mesh thread.
-pub(crate) const SENDING: Budget = Budget { polls: 16, polls_per_task: 1 };
+/// Enough for every lane of twelve links, whose frames then share a packet. One poll of a link sends about twenty
+/// packets at most, so large transfers and sends to many peers continue on the mesh thread.
+pub(crate) const SENDING: Budget = Budget { polls: 60, polls_per_task: 1 };
 /// Enough for a batch of packets from different peers. The endpoint yields after a large batch, and a link may have to
 /// return flow control credit, so a task gets a second poll.
 pub(crate) const RECEIVING: Budget = Budget { polls: 96, polls_per_task: 2 };

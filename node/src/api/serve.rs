@@ -71,6 +71,8 @@ pub(super) enum Encryption {
 /// Serves every connection of `listener` until the future is dropped.
 pub(super) async fn accept_all(listener: TcpListener, router: Router, balancers: Option<Balancers>, tls: Encryption) {
     let (table, connections) = (ConnectionTable::new(CONNECTIONS_MAX), TaskTracker::new());
+    // Each peer keeps a silent connection to the worker port, by which it detects this node's exit.
+    let first_request = if matches!(tls, Encryption::Required(_)) { IDLE_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
     loop {
         let (mut stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -100,7 +102,7 @@ pub(super) async fn accept_all(listener: TcpListener, router: Router, balancers:
             tokio::select! {
                 () = served => {}
                 () = permit.evicted() => tracing::debug!("an idle connection to the admin port was evicted"),
-                () = first_request_timeout(&permit) => tracing::debug!("a connection to the admin port sent no request in time"),
+                () = first_request_timeout(&permit, first_request) => tracing::debug!("a connection to the admin port sent no request in time"),
             }
         });
     }
@@ -153,8 +155,8 @@ async fn serve_connection(
 }
 
 /// Completes if the first request does not arrive in time. Cancel safe.
-async fn first_request_timeout(permit: &ConnectionPermit) {
-    sleep(FIRST_REQUEST_TIMEOUT).await;
+async fn first_request_timeout(permit: &ConnectionPermit, limit: Duration) {
+    sleep(limit).await;
     if permit.has_had_request() {
         std::future::pending::<()>().await;
     }

@@ -174,7 +174,10 @@ impl Carrier {
         self.outlets.retain(|_, outlet| !outlet.is_aborted());
         let hold = HOLD_MAX.min(HOLD_PER_LINK * u32::try_from(self.outlets.len()).unwrap_or(u32::MAX));
         let now = clock::now();
-        self.mesh.transmit(|_| self.outlets.values().for_each(|outlet| outlet.flush(hold, now)));
+        // Packets leave one by one, so peers with recipients come first.
+        let (urgent, others): (Vec<_>, Vec<_>) =
+            self.outlets.values().partition(|outlet| outlet.with_outbox(|outbox| outbox.is_urgent()));
+        self.mesh.transmit(|_| urgent.iter().chain(&others).for_each(|outlet| outlet.flush(hold, now)));
         let pressure = &self.node.context().pressure;
         self.outlets.values().for_each(|outlet| outlet.with_outbox(|outbox| outbox.follow_budget(pressure)));
     }

@@ -27,8 +27,8 @@ use tokio_util::{
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a port was unreachable.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// A peer closes an idle connection after ten seconds. If that close is lost, this limit ends the connection.
-const CONNECTION_MAX: Duration = Duration::from_secs(30);
+/// A connection is renewed after this time, because the network may have dropped it without notice.
+const CONNECTION_MAX: Duration = Duration::from_secs(60);
 /// The pause after a connection that ended at once. It doubles, for a proxy that accepts and closes each connection.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BRIEF_CONNECTION: Duration = Duration::from_secs(1);

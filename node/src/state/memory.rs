@@ -2,7 +2,7 @@
 //! applies the memory budget.
 //!
 //! Invariants:
-//! - Memory is sampled several times a second, because a flood can fill gigabytes in a second.
+//! - Memory is sampled several times a second, unless more is available than a flood can fill in a second.
 //! - A limit that cannot be read counts as no limit.
 //! - Only the admin thread samples. Shards read `Pressure`.
 //! - Free memory that the allocator retains does not count as used. Otherwise the level would never drop again.
@@ -18,7 +18,7 @@ use crate::{
         clock,
         memory_budget::{self, Shares},
         pressure::{self, Level, Limit, Shortage},
-        time::next_tick,
+        time::{IDLE_TICK, next_tick},
     },
     state::{NodeState, http_connections::Reach},
 };
@@ -27,6 +27,8 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 /// The interval while less than half of the memory, and less than `AMPLE_BYTES`, is available.
 const SAMPLE_CLOSELY: Duration = Duration::from_millis(50);
 const AMPLE_BYTES: u64 = 1 << 30;
+/// More than a flood fills in a second.
+const FLOOD_BYTES: u64 = 4 << 30;
 /// How often the heap is measured while most of the memory is available. Nothing is short then, and the
 /// allocator's statistics cost more than the rest of a sample.
 const MEASURE_HEAP_EVERY: Duration = Duration::from_secs(2);
@@ -95,7 +97,13 @@ impl Heap {
 impl Sampler {
     fn interval(&self) -> Duration {
         let is_tight = self.shared.is_some_and(|shared| shared.available < AMPLE_BYTES.min(shared.limit / 2));
-        if is_tight { SAMPLE_CLOSELY } else { SAMPLE_EVERY }
+        if is_tight {
+            SAMPLE_CLOSELY
+        } else if self.shared.is_some_and(|shared| shared.available > FLOOD_BYTES) {
+            IDLE_TICK
+        } else {
+            SAMPLE_EVERY
+        }
     }
 
     fn read_limits(&mut self, context: &NodeState, now: Instant) {

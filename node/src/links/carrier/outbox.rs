@@ -123,6 +123,11 @@ impl Outbox {
         }
     }
 
+    /// Whether the peer may have recipients for the bytes that wait.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.is_urgent
+    }
+
     /// How much longer the bytes should wait for others to share their write. After a pause they do not wait at all.
     pub(super) fn delay(&self, hold: Duration, now: Instant) -> Duration {
         let last_write = self.last_write.filter(|_| !self.is_urgent && self.bytes < HELD_BYTES_MAX);
