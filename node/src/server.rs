@@ -21,6 +21,7 @@ mod engine_io;
 pub(crate) mod forward;
 mod forwarding_headers;
 mod handover;
+mod handshake_json;
 mod home;
 mod own_port;
 mod packing;

@@ -12,7 +12,7 @@
 //! | `link` | One link's credit, load and lifetime |
 //! | `choice` | The worker for a new connection |
 //! | `continuity` | Whether a worker's new link continues its earlier one |
-//! | `losses` | The rooms of operations that cannot be sent again |
+//! | `losses`, `notices` | The rooms of operations that cannot be sent again |
 //! | `tails`, `resend` | Each worker's last operations, for the nodes that it has not reached |
 //! | `clocks` | How far the peers' clocks are from this node's |
 //! | `output` | The frames that wait to be sent on a link |
@@ -51,6 +51,7 @@ mod fields;
 pub(crate) mod journal;
 pub(crate) mod link;
 pub(crate) mod losses;
+pub(crate) mod notices;
 mod output;
 pub(crate) mod pacing;
 pub(crate) mod packet;

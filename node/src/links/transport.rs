@@ -32,7 +32,7 @@ use crate::{
         decode::{decode, decode_hello},
         event::Event,
         link::Link,
-        losses::NoticeReader,
+        notices::NoticeReader,
     },
 };
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{
-    delegation::Delegation, forwarding_headers, remote_addr::ClientInfo, websocket::is_upgrade, worker_handshake,
+    delegation::Delegation, forwarding_headers, handshake_json, remote_addr::ClientInfo, websocket::is_upgrade,
 };
 use crate::{
     formats::conn_key::ConnKey,
@@ -93,7 +93,7 @@ pub(super) fn note_invalid<B>(node: &NodeState, client: &ClientInfo, request: &m
     let url = format!("{}?{}", request.uri().path(), pairs.join("&"));
     forwarding_headers::rewrite(request.headers_mut(), client, &node.settings().config);
     let mut handshake =
-        worker_handshake::describe(&node.settings().config, client, Delegation::default(), request, false);
+        handshake_json::describe(&node.settings().config, client, Delegation::default(), request, false);
     handshake["url"] = url.into();
     let error = json!({"code": refusal.code, "message": refusal.message, "context": context, "handshake": handshake});
     link.send(Event::ConnectionError(&error));

@@ -8,13 +8,13 @@ use std::rc::Rc;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Full;
-use serde_json::{Value, json};
 use tokio::time::{sleep_until, timeout_at};
 
 use super::{
     delegation::Delegation,
+    handshake_json::describe,
     plain, refusals,
-    remote_addr::{ClientInfo, Ends},
+    remote_addr::ClientInfo,
     transport::Body,
     websocket::is_upgrade,
     worker_wait::{WaitError, until_offered},
@@ -24,7 +24,6 @@ use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::{Label as _, WorkerHandshake},
-    net::http_syntax,
     runtime::clock,
     shard::{Shard, workers::host::Host as _},
     state::admission::NewSession,
@@ -163,49 +162,6 @@ pub(super) fn add_headers(response: &mut Response<Body>, mut headers: HeaderMap)
     }
     response.headers_mut().extend(headers);
     response.extensions_mut().insert(Outcome::Decided);
-}
-
-/// The JSON of an `OPEN` frame.
-pub(super) fn describe<B>(
-    config: &NodeConfig,
-    client: &ClientInfo,
-    delegation: Delegation,
-    request: &Request<B>,
-    is_old: bool,
-) -> Value {
-    // Node.js and WSGI both read the bytes of a header as Latin-1.
-    let text = |value: &HeaderValue| value.as_bytes().iter().copied().map(char::from).collect::<String>();
-    let headers: Vec<Value> =
-        request.headers().iter().map(|(name, value)| json!([name.as_str(), text(value)])).collect();
-    let mut handshake = json!({
-        "method": request.method().as_str(),
-        "url": request.uri().path_and_query().map_or("/", |url| url.as_str()),
-        "headers": headers,
-        "address": client.address,
-        "secure": client.is_secure(),
-        "transport": if is_upgrade(request.headers()) { "websocket" } else { "polling" },
-        "protocol": if is_old { 3 } else { 4 },
-    });
-    if client.peer() != client.address {
-        handshake["peer"] = json!(client.peer());
-    }
-    if let Some(Ends { remote, local }) = client.ends() {
-        handshake["url"] = request.uri().to_string().into();
-        handshake["ends"] = json!({"port": remote.port(), "local_address": local.ip(), "local_port": local.port()});
-    }
-    if config.keeps().options {
-        handshake["own_options"] = true.into();
-    }
-    if http_syntax::lacks_host(request) {
-        handshake["lacks_host"] = true.into();
-    }
-    if delegation.cors {
-        handshake["cors"] = true.into();
-    }
-    if delegation.other_path {
-        handshake["other_path"] = true.into();
-    }
-    handshake
 }
 
 fn refusal(config: &NodeConfig, status: StatusCode, headers: HeaderMap, body: String) -> Box<Response<Body>> {

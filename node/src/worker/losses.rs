@@ -2,15 +2,10 @@
 //!
 //! Invariant: the record may name too many rooms, but never too few of those after its start.
 
-use bytes::BytesMut;
+use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{
-    ProtocolError,
-    command::{Command, Hello, Notices, Target},
-    decode::decode,
-};
 use crate::formats::maps::HashMap;
 
 /// The most rooms in one record, which then takes about 1 MiB.
@@ -39,7 +34,7 @@ impl RoomRecord {
         self.after
     }
 
-    pub(crate) fn insert(&mut self, position: u64, Target { namespace, rooms, .. }: &Target) {
+    pub(crate) fn insert(&mut self, position: u64, namespace: &str, rooms: &[ByteString]) {
         for room in rooms.iter().map(|room| Some(&**room)).chain(rooms.is_empty().then_some(None)) {
             let last = self.rooms.entry(hash(namespace, room)).or_default();
             *last = position.max(*last);
@@ -66,42 +61,6 @@ impl RoomRecord {
     }
 }
 
-/// Reads the notices that follow a `HELLO`. Each is a numbered bulk operation that only names a target.
-pub(crate) struct NoticeReader {
-    unread: u32,
-    position: Option<u64>,
-    record: RoomRecord,
-}
-
-impl NoticeReader {
-    /// Returns `None` for a worker that sends no notices.
-    pub(crate) fn after(hello: &Hello) -> Option<NoticeReader> {
-        let Notices { after, count } = hello.backlog?.notices?;
-        Some(NoticeReader { unread: count, position: None, record: RoomRecord::after(after) })
-    }
-
-    /// Takes notices from `buffer`, and returns whether it has all of them.
-    pub(crate) fn read(&mut self, buffer: &mut BytesMut) -> Result<bool, ProtocolError> {
-        while self.unread > 0
-            && let Some(command) = decode(buffer)?
-        {
-            match (self.position.take(), command) {
-                (None, Command::Resent(position)) => self.position = Some(position),
-                (Some(position), Command::Bulk(bulk)) => {
-                    self.record.insert(position, &bulk.target);
-                    self.unread -= 1;
-                }
-                _ => return Err(ProtocolError::Notices),
-            }
-        }
-        Ok(self.unread == 0)
-    }
-
-    pub(crate) fn finish(self) -> Box<RoomRecord> {
-        Box::new(self.record)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,8 +69,7 @@ mod tests {
     fn a_full_record_still_names_the_rooms_of_recent_operations() {
         let (mut record, last) = (RoomRecord::default(), ROOMS_MAX as u64 + 1);
         for position in 1..=last {
-            let rooms = vec![position.to_string().into()];
-            record.insert(position, &Target { namespace: "/".into(), rooms, except: Vec::new(), local: false });
+            record.insert(position, "/", &[position.to_string().into()]);
         }
         assert!(record.since(0).is_none());
         let recent = record.since(last - 1).unwrap();

@@ -114,7 +114,7 @@ impl Tail {
         }
         state.end.last = position;
         if let Some(target) = command.target().filter(|target| !target.local) {
-            state.rooms.insert(position, target);
+            state.rooms.insert(position, &target.namespace, &target.rooms);
             state.end.visible = position;
         }
         if self.keeps_frames && bytes <= SEGMENT_BYTES {
