@@ -165,7 +165,14 @@ impl Deref for Mesh {
 /// Keeps the state that a real mesh has before it runs.
 impl From<mesh::Mesh> for Mesh {
     fn from(real: mesh::Mesh) -> Mesh {
-        let (links, full, sent) = Default::default();
-        Mesh(Arc::new(Shared { view: ArcSwap::new(real.view()), seeded_peers: real.seeded_peers(), links, full, sent }))
+        let (links, received, full, sent) = Default::default();
+        Mesh(Arc::new(Shared {
+            view: ArcSwap::new(real.view()),
+            seeded_peers: real.seeded_peers(),
+            links,
+            received,
+            full,
+            sent,
+        }))
     }
 }

@@ -104,7 +104,7 @@ impl ScaleTest {
     /// Runs a shard with these settings until `scenario` completes.
     fn run(settings: &str, scenario: impl AsyncFnOnce(&ScaleTest)) {
         let runtime = runtime::single_threaded().unwrap();
-        LocalSet::new().block_on(&runtime, async {
+        tokio::task::LocalSet::new().block_on(&runtime, async {
             let (context, slots, inbox) = parts_alone(&format!("{UNLIMITED}\n{settings}"), NoHandler).unwrap();
             let crowd =
                 ScaleTest { shard: Shard::new(0, context, slots, CancellationToken::new()), counters: Arc::default() };
