@@ -55,6 +55,9 @@ const RARE: &[(Scenario, u64)] = &[
     (Scenario::Machines, 53),
     // A machine returns after its worker has dropped broadcasts that do not concern every client.
     (Scenario::Machines, 128),
+    // A machine is back before the worker that died with it has missed a ping.
+    (Scenario::Machines, 56),
+    (Scenario::Machines, 57),
     // A key is still in two workers after a partition.
     (Scenario::Partitions, 23),
     // A node cannot fetch an event of the HTTP API after a partition.

@@ -1,7 +1,7 @@
 //! Ends the links of workers whose machine is gone, long before `workers.timeout`.
 //!
 //! A machine that loses power closes no connection, and silence alone may be a blocked event loop. So a link ends when
-//! its worker has missed a ping and the node on the same machine is down.
+//! its worker has missed a ping and the node on the same machine is down or has just restarted.
 //!
 //! Invariant: a worker that still sends anything keeps its link.
 
@@ -9,11 +9,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
     net::IpAddr,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::future::join_all;
-use mesh::{NodeId, RequestError, wire::request::Request};
+use mesh::{RequestError, wire::request::Request};
 use serde::{Deserialize, Serialize};
 
 use super::directory::{self, Peer};
@@ -42,11 +42,14 @@ struct Machine {
     boot_id: Option<String>,
     #[serde(skip)]
     address: Option<IpAddr>,
+    /// When its node went down or was replaced, without having left the cluster.
+    #[serde(skip)]
+    lost_at: Option<Instant>,
 }
 
 impl Machine {
     fn of(node: &NodeState) -> Machine {
-        Machine { workers: node.application.worker_ids(), boot_id: platform::boot_id(), address: None }
+        Machine { workers: node.application.worker_ids(), boot_id: platform::boot_id(), ..Machine::default() }
     }
 
     /// How closely a worker belongs to this node: as its own process, by its address, by its kernel, or with 0 not.
@@ -71,7 +74,7 @@ pub(crate) async fn watch(node: &NodeState) {
     if node.mesh.is_none() || !node.settings().config.workers.enabled {
         return pending().await;
     }
-    let (mut machines, mut current) = (BTreeMap::<NodeId, Machine>::new(), BTreeSet::<Peer>::new());
+    let (mut machines, mut current) = (BTreeMap::<Peer, Machine>::new(), BTreeSet::<Peer>::new());
     let mut links = node.workers.subscribe();
     loop {
         next_tick(INTERVAL).await;
@@ -79,29 +82,36 @@ pub(crate) async fn watch(node: &NodeState) {
         // A new link may be that of any peer's new process.
         if links.borrow_and_update().has_changed() {
             current.clear();
-            machines.retain(|id, _| running.iter().any(|peer| peer.0 == *id) || is_lost(node, *id));
         }
-        if node.absences.has_recent(SAME_FAULT, now) {
-            end_lost_links(node, &machines, &running);
+        machines.retain(|peer, machine| {
+            if running.contains(peer) {
+                machine.lost_at = None;
+                return true;
+            }
+            current.remove(peer);
+            let restarted_at = running.iter().any(|it| it.0 == peer.0).then_some(now);
+            machine.lost_at = machine.lost_at.or(node.absences.down_since(peer.0)).or(restarted_at);
+            machine.lost_at.is_some_and(|at| now < at + SAME_FAULT)
+        });
+        if machines.values().any(|machine| machine.lost_at.is_some()) {
+            end_lost_links(node, &machines);
         }
         let unknown = running.into_iter().filter(|peer| !current.contains(peer));
         for (peer, machine) in join_all(unknown.map(|peer| request(node, peer))).await.into_iter().flatten() {
             current.insert(peer);
-            machines.insert(peer.0, machine);
+            machines.insert(peer, machine);
         }
     }
 }
 
-fn is_lost(node: &NodeState, peer: NodeId) -> bool {
-    node.absences.down_since(peer).is_some_and(|since| clock::now() < since + SAME_FAULT)
-}
-
-fn end_lost_links(node: &NodeState, machines: &BTreeMap<NodeId, Machine>, running: &[Peer]) {
+fn end_lost_links(node: &NodeState, machines: &BTreeMap<Peer, Machine>) {
+    let (lost, mut running): (Vec<_>, Vec<_>) = machines.iter().partition(|(_, machine)| machine.lost_at.is_some());
+    // A node that is back before its workers have missed a ping does not show that they have survived.
+    running.retain(|(peer, _)| lost.iter().all(|(former, _)| former.0 != peer.0));
     for link in node.workers.links().into_iter().filter(|link| link.silence().has_missed_ping()) {
         let worker = link.hello();
         let own = Machine { address: worker.addresses.map(|(_, local)| local.to_canonical()), ..Machine::of(node) };
-        let lost = machines.iter().filter(|(id, _)| is_lost(node, **id)).map(|(_, machine)| machine);
-        if is_closer(worker, lost, running.iter().filter_map(|peer| machines.get(&peer.0)).chain([&own])) {
+        if is_closer(worker, lost.iter().map(|it| it.1), running.iter().map(|it| it.1).chain([&own])) {
             link.end(WorkerLinkEnd::Timeout, "the worker is silent, and the node on its machine is down");
         }
     }
@@ -136,6 +146,7 @@ mod tests {
             workers: [worker.into()].into(),
             boot_id: Some(boot_id.into()),
             address: Some([10, 0, 0, host].into()),
+            lost_at: None,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The nodes and workers that have had a fault, and the clients that depend on them. Any other client is a bystander.
 //!
-//! Invariant: a fault excuses nothing that happens more than [`REPAIR_TIME`] after its end.
+//! Invariant: a fault excuses nothing that happens more than [`REPAIR_TIME`] after its end, apart from the closes
+//! of [`DOUBT_TIME`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +12,8 @@ use super::plan::{CLIENTS, DOCUMENTS, Features, Ms};
 /// How long after the end of a fault the nodes may still delay or close clients because of it. After faults of two
 /// nodes, a slot waits 5 s for a vote before it begins a new epoch.
 const REPAIR_TIME: Ms = 7_000;
+/// For this long after a gap in a slot, the slot's first event of the HTTP API closes the members that had the gap.
+const DOUBT_TIME: Ms = 15_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Process {
@@ -24,6 +27,7 @@ pub(super) struct Faults {
     features: Features,
     /// Each process with the time at which its last fault ends.
     faulty: BTreeMap<Process, Ms>,
+    doubts_end: Ms,
     /// The processes that have served each client's connection or, with `route_by`, each document.
     used: [BTreeSet<Process>; CLIENTS],
     /// The processes that have served the earlier connections of each client's session.
@@ -35,12 +39,15 @@ pub(super) struct Faults {
 impl Faults {
     pub(super) fn new(features: Features) -> Faults {
         let (faulty, used, used_before, lossy_rooms) = Default::default();
-        Faults { features, faulty, used, used_before, lossy_rooms }
+        Faults { features, faulty, doubts_end: 0, used, used_before, lossy_rooms }
     }
 
     pub(super) fn insert(&mut self, process: Process, until: Ms) {
         let end = self.faulty.entry(process).or_default();
         *end = until.max(*end);
+        if matches!(process, Process::Node(_)) {
+            self.doubts_end = self.doubts_end.max(until + REPAIR_TIME + DOUBT_TIME);
+        }
     }
 
     /// Gives `dependent` the fault of `process`, if that has one.
@@ -85,6 +92,10 @@ impl Faults {
 
     pub(super) fn has_any_node(&self) -> bool {
         self.faulty.keys().any(|process| matches!(process, Process::Node(_)))
+    }
+
+    pub(super) fn may_have_left_doubts(&self, now: Ms) -> bool {
+        now < self.doubts_end
     }
 
     pub(super) fn has_any_streams(&self) -> bool {

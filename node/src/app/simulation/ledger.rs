@@ -272,6 +272,7 @@ impl Ledger {
             Source::Emitter(..) => self.has_faulty_path(event),
             // Workers publish through any node. If that was cut off, the merge gives the room a new epoch.
             Source::Api if event.room == HISTORY_ROOM && self.faults.has_any_node() => has_room_gaps,
+            Source::Api if self.may_settle_doubt(event) => has_room_gaps,
             Source::Api => has_room_gaps && (self.has_faulty_path(event) || self.features.short_history),
         };
         let is_concerned = |stay: &Stay| self.events.iter().any(|event| event.room == stay.room && may_be_lost(event));
@@ -282,6 +283,11 @@ impl Ledger {
             return Ok(());
         }
         Err(format!("session {index} was closed as a bystander"))
+    }
+
+    /// Whether an event of the API has just shown the nodes that an earlier gap in its room may have held such events.
+    fn may_settle_doubt(&self, event: &Event) -> bool {
+        self.faults.may_have_left_doubts(event.sent) && self.now <= event.sent + DELAY_MAX && !self.had_open_slot(event)
     }
 
     /// Fails if a session has gone on after an event that it lacks, or is `connected` and lacks any of its present rooms.

@@ -63,6 +63,11 @@ pub(super) fn all_are_repaired(plan: &Plan, network: &Network, workers: &[Worker
     }
 }
 
+/// Whether any node has a link to the worker.
+pub(super) fn is_linked(network: &Network, worker: &Worker) -> bool {
+    (0..NODES).flat_map(|node| links_of(network, node)).any(|link| link.hello().id == worker.id)
+}
+
 fn links_of(network: &Network, node: usize) -> impl Iterator<Item = Arc<Link>> {
     network.node(node).into_iter().flat_map(|node| node.context.workers.links()).filter(|link| !link.has_ended())
 }

@@ -98,6 +98,7 @@ impl World {
 
     fn step(&mut self) -> Result<(), String> {
         let (now, length) = (self.ledger.now, self.plan.rng.within(1..STEP_MAX));
+        self.prolong_faults(now)?;
         self.ledger.faults.expire(now);
         while let Some((time, incident)) = self.plan.incidents.pop_if(|(time, _)| time.start <= now) {
             self.ledger.note(format!("{incident:?} until {}", time.end));
@@ -126,6 +127,20 @@ impl World {
         simulated::advance(length);
         self.ledger.now += length;
         if self.keys_are_exclusive { checks::each_key_has_one_worker(&self.workers) } else { Ok(()) }
+    }
+
+    /// A drain lasts until its node stops. After several faults, only `workers.timeout` may end a dead worker's link.
+    fn prolong_faults(&mut self, now: Ms) -> Result<(), String> {
+        for node in (0..NODES).filter(|node| self.network.is_draining(*node)) {
+            self.ledger.faults.insert(Process::Node(node), now);
+        }
+        for dead in self.dead_workers.iter().filter(|_| self.plan.scenario == Scenario::Mixed) {
+            if link_checks::is_linked(&self.network, dead) {
+                self.ledger.faults.insert(Process::Worker(dead.number), now);
+            }
+        }
+        let is_endless = now > self.plan.end + SETTLE_TIME && !self.ledger.faults.is_empty();
+        if is_endless { Err("a drain or a dead worker's link does not end".to_owned()) } else { Ok(()) }
     }
 
     fn send_event(&mut self) {
