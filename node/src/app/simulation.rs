@@ -58,6 +58,13 @@ const RARE: &[(Scenario, u64)] = &[
     // A machine is back before the worker that died with it has missed a ping.
     (Scenario::Machines, 56),
     (Scenario::Machines, 57),
+    // A client has an emitter's first event, and its node does not know that emitter yet.
+    (Scenario::Machines, 1327),
+    (Scenario::Machines, 1561),
+    // A client joins a history room whose last markers a worker has dropped.
+    (Scenario::Machines, 584),
+    // An emitter's next batch follows one that was lost with its node.
+    (Scenario::Machines, 1624),
     // A key is still in two workers after a partition.
     (Scenario::Partitions, 23),
     // A node cannot fetch an event of the HTTP API after a partition.

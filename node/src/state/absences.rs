@@ -28,6 +28,8 @@ struct State {
     /// The peers that this node has seen running, and that have not left.
     peers: BTreeMap<NodeId, Peer>,
     returns: Returns,
+    /// When a peer last came back, with or without a restart.
+    back_at: Option<Instant>,
 }
 
 /// What the views of this node have shown.
@@ -37,10 +39,11 @@ pub(crate) struct Absences(Mutex<State>);
 impl Absences {
     /// Records the members of a new view. An absence of at least `long` counts as a long one.
     pub(crate) fn note_view<'a>(&self, members: impl Iterator<Item = &'a Member>, long: Duration, now: Instant) {
-        let State { peers, returns } = &mut *self.state();
+        let State { peers, returns, back_at } = &mut *self.state();
         for member in members {
             if member.state != MemberState::Down {
                 let before = peers.insert(member.node, Peer { generation: member.generation, down_since: None });
+                *back_at = before.and_then(|it| it.down_since).map(|_| now).or(*back_at);
                 if let Some(since) = before.filter(|it| it.generation == member.generation).and_then(|it| it.down_since)
                 {
                     *returns = Returns { any: Some(now), long: (since + long <= now).then_some(now).or(returns.long) };
@@ -60,6 +63,11 @@ impl Absences {
     /// Whether a peer has been down for less than `grace`. It may still have its clients.
     pub(crate) fn has_recent(&self, grace: Duration, now: Instant) -> bool {
         self.state().peers.values().filter_map(|peer| peer.down_since).any(|since| now < since + grace)
+    }
+
+    /// Whether a peer has gone down or come back within the last `period`.
+    pub(crate) fn has_changed_within(&self, period: Duration, now: Instant) -> bool {
+        self.has_recent(period, now) || self.state().back_at.is_some_and(|at| now < at + period)
     }
 
     /// Whether every other absent peer went down more than `margin` before this one.

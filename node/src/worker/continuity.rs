@@ -86,6 +86,11 @@ impl Continuity {
         self.linked.contains(sender)
     }
 
+    /// Whether a sender without a link has been received or repaired beyond a position.
+    pub(crate) fn has_passed(&self, sender: &str, position: u64) -> bool {
+        self.absent.get(sender).is_some_and(|absent| absent.reached.position() > position)
+    }
+
     fn take(&mut self, sender: &str) -> Option<Reached> {
         self.linked.insert(sender.to_owned());
         self.absent.remove(sender).map(|absent| absent.reached)

@@ -12,8 +12,11 @@ use super::plan::{CLIENTS, DOCUMENTS, Features, Ms};
 /// How long after the end of a fault the nodes may still delay or close clients because of it. After faults of two
 /// nodes, a slot waits 5 s for a vote before it begins a new epoch.
 const REPAIR_TIME: Ms = 7_000;
-/// For this long after a gap in a slot, the slot's first event of the HTTP API closes the members that had the gap.
-const DOUBT_TIME: Ms = 15_000;
+/// A gap in a room can close its members this much later: at the owner's next digest, or at the room's first event of
+/// the HTTP API.
+const DOUBT_TIME: Ms = 16_000;
+/// The other nodes give up the feed of a dead node's emitters after this time.
+pub(super) const FEED_TIMEOUT: Ms = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Process {
@@ -21,6 +24,8 @@ pub(super) enum Process {
     Worker(usize),
     /// The streams of carried links from and to a node. Their fault delays broadcasts, and excuses no close.
     Streams(usize),
+    /// The feed of a node's emitters.
+    Feed(usize),
 }
 
 pub(super) struct Faults {
@@ -96,6 +101,10 @@ impl Faults {
 
     pub(super) fn may_have_left_doubts(&self, now: Ms) -> bool {
         now < self.doubts_end
+    }
+
+    pub(super) fn has_any_worker(&self) -> bool {
+        self.faulty.keys().any(|process| matches!(process, Process::Worker(_)))
     }
 
     pub(super) fn has_any_streams(&self) -> bool {

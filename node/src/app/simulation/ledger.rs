@@ -10,7 +10,7 @@ use foldhash::fast::FixedState;
 use mesh::Table;
 
 use super::{
-    faults::{Faults, Process},
+    faults::{FEED_TIMEOUT, Faults, Process},
     plan::{Features, Ms},
     rooms::{self, EVERYONE, HISTORY_ROOM, Stay, Stays},
 };
@@ -21,6 +21,8 @@ pub(super) const DELAY_MAX: Ms = 1_500;
 const NOTICE_TIME: Ms = 3_000;
 /// A socket replaces a stalled stream within this time.
 const FALLBACK_TIME: Ms = 3_000;
+/// A worker that has to link again takes a socket after two dials have timed out.
+const DIAL_FALLBACK_TIME: Ms = 7_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
@@ -155,7 +157,10 @@ impl Ledger {
         self.ended_at.insert(node, self.now);
         for event in &mut self.events {
             event.witnesses.remove(&node);
-            event.is_in_doubt |= matches!(event.source, Source::Emitter(at, _) if at == node);
+            if matches!(event.source, Source::Emitter(at, _) if at == node) {
+                event.is_in_doubt = true;
+                self.faults.insert(Process::Feed(node), self.now + FEED_TIMEOUT);
+            }
         }
     }
 
@@ -242,9 +247,10 @@ impl Ledger {
         // A slot waits for its witness only while it opens. Of three nodes, each has a role in every slot.
         let awaits_slot = event.source == Source::Api && self.faults.has_any_node() && !self.had_open_slot(event);
         let falls_back = !self.features.only_udp && !self.features.small_buffer && !self.faults.has_any_node();
+        let fallback_time = if self.faults.has_any_worker() { DIAL_FALLBACK_TIME } else { FALLBACK_TIME };
         let awaits_stream = matches!(event.source, Source::Worker(_))
             && self.faults.has_any_streams()
-            && (!falls_back || self.now <= event.sent + FALLBACK_TIME);
+            && (!falls_back || self.now <= event.sent + fallback_time);
         awaits_slot || awaits_stream || self.may_delay(session.client) || self.has_faulty_path(event)
     }
 
@@ -258,7 +264,7 @@ impl Ledger {
     fn has_faulty_path(&self, event: &Event) -> bool {
         match event.source {
             Source::Worker(worker) => self.faults.has(Process::Worker(worker)),
-            Source::Emitter(node, _) => self.faults.has(Process::Node(node)),
+            Source::Emitter(node, _) => self.faults.has(Process::Node(node)) || self.faults.has(Process::Feed(node)),
             Source::Api => self.faults.concern_slot_of(&event.room, &self.table),
         }
     }
@@ -266,16 +272,20 @@ impl Ledger {
     /// Fails if a node has closed a session's connection although no fault concerns its node, its worker or its rooms.
     /// The events of the HTTP API count only if the node has found a gap in a room's stored messages.
     pub(super) fn check_close(&self, index: usize, has_room_gaps: bool) -> Result<(), String> {
-        let Session { socket, client, .. } = &self.sessions[index];
-        let may_be_lost = |event: &Event| match event.source {
+        let Session { socket, client, received, .. } = &self.sessions[index];
+        let may_be_lost = |number, event: &Event| match event.source {
             Source::Worker(_) => self.faults.has_lost(&event.room),
             Source::Emitter(..) => self.has_faulty_path(event),
             // Workers publish through any node. If that was cut off, the merge gives the room a new epoch.
             Source::Api if event.room == HISTORY_ROOM && self.faults.has_any_node() => has_room_gaps,
-            Source::Api if self.may_settle_doubt(event) => has_room_gaps,
+            Source::Api if self.faults.may_have_left_doubts(self.now) && !received.contains_key(&number) => {
+                has_room_gaps
+            }
             Source::Api => has_room_gaps && (self.has_faulty_path(event) || self.features.short_history),
         };
-        let is_concerned = |stay: &Stay| self.events.iter().any(|event| event.room == stay.room && may_be_lost(event));
+        let is_concerned = |stay: &Stay| {
+            (0_usize..).zip(&self.events).any(|(number, it)| it.room == stay.room && may_be_lost(number, it))
+        };
         // Its earlier worker may have changed the old socket, or another one to which its earlier node has moved that.
         let may_have_moved = self.features.resume && self.faults.has_any_node() && self.faults.concern_past_of(*client);
         let may_be_refuted = may_have_moved || self.faults.concern_past_worker_of(*client);
@@ -283,11 +293,6 @@ impl Ledger {
             return Ok(());
         }
         Err(format!("session {index} was closed as a bystander"))
-    }
-
-    /// Whether an event of the API has just shown the nodes that an earlier gap in its room may have held such events.
-    fn may_settle_doubt(&self, event: &Event) -> bool {
-        self.faults.may_have_left_doubts(event.sent) && self.now <= event.sent + DELAY_MAX && !self.had_open_slot(event)
     }
 
     /// Fails if a session has gone on after an event that it lacks, or is `connected` and lacks any of its present rooms.

@@ -37,6 +37,8 @@ struct Host {
     /// The end of a pause or, without a node, the time of its restart.
     stopped_until: Ms,
     keeps_links: bool,
+    /// The cluster has changed during its pause.
+    lacks_view: bool,
     drain: Option<JoinHandle<()>>,
     cut_until: Ms,
     /// Until then, the lanes from node 0 to this one are full.
@@ -167,8 +169,10 @@ impl Network {
         for ((from, to), path) in &mut self.paths {
             has_changed |= path.update(reachable[*from] && reachable[*to], keeps_links(*from) && keeps_links(*to), now);
         }
-        if has_changed {
-            (0..NODES).for_each(|index| self.announce(index, now));
+        for index in 0..NODES {
+            if has_changed || (self.hosts[index].lacks_view && self.is_running(index, now)) {
+                self.announce(index, now);
+            }
         }
         for ((from, to), path) in self.paths.iter_mut().filter(|((from, to), _)| reachable[*from] && reachable[*to]) {
             path.deliver(id(*from), self.hosts[*to].node.as_mut().unwrap());
@@ -211,6 +215,7 @@ impl Network {
             });
         }
         // A paused node finds its links closed, but has declared no peer down.
+        self.hosts[index].lacks_view = !self.is_running(index, now);
         if self.is_running(index, now) {
             mesh.set_view(self.view(mesh.view().version + 1, is_up));
             events.push(Event::View(mesh.view()));

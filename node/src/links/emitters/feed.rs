@@ -85,6 +85,11 @@ impl Feed {
         Feed { batches, jobs }
     }
 
+    /// The worker id under which the feed of a place links.
+    pub(super) fn id_of(place: Place) -> String {
+        String::from_utf8_lossy(&place.feed.to_be_bytes()).into_owned()
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         self.batches.is_closed()
     }
@@ -125,7 +130,7 @@ impl Applier<'_> {
     }
 
     async fn link(&mut self, place: Place, had_clients: bool) -> Arc<Link> {
-        let (context, id) = (self.context, String::from_utf8_lossy(&place.feed.to_be_bytes()).into_owned());
+        let (context, id) = (self.context, Feed::id_of(place));
         self.position = self.position.max(context.workers.continuity().link_feed(&id));
         let has_gap = place.after > self.position && had_clients;
         let lost_rooms =

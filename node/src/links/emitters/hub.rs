@@ -293,7 +293,11 @@ impl Hub {
         let (context, heads, awaited) = (self.context.clone(), self.heads.clone(), progress.clone());
         self.tasks.spawn(async move {
             let place = wire::find(&context, previous, directory::peers(&context).len().div_ceil(2)).await;
-            if place.is_none_or(|place| heads.get(&place.feed).is_some_and(|(head, _)| head.after > place.after)) {
+            let is_past = |place: Place| {
+                heads.get(&place.feed).is_some_and(|(head, _)| head.after > place.after)
+                    || context.workers.continuity().has_passed(&Feed::id_of(place), place.after)
+            };
+            if place.is_none_or(is_past) {
                 awaited.abandon();
             }
         });

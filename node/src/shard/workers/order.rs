@@ -57,6 +57,7 @@ impl Order {
             before = self.sequencer.resume_after(&hello.id);
         }
         self.sequencer.link(link.id(), hello.id.clone(), before.unwrap_or(hello.number));
+        self.sequencer.note_lost(link.id(), hello.backlog.map_or(0, |backlog| backlog.lost));
         self.queues.insert(link.id(), Queue { link, earlier, scheduler: Scheduler::default() });
     }
 

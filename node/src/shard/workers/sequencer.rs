@@ -141,6 +141,11 @@ impl Sequencer {
         self.publishers.insert(link, publisher);
     }
 
+    /// Records that a link's worker has dropped its markers up to `number`, so that no frame waits for them.
+    pub(super) fn note_lost(&mut self, link: LinkId, number: u64) {
+        self.publishers.entry(link).and_modify(|publisher| publisher.last = publisher.last.max(number));
+    }
+
     /// The number after which a worker's resent markers can deliver their messages, unless it has been forgotten.
     pub(super) fn resume_after(&mut self, worker: &str) -> Option<u64> {
         self.newest(worker).map(|publisher| publisher.last.max(publisher.passed))

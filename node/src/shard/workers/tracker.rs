@@ -32,6 +32,11 @@ use crate::{
 const RENEW_STEP: Duration = Duration::from_micros(500);
 /// A room's slot is expected to reply with its position within this time.
 const POSITION_DELAY: Duration = Duration::from_secs(3);
+/// For this long after a peer's absence, a client may have events of a sender that this shard does not know yet. Without
+/// that position in its token, its next recovery would repeat them.
+const UNKNOWN_SENDER_TIME: Duration = Duration::from_secs(60);
+/// A client may have filled its token with anything, so only this many such positions are kept.
+const UNKNOWN_POSITIONS_MAX: usize = 32;
 
 /// A view for updating sessions. Its methods do nothing for a socket without a trail.
 pub(crate) struct Tracker<'a, G> {
@@ -178,8 +183,9 @@ impl<'a, G: Host> Tracker<'a, G> {
     pub(crate) fn prune_token(&mut self, socket: &SocketRef) {
         let Some(joined) = self.rooms(socket) else { return };
         let known = self.gateway.workers().sessions.received.all();
+        let may_lack_senders = self.gateway.env().context.absences.has_changed_within(UNKNOWN_SENDER_TIME, self.now);
         if let Some(mut session) = self.tracked(socket) {
-            session.prune_token(&joined, &known);
+            session.prune_token(&joined, &known, if may_lack_senders { UNKNOWN_POSITIONS_MAX } else { 0 });
         }
     }
 

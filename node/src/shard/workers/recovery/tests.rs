@@ -146,6 +146,9 @@ fn a_token_keeps_only_the_positions_of_its_rooms_and_workers() {
     let (mut session, _, room) = member();
     let keys = [WORKER, room_hash(&room.key, 1), room_hash(&room.key, 2), 99];
     session.positions = keys.into_iter().map(|key| (key, 1)).collect();
-    Tracked::of(&mut session).unwrap().prune_token(&[room], &at(WORKER, 1));
+    let rooms = [room];
+    Tracked::of(&mut session).unwrap().prune_token(&rooms, &at(WORKER, 1), 2);
+    assert_eq!(keys.map(|key| session.positions.of(key)), [1; 4]);
+    Tracked::of(&mut session).unwrap().prune_token(&rooms, &at(WORKER, 1), 1);
     assert_eq!(keys.map(|key| session.positions.of(key)), [1, 1, 0, 0]);
 }

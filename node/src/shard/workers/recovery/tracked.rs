@@ -102,15 +102,19 @@ impl<'a> Tracked<'a> {
         }
     }
 
-    /// Drops the positions that belong neither to the session's `rooms`, nor to the `workers`, nor to a checkpoint.
-    pub(crate) fn prune_token(&mut self, rooms: &[RoomState], workers: &Positions) {
+    /// Drops the positions that belong neither to the session's `rooms`, nor to the `workers`, nor to a checkpoint,
+    /// if there are more than `tolerated`.
+    pub(crate) fn prune_token(&mut self, rooms: &[RoomState], workers: &Positions, tolerated: usize) {
         let Session { trail: Some(trail), positions, .. } = self.0 else { return };
         let mut keys: HashSet<u64> = workers.iter().map(|(source, _)| source).collect();
         for room in rooms {
             keys.extend(room.token_key());
             keys.extend(workers.iter().map(|(source, _)| unordered_key(&room.key, source)));
         }
-        positions.retain(|key| keys.contains(&key) || trail.names(key));
+        let is_known = |key| keys.contains(&key) || trail.names(key);
+        if positions.iter().filter(|(key, _)| !is_known(*key)).count() > tolerated {
+            positions.retain(is_known);
+        }
     }
 
     /// The position of the last stored message of a room that the client was sent.

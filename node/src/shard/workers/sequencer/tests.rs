@@ -25,6 +25,13 @@ fn linked() -> (Sequencer, Instant) {
 }
 
 #[test]
+fn old_frames_whose_markers_were_lost_do_not_follow_a_subscription() {
+    let (mut sequencer, now) = linked();
+    sequencer.note_lost(A, 1);
+    assert_eq!(sequencer.subscribed(&room("r"), &[frame("r", 1, "a", 1), frame("r", 2, "a", 2)], now), 1);
+}
+
+#[test]
 fn markers_are_due_in_the_order_of_their_frames() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     sequencer.open_marker(A, 1, r.clone(), now);
