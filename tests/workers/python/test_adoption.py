@@ -109,6 +109,34 @@ async def test_cluster_refuses_a_stock_server_without_waiting_for_a_client(tmp_p
         assert "a cluster needs a worker" in service.log() and reason in service.log()
 
 
+@pytest.mark.parametrize(
+    ("name", "packages", "code"),
+    [
+        (
+            "Sanic",
+            "sanic==24.12.0 sanic-routing==23.12.0 aiofiles==24.1.0 html5tagger==1.3.0 tracerite==1.1.1 "
+            "httptools==0.6.4 websockets==15.0.1",
+            "import sanic; app = sanic.Sanic('a'); io.AsyncServer(async_mode='sanic').attach(app); app.run(port=port)",
+        ),
+        (
+            "uWSGI",
+            "pyuwsgi==2.0.30",
+            "import pyuwsgi; pyuwsgi.run(['--http-socket', f'127.0.0.1:{port}', '--eval', 'application = wsgi()'])",
+        ),
+        ("Waitress", "waitress==3.0.2", "import waitress; waitress.serve(wsgi(), host='127.0.0.1', port=port)"),
+    ],
+    ids=["sanic", "uwsgi", "waitress"],
+)
+async def test_cluster_refuses_an_unsupported_server_at_its_start(tmp_path, name, packages, code):
+    setup = "import builtins, os, socketio as io; port = int(os.environ['PORT'])"
+    wsgi = "builtins.wsgi = lambda: io.WSGIApp(io.Server(async_mode='threading'))"
+    (script := tmp_path / "unsupported.py").write_text(f"{setup}\n{wsgi}\n{code}\n")
+    command = f"{pinned(tmp_path / 'packages', *packages.split())} python {script}"
+    with instance(tmp_path, command, **cluster()) as service:
+        await service.prints(f"does not support {name}")
+        await until(lambda: service.process.poll() == 1)
+
+
 async def test_read_of_the_local_rooms_is_reported(clients, tmp_path):
     with instance(tmp_path, "python -m wrapped plain", **cluster()) as service:
         await service.links()

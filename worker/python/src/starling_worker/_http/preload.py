@@ -29,6 +29,7 @@ _LAUNCH_HOOKS = {
     "granian": "libraries.patch_granian",
     "gunicorn.arbiter": "gunicorn.patch",
     "hypercorn.asyncio": "libraries.patch_serve",
+    "sanic": "libraries.patch_sanic",
     "socket": "probes.patch",
     "socketio": "libraries.patch_socketio",
     "tornado.httpserver": "loops.patch_tornado",

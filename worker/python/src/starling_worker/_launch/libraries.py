@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import sys
 import traceback
 from importlib import import_module
 from typing import Any
@@ -27,6 +28,8 @@ def patch_socketio(socketio: Any) -> None:
                 placement.decline(failure_of(error))
             if name := _unsupported_caller():
                 placement.decline(f"Starling does not support {name}")
+            elif "uwsgi" in sys.modules and _gets_probes_of_cluster():
+                placement.decline("Starling does not support uWSGI")
 
     engineio = import_module("engineio")
     for kind in filter(None, (engineio.Server, getattr(engineio, "AsyncServer", None))):
@@ -48,6 +51,14 @@ def patch_granian(granian: Any) -> None:
     def serve(original: Any, /, *args: object, **named: object) -> object:
         if records.servers:
             placement.decline("Starling does not support Granian")
+        return original(*args, **named)
+
+
+def patch_sanic(sanic: Any) -> None:
+    @around(sanic.Sanic, "prepare")
+    def prepare(original: Any, /, *args: object, **named: object) -> object:
+        if _gets_probes_of_cluster() and any(server.async_mode == "sanic" for server in records.servers):
+            placement.decline("Starling does not support Sanic")
         return original(*args, **named)
 
 
@@ -84,6 +95,11 @@ def allow_in_terminal(flask_socketio: Any) -> None:
     except OSError:
         return
     around(flask_socketio, "run")(lambda run, *args, **named: run(*args, **named | {"allow_unsafe_werkzeug": True}))
+
+
+def _gets_probes_of_cluster() -> bool:
+    """Whether a stock server of this process would reply to the readiness probe of an instance in a cluster."""
+    return "STARLING_RUN_CLUSTER" in os.environ and "STARLING_RUN_NODE_PORT" not in os.environ
 
 
 def _unsupported_caller() -> str | None:
