@@ -240,6 +240,14 @@ impl Shard {
         self.end.cancelled().await;
     }
 
+    /// Makes the shard's end count as an input, which saves each turn the poll of [`Shard::ending`].
+    pub(crate) fn wake_at_end(self: Rc<Self>) {
+        self.tasks.clone().spawn_local(async move {
+            self.ending().await;
+            self.with(|_| ());
+        });
+    }
+
     pub(crate) fn is_ending(&self) -> bool {
         self.end.is_cancelled()
     }

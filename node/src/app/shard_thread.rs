@@ -24,7 +24,7 @@ use std::{
 use bytes::Bytes;
 use mesh::slot::Slots;
 use tokio::{
-    task::{spawn_local, yield_now},
+    task::yield_now,
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -103,7 +103,7 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
 /// Runs the shard's event loop until the shard stops. Cancel safe, because `Shard::turn` never awaits.
 async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Receiver<Message>) {
     let thread = usize::from(shard.number());
-    spawn_local(wake_at_end(shard.clone()));
+    shard.clone().wake_at_end();
     // It outlives the iterations, so that a short turn does not register it again.
     let mut timer = pin!(sleep(Duration::ZERO));
     let mut heartbeat_at = clock::now();
@@ -153,12 +153,6 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
             std::thread::yield_now();
         }
     }
-}
-
-/// Wakes the event loop when the shard stops, which saves each turn the poll of that signal.
-async fn wake_at_end(shard: Rc<Shard>) {
-    shard.ending().await;
-    shard.with(|_| ());
 }
 
 fn start(shard: &Rc<Shard>, readers: &mut Readers, task: Task) {
