@@ -114,8 +114,10 @@ async def test_cluster_refuses_a_stock_server_without_waiting_for_a_client(tmp_p
     [
         (
             "Sanic",
-            "sanic==24.12.0 sanic-routing==23.12.0 aiofiles==24.1.0 html5tagger==1.3.0 tracerite==1.1.1 "
-            "httptools==0.6.4 websockets==15.0.1",
+            (
+                "sanic==24.12.0 sanic-routing==23.12.0 aiofiles==24.1.0 html5tagger==1.3.0 tracerite==1.1.1 "
+                "httptools==0.6.4 websockets==15.0.1"
+            ),
             "import sanic; app = sanic.Sanic('a'); io.AsyncServer(async_mode='sanic').attach(app); app.run(port=port)",
         ),
         (
