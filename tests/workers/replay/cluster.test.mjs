@@ -40,8 +40,9 @@ test("three instances in two languages", async (t) => {
     for (const instance of all) assert.deepEqual(await (await Page.open(instance)).shown(), LANGUAGES);
   });
 
-  await t.test("the ack of 600 joins does not wait for a paused machine, and the replays follow", async () => {
-    const [rooms, [first, , paused]] = [range(600).map((n) => `room ${n}`), all];
+  // A link has 256 joins with history in flight. The ack must come within the 5 s after which a replay is given up.
+  await t.test("the ack of 300 joins does not wait for a paused machine, and the replays follow", async () => {
+    const [rooms, [first, , paused]] = [range(300).map((n) => `room ${n}`), all];
     const page = await Page.open(first, undefined, { namespace: "/other" });
     await page.do(...rooms.slice(0, 30).map((room) => text(room, room)));
     await page.until(async () => JSON.parse((await first.command(["history", "list", "--namespace=/other", "--json"])).stdout).rooms.length === 30);
