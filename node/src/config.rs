@@ -67,7 +67,7 @@ pub(crate) use cluster_secret::{ClusterSecret, SECRET_VARIABLES};
 pub(crate) use http_options::{HttpOptions, Replies};
 pub(crate) use key::nearest;
 pub use key::{KEYS, Key};
-pub(crate) use launch::{AdapterMode, HeldKey, Keeps, Launch};
+pub(crate) use launch::{AdapterMode, HeldKey, Launch};
 pub use limits::Limits;
 pub(crate) use namespace::RECOVERY_WINDOW;
 pub use namespace::{Access, Class, HistoryRule, Namespace, Recovery, Relay, RoomRule};

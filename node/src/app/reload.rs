@@ -95,7 +95,7 @@ impl ConfigReloader {
             };
             let lost_terminal = in_terminal && !stderr().is_terminal();
             let Some(sources) = self.sources.as_ref().filter(|_| !lost_terminal) else {
-                if hangup.may_stop && !lost_terminal && context.settings().config.keeps().signals {
+                if hangup.may_stop && !lost_terminal && context.settings().config.is_start() {
                     super::supervisor::pass_on_hangup();
                 } else if hangup.may_stop {
                     context.shutdown.escalate(why);

@@ -2,8 +2,8 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `slot`, `vitals` | Keep one process running, and report its health |
-//! | `instance`, `group`, `ending` | One run of the command with its graceful stop, its process group, and its exit |
+//! | `runner`, `vitals` | Keep one process running, and report its health |
+//! | `execution`, `group`, `ending` | One run of the command with its graceful stop, its process group, and its exit |
 //! | `input`, `output` | Its standard streams |
 //! | `environment`, `directory`, `preload` | Its variables, its directory, and the worker packages |
 //! | `control`, `members` | The connections on which its workers announce themselves and get requests |
@@ -15,7 +15,7 @@
 //! | `privileges` | Warns if only the node runs as root |
 //! | `storage` | Chooses and reports where its history lies |
 //! | `adoption` | Applies the application's Socket.IO options to the node |
-//! | `deploy`, `replacement` | A restart or a reload, of all slots and of one |
+//! | `deploy`, `replacement` | A restart or a reload, of all runners and of one |
 //! | `exclusive`, `returns` | Check that the application can run twice, and that it admits its users |
 //! | `stragglers` | The processes that were too slow for their reload |
 //! | `local_socket` | Lets a command find the application, and pass it variables |
@@ -35,9 +35,9 @@ mod directory;
 mod ending;
 mod environment;
 mod exclusive;
+mod execution;
 mod group;
 mod input;
-mod instance;
 mod local_socket;
 mod members;
 mod output;
@@ -46,9 +46,9 @@ mod preload;
 mod privileges;
 mod replacement;
 mod returns;
+mod runner;
 mod signals;
 mod site;
-mod slot;
 mod stock;
 mod storage;
 mod stragglers;
@@ -64,7 +64,7 @@ use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    control::Control, environment::Environment, instance::Launcher, signals::Signals, slot::Slot,
+    control::Control, environment::Environment, execution::Launcher, runner::Runner, signals::Signals,
     stragglers::Stragglers, vitals::Troubles,
 };
 pub(crate) use self::{ending::ApplicationExit, signals::pass_on_hangup, storage::place_store};
@@ -106,7 +106,7 @@ impl Supervisor {
 
     /// Begins to stop a process that gets its signal before its clients leave, and waits until they have left.
     pub(crate) async fn stop_if_plain(&self, context: &Context) {
-        if workers::runs_alone(context) && self.shared.control.get().is_some_and(Control::has_plain_instance) {
+        if workers::runs_alone(context) && self.shared.control.get().is_some_and(Control::has_plain_execution) {
             self.shared.stop.cancel();
             self.shared.ended.run_until_cancelled(workers::until(|| context.open_connections() == 0)).await;
         }
@@ -129,21 +129,21 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
     let control = shared.control.get_or_init(|| control);
     let launcher = Launcher::new(context, &environment, control, &signals)?;
     let (stragglers, run_stragglers) = Stragglers::new();
-    let (mut senders, mut slots) = (Vec::new(), Vec::new());
+    let (mut senders, mut runners) = (Vec::new(), Vec::new());
     for number in 0..environment.processes() {
         let (sender, requests) = mpsc::channel(1);
         senders.push(sender);
-        slots.push(deploy::run_slot(Slot::new(number, &launcher, troubles), requests, &stragglers, &shared.stop));
+        runners.push(deploy::drive(Runner::new(number, &launcher, troubles), requests, &stragglers, &shared.stop));
     }
     // Returning drops every process group, which kills it.
     tokio::select! {
-        results = join_all(slots) => results.into_iter().collect(),
+        results = join_all(runners) => results.into_iter().collect(),
         result = signals.until_repeated() => {
             tracing::warn!("killing the application");
             Ok(result?)
         }
         Err(error) = group::reap_orphans() => Err(error.into()),
-        Err(error) = signals::pass_on(), if context.settings().config.keeps().signals => Err(error.into()),
+        Err(error) = signals::pass_on(), if context.settings().config.is_start() => Err(error.into()),
         never = run_stragglers => match never {},
         never = control.serve() => match never {},
         never = local_socket::serve(context, &environment) => match never {},

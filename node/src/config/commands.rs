@@ -6,7 +6,7 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 
-use super::{Code, Flag, HeldKey, Keeps, KeyRole, KeyRow, Launch, NodeConfig, Problem, Raw, Sources};
+use super::{Code, Flag, HeldKey, KeyRole, KeyRow, Launch, NodeConfig, Problem, Raw, Sources, launch::LaunchCommand};
 
 pub(crate) const START: &str = "starling start";
 pub(crate) const RUN: &str = "starling run";
@@ -35,7 +35,7 @@ pub(crate) fn load_start(
     sources: &Sources,
     overrides: &str,
 ) -> Result<NodeConfig, Vec<Problem>> {
-    let mut launch = Launch { production: true, keeps: Keeps::ALL, ..launch };
+    let mut launch = Launch { production: true, command: LaunchCommand::Start, ..launch };
     launch.defaults.extend([
         flag(START, "server.listen", client),
         flag(START, "server.admin_listen", admin),

@@ -79,7 +79,7 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
 /// Sets the defaults that depend on other values.
 pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) {
     let is_production = has_file || config.launch.as_ref().is_some_and(|launch| launch.production);
-    let keeps_limits = config.keeps().limits;
+    let keeps_limits = config.is_start();
     let NodeConfig { base: config, origins, workers, upstream, .. } = config;
     let unset = |path: &str| !origins.contains_key(path);
     if workers.enabled {

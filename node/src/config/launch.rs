@@ -23,7 +23,7 @@ pub(crate) struct Launch {
     pub(crate) resume: bool,
     /// `--production`: the node runs on a platform, usually behind its router.
     pub(crate) production: bool,
-    pub(crate) keeps: Keeps,
+    pub(crate) command: LaunchCommand,
     /// `--adapter`. Without it, each process decides by whether the application has an adapter.
     pub(crate) adapter: Option<AdapterMode>,
     /// Keys of the admin port in addition to `[[admin.keys]]`. The supervisor passes on the first of each role.
@@ -36,44 +36,35 @@ pub(crate) struct Launch {
     pub(crate) adopted: Vec<Flag>,
     /// The application keeps its polling clients from upgrading, for which the node has no key.
     pub(crate) refuses_upgrades: bool,
-    /// These apply only with `Keeps::options`.
+    /// These apply only under `starling start`.
     pub(crate) http_options: HttpOptions,
     /// Why a single instance with `--replay` has no folder for its store.
     pub(crate) store_problem: Option<String>,
 }
 
-/// What stays as it is without Starling. `start` keeps all of it, and `run` none.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Keeps {
-    /// `PORT` and the like are unchanged, and the node listens where the application requests.
-    pub(crate) ports: bool,
-    /// Forwarding headers are unchanged, and a request's peer is the caller.
-    pub(crate) headers: bool,
-    /// A limit that a stock server lacks applies only if it is configured.
-    pub(crate) limits: bool,
-    /// Compression, header size, keep-alive and `serveClient` are the application's.
-    pub(crate) options: bool,
-    /// The application's adapter stays in use, unless `--adapter` selects another mode.
-    pub(crate) adapter: bool,
-    /// Only this node's own processes serve its visitors.
-    pub(crate) visitors: bool,
-    /// The application needs no edit: Python links by itself, and what cannot be a worker serves as a stock server.
-    pub(crate) code: bool,
-    /// The application gets the signals that it may handle and the time for its shutdown, and sets the exit code.
-    pub(crate) signals: bool,
+/// The command that supervises an application.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LaunchCommand {
+    /// `starling run`: the node has its own ports, options and limits, and the application is its worker.
+    #[default]
+    Run,
+    /// `starling start`: the application behaves as it does without Starling.
+    ///
+    /// - `PORT` and the like are unchanged, and the node listens where the application requests.
+    /// - Forwarding headers are unchanged, and a request's peer is the caller.
+    /// - A limit that a stock server lacks applies only if it is configured.
+    /// - Compression, header size, keep-alive and `serveClient` are the application's.
+    /// - The application's adapter stays in use, unless `--adapter` selects another mode.
+    /// - Only this node's own processes serve its visitors.
+    /// - Python links without an edit, and what cannot be a worker serves as a stock server.
+    /// - The application gets the signals that it may handle and the time for its shutdown, and sets the exit code.
+    Start,
 }
 
-impl Keeps {
-    pub(crate) const ALL: Keeps = Keeps {
-        ports: true,
-        headers: true,
-        limits: true,
-        options: true,
-        adapter: true,
-        visitors: true,
-        code: true,
-        signals: true,
-    };
+impl Launch {
+    pub(crate) fn is_start(&self) -> bool {
+        self.command == LaunchCommand::Start
+    }
 }
 
 /// What becomes of the application's own adapter.
@@ -112,9 +103,9 @@ impl fmt::Debug for HeldKey {
 }
 
 impl NodeConfig {
-    /// What the node leaves as the application has it. That is nothing if it supervises none.
-    pub(crate) fn keeps(&self) -> Keeps {
-        self.launch.as_ref().map(|launch| launch.keeps).unwrap_or_default()
+    /// Whether the node runs under `starling start`. [`LaunchCommand::Start`] lists what that changes.
+    pub(crate) fn is_start(&self) -> bool {
+        self.launch.as_ref().is_some_and(Launch::is_start)
     }
 
     pub(crate) fn http_options(&self) -> HttpOptions {
@@ -132,7 +123,7 @@ impl NodeConfig {
 
     /// Whether visitors use `server.listen`. Otherwise it is a port on loopback that only the application knows.
     pub(crate) fn has_public_client_port(&self) -> bool {
-        !self.keeps().ports || self.is_set_by_operator("server.listen")
+        !self.is_start() || self.is_set_by_operator("server.listen")
     }
 
     /// Whether a file, a variable or a flag sets the key, and not merely a default of the command or the application.

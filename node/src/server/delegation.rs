@@ -28,7 +28,7 @@ impl Delegation {
             return site::is_engine_io_path(uri, &config.socketio.path).then(Delegation::default);
         }
         // Some servers find their path in an absolute target, and others do not.
-        let is_absolute = config.keeps().headers && uri.authority().is_some();
+        let is_absolute = config.is_start() && uri.authority().is_some();
         let is_outside = is_absolute || site::is_for_application(uri, &config.socketio.path);
         let query = Query::parse(uri.query().unwrap_or_default());
         if is_outside && (query.transport.is_none() || query.eio.is_none()) {
@@ -47,9 +47,9 @@ impl Delegation {
             Some(sid) if is_outside && !is_own(sid) => None,
             Some(_) => Some(Delegation { cors, ..Delegation::default() }),
             // Each kind of server has its own refusal of such a method.
-            None if config.keeps().options && !matches!(request.method().as_str(), "GET" | "POST" | "OPTIONS") => None,
+            None if config.is_start() && !matches!(request.method().as_str(), "GET" | "POST" | "OPTIONS") => None,
             None => {
-                let transport = config.keeps().options && !config.is_set_by_operator("socketio.transports");
+                let transport = config.is_start() && !config.is_set_by_operator("socketio.transports");
                 Some(Delegation { cors, other_path: is_outside, transport })
             }
         }

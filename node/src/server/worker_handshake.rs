@@ -165,7 +165,7 @@ pub(super) fn add_headers(response: &mut Response<Body>, mut headers: HeaderMap)
 }
 
 fn refusal(config: &NodeConfig, status: StatusCode, headers: HeaderMap, body: String) -> Box<Response<Body>> {
-    let closes = config.keeps().options && status == NO_RESPONSE && headers.is_empty() && body.is_empty();
+    let closes = config.is_start() && status == NO_RESPONSE && headers.is_empty() && body.is_empty();
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
     add_headers(&mut response, headers);

@@ -74,7 +74,7 @@ impl Application {
     ///
     /// Every supervising node does so until its own application has served, so that a broken release fails its probes.
     pub(crate) fn is_foreign(&self, config: &NodeConfig, worker: &str) -> bool {
-        let keeps_visitors = config.keeps().visitors || !self.has_served();
+        let keeps_visitors = config.is_start() || !self.has_served();
         config.launch.is_some() && keeps_visitors && !self.workers().contains(worker)
     }
 

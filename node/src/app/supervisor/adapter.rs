@@ -11,7 +11,7 @@ const OF_ONE_MACHINE: [&str; 2] = ["ClusterAdapter", "NodeClusterAdapter"];
 
 /// Fails with the next step if the process would lose or repeat events. `adapter` is what it has announced.
 pub(super) fn check(config: &NodeConfig, adapter: Option<&AdapterUse>) -> Result<(), String> {
-    if !config.keeps().adapter {
+    if !config.is_start() {
         return Ok(());
     }
     let AdapterUse { mode, name } =
@@ -84,7 +84,7 @@ pub(super) fn report_local_rooms(node: &NodeState, table: &str, workers: usize) 
 
 /// Logs an error if the modes of the cluster's instances lose broadcasts.
 pub(super) async fn compare_with_peers(node: &NodeState) {
-    if node.settings().config.keeps().adapter
+    if node.settings().config.is_start()
         && let Some(problem) = directory::report(node).await.mixed_modes()
     {
         tracing::error!("{problem}");

@@ -49,7 +49,7 @@ pub(super) struct Requested {
 impl Requested {
     /// Makes the node listen there in the application's place. Fails if the application must not serve.
     pub(super) fn adopt(&self, node: &NodeState) -> Result<(), String> {
-        if !node.settings().config.keeps().ports {
+        if !node.settings().config.is_start() {
             let address = self.address(node.settings().config.server.listen);
             address.map_or(Ok(()), |address| check_admin_port(node, address))?;
             node.application.ports().replace(address);
@@ -93,7 +93,7 @@ impl ServerOptions {
             ("socketio.transports", self.transports.clone().map(Raw::List)),
             ("socketio.allow_eio3", self.allow_eio3.map(Raw::Bool)),
         ];
-        let kept = self.http.values().into_iter().filter(|_| config.keeps().options);
+        let kept = self.http.values().into_iter().filter(|_| config.is_start());
         values.into_iter().chain(kept).filter_map(|(path, raw)| Some(Flag { name: SOURCE, path, raw: raw? })).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! Decides which of the Node.js processes of one instance are the application. The preload runs in all of them.
+//! Decides which of the Node.js processes of one execution are the application. The preload runs in all of them.
 //!
 //! A process sends a [`Request`] on a control connection of its own, and again whenever that changes. The supervisor
 //! replies `granted` or `taken`. A claim lasts until its connection ends.
@@ -96,7 +96,7 @@ pub(super) fn variables(
 }
 
 impl Claims {
-    /// `has_workers` is set if the instance has a worker. One without a claim is in Python, and is the application.
+    /// `has_workers` is set if the execution has a worker. One without a claim is in Python, and is the application.
     pub(super) fn replace(
         &self,
         node: &NodeState,

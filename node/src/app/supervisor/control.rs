@@ -18,7 +18,7 @@
 //! The same port takes the requests of `claims` and `site`.
 //!
 //! Invariants:
-//! - A connection belongs to the instance whose token it presents. Any other is closed.
+//! - A connection belongs to the execution whose token it presents. Any other is closed.
 //! - A worker keeps its connection open until its process ends.
 
 use std::{
@@ -82,11 +82,11 @@ struct Announcement {
     adapter: Option<AdapterUse>,
 }
 
-/// The listener, and the instances by their tokens.
+/// The listener, and the executions by their tokens.
 pub(super) struct Control {
     context: Arc<Context>,
     listener: TcpListener,
-    instances: Mutex<HashMap<String, Weak<Members>>>,
+    executions: Mutex<HashMap<String, Weak<Members>>>,
 }
 
 impl Control {
@@ -94,22 +94,22 @@ impl Control {
         Ok(Control {
             context,
             listener: TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?,
-            instances: Mutex::default(),
+            executions: Mutex::default(),
         })
     }
 
-    /// Adds an instance, and returns its `PORT:TOKEN`.
+    /// Adds an execution, and returns its `PORT:TOKEN`.
     pub(super) fn register(&self) -> anyhow::Result<(String, Arc<Members>)> {
         let mut random = [0; 16];
         getrandom::fill(&mut random)?;
         let (token, members) = (format!("{:032x}", u128::from_le_bytes(random)), Arc::default());
-        let mut instances = self.instances.lock().unwrap_or_else(PoisonError::into_inner);
-        instances.retain(|_, members| members.strong_count() > 0);
-        instances.insert(token.clone(), Arc::downgrade(&members));
+        let mut executions = self.executions.lock().unwrap_or_else(PoisonError::into_inner);
+        executions.retain(|_, members| members.strong_count() > 0);
+        executions.insert(token.clone(), Arc::downgrade(&members));
         Ok((format!("{}:{token}", self.listener.local_addr()?.port()), members))
     }
 
-    pub(super) fn has_plain_instance(&self) -> bool {
+    pub(super) fn has_plain_execution(&self) -> bool {
         self.running().iter().any(|members| members.is_plain())
     }
 
@@ -132,7 +132,7 @@ impl Control {
     }
 
     fn running(&self) -> Vec<Arc<Members>> {
-        self.instances.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
+        self.executions.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) async fn serve(&self) -> Infallible {
@@ -155,9 +155,9 @@ impl Control {
         }
     }
 
-    fn instance(&self, token: &str) -> Result<Arc<Members>, &'static str> {
-        let instances = self.instances.lock().unwrap_or_else(PoisonError::into_inner);
-        instances.get(token).and_then(Weak::upgrade).ok_or("its token is unknown")
+    fn execution(&self, token: &str) -> Result<Arc<Members>, &'static str> {
+        let executions = self.executions.lock().unwrap_or_else(PoisonError::into_inner);
+        executions.get(token).and_then(Weak::upgrade).ok_or("its token is unknown")
     }
 
     async fn serve_claims(
@@ -166,7 +166,7 @@ impl Control {
         mut lines: Lines,
         mut writer: OwnedWriteHalf,
     ) -> Result<(), &'static str> {
-        let members = self.instance(&request.token)?;
+        let members = self.execution(&request.token)?;
         let mut grant = None;
         loop {
             grant = members.claims().replace(&self.context, members.site(), grant, request, !members.all().is_empty());
@@ -176,7 +176,7 @@ impl Control {
         }
     }
 
-    /// Performs a request about an instance's site. Returns the reply, or the reason for refusing the instance.
+    /// Performs a request about an execution's site. Returns the reply, or the reason for refusing the execution.
     async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
         let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
         if let (Action::Stock(reason), true) = (&action, failed) {
@@ -243,10 +243,10 @@ impl Control {
         Ok("accepted\n".to_owned())
     }
 
-    /// Applies an announcement. Returns the reply, or the reason for refusing the instance.
+    /// Applies an announcement. Returns the reply, or the reason for refusing the execution.
     fn accept(&self, members: &Members, id: &str, announcement: Announcement) -> Result<String, String> {
         let (node, Announcement { pid, plain, settings, server, adapter, .. }) = (&self.context, announcement);
-        let adapter = adapter.filter(|_| node.settings().config.keeps().adapter);
+        let adapter = adapter.filter(|_| node.settings().config.is_start());
         adapter::check(&node.settings().config, adapter.as_ref())?;
         settings.adopt_port(node)?;
         adopt(node, &settings);
@@ -273,14 +273,14 @@ impl Control {
             return self.serve_claims(request, lines, writer).await;
         }
         if let Ok(request) = serde_json::from_slice::<site::Request>(&first) {
-            let members = self.instance(&request.token)?;
+            let members = self.execution(&request.token)?;
             let reply = self.perform(&members, request).await.unwrap_or_else(|reason| members.site().refuse(reason));
             // A write fails only if the process has ended.
             let _ = writer.write_all(reply.as_bytes()).await;
             return Ok(());
         }
         let first: Announcement = serde_json::from_slice(&first).map_err(|_| "its first line is malformed")?;
-        let members = self.instance(&first.token)?;
+        let members = self.execution(&first.token)?;
         let (id, is_revised, mut announced) = (first.worker.clone(), first.revision >= 2, Some(first));
         let (mut requests, mut sent) = (members.requests(), Requests::default());
         loop {

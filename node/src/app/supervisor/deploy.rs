@@ -11,9 +11,9 @@ use tokio::sync::{Barrier, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    instance::Launcher,
+    execution::Launcher,
     replacement::{Failure, Replacement, STOPPING},
-    slot::Slot,
+    runner::Runner,
     stragglers::Stragglers,
     summary::Count,
     workers::until,
@@ -27,34 +27,35 @@ use crate::{
     trace::{Kind, Note},
 };
 
-/// A request to replace a slot's process.
+/// A request to replace a runner's process.
 pub(super) struct Request {
     options: ReloadOptions,
-    /// Shared by the slots that are replaced together.
+    /// Shared by the runners that are replaced together.
     stopped: Arc<Barrier>,
     done: oneshot::Sender<Result<(), Failure>>,
 }
 
-/// Runs a slot until `stop` is cancelled and its process has stopped.
+/// Runs a runner until `stop` is cancelled and its process has stopped.
 ///
 /// # Errors
 /// The application did not start, in which case the node shuts down, or it failed in its stop.
-pub(super) async fn run_slot<'a>(
-    mut slot: Slot<'a>,
+pub(super) async fn drive<'a>(
+    mut runner: Runner<'a>,
     mut requests: mpsc::Receiver<Request>,
     stragglers: &Stragglers<'a>,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    let shutdown = &slot.launcher().node().shutdown;
+    let shutdown = &runner.launcher().node().shutdown;
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            change = slot.next_change() => {
-                slot.apply(change).await.inspect_err(|_| shutdown.request(Urgency::Paced, "the application did not start"))?;
+            change = runner.next_change() => {
+                let applied = runner.apply(change).await;
+                applied.inspect_err(|_| shutdown.request(Urgency::Paced, "the application did not start"))?;
             }
             Some(Request { options, stopped, done }) = requests.recv() => {
-                let replacement = Replacement::new(&mut slot, stragglers, options);
+                let replacement = Replacement::new(&mut runner, stragglers, options);
                 let _ = done.send(match options.strategy {
                     Strategy::StartFirst => Box::pin(replacement.reload()).await,
                     Strategy::StopFirst | Strategy::Restart => Box::pin(replacement.restart(&stopped)).await,
@@ -63,10 +64,10 @@ pub(super) async fn run_slot<'a>(
         }
     }
     drop(requests);
-    tokio::join!(slot.shut_down(), stragglers.stop()).0
+    tokio::join!(runner.shut_down(), stragglers.stop()).0
 }
 
-pub(super) async fn serve(launcher: &Launcher<'_>, slots: &[mpsc::Sender<Request>]) -> Infallible {
+pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Request>]) -> Infallible {
     let (node, environment) = (launcher.node(), launcher.environment());
     loop {
         let (options, update) = node.reloads.requested().await;
@@ -77,7 +78,7 @@ pub(super) async fn serve(launcher: &Launcher<'_>, slots: &[mpsc::Sender<Request
         node.trace.add(Note::general(Kind::Deploy, &format!("a {command} has begun")));
         let count = Count::begin(node);
         let addresses = node.application.ports().addresses();
-        let failure = replace_all(node, options, slots).await.err();
+        let failure = replace_all(node, options, runners).await.err();
         // After a failed restart, requests wait at the old addresses for the next process.
         if failure.is_none() || options.strategy == Strategy::StartFirst {
             launcher.ports().close_unused().await;
@@ -120,10 +121,14 @@ fn warn_if_moved(node: &NodeState, before: &[SocketAddr]) {
     }
 }
 
-async fn replace_all(node: &NodeState, options: ReloadOptions, slots: &[mpsc::Sender<Request>]) -> Result<(), Failure> {
-    for together in slots.chunks(if options.strategy == Strategy::Restart { slots.len() } else { 1 }) {
+async fn replace_all(
+    node: &NodeState,
+    options: ReloadOptions,
+    runners: &[mpsc::Sender<Request>],
+) -> Result<(), Failure> {
+    for together in runners.chunks(if options.strategy == Strategy::Restart { runners.len() } else { 1 }) {
         let stopped = Arc::new(Barrier::new(together.len()));
-        let replaced: Vec<_> = together.iter().map(|slot| replace(node, options, slot, stopped.clone())).collect();
+        let replaced: Vec<_> = together.iter().map(|runner| replace(node, options, runner, stopped.clone())).collect();
         join_all(replaced).await.into_iter().collect::<Result<(), _>>()?;
     }
     Ok(())
@@ -132,12 +137,12 @@ async fn replace_all(node: &NodeState, options: ReloadOptions, slots: &[mpsc::Se
 async fn replace(
     node: &NodeState,
     options: ReloadOptions,
-    slot: &mpsc::Sender<Request>,
+    runner: &mpsc::Sender<Request>,
     stopped: Arc<Barrier>,
 ) -> Result<(), Failure> {
     let (done, result) = oneshot::channel();
-    // A slot that has stopped drops `done`.
-    let _ = slot.send(Request { options, stopped, done }).await;
+    // A runner that has stopped drops `done`.
+    let _ = runner.send(Request { options, stopped, done }).await;
     result.await.unwrap_or_else(|_| Err(Failure::new(STOPPING)))?;
     node.reloads.update(|report| report.replaced += 1);
     Ok(())

@@ -1,4 +1,4 @@
-//! How an instance has ended, and what that means for the exit code of `starling`.
+//! How an execution has ended, and what that means for the exit code of `starling`.
 
 use std::{
     fmt, io,
@@ -7,7 +7,7 @@ use std::{
 
 use crate::config::NodeConfig;
 
-/// Why an instance no longer runs.
+/// Why an execution no longer runs.
 pub(super) enum Ending {
     Exited(io::Result<ExitStatus>),
     /// The supervisor does not let it serve, for this reason.
@@ -18,7 +18,7 @@ impl Ending {
     /// The exit code of a failure, if the command passes it on.
     pub(super) fn passed_code(&self, config: &NodeConfig) -> Option<u8> {
         let Ending::Exited(Ok(status)) = self else { return None };
-        u8::try_from(status.code()?).ok().filter(|code| *code != 0 && config.keeps().signals)
+        u8::try_from(status.code()?).ok().filter(|code| *code != 0 && config.is_start())
     }
 }
 

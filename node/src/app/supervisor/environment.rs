@@ -92,8 +92,8 @@ impl Environment {
         Path::new(&self.launch.program)
     }
 
-    /// The command for the process of one slot. `control` is the value of `STARLING_RUN`.
-    pub(super) fn command(&self, config: &NodeConfig, control: &str, slot: u16) -> anyhow::Result<Command> {
+    /// The command for the process of one runner. `control` is the value of `STARLING_RUN`.
+    pub(super) fn command(&self, config: &NodeConfig, control: &str, runner: u16) -> anyhow::Result<Command> {
         let (launch, admin) = (&self.launch, admin_address(config));
         let mut command = Command::new(&launch.program);
         let Source { folders: Folders { followed, .. }, mut variables } = self.source().clone();
@@ -107,9 +107,9 @@ impl Environment {
         let inherited = variable(INSTANCE).unwrap_or_else(|| "0".into());
         // node-config also allows a name there.
         if let Ok(number) = inherited.to_string_lossy().parse::<u16>()
-            && (launch.processes > 1 || !launch.keeps.ports)
+            && (launch.processes > 1 || !launch.is_start())
         {
-            command.env(INSTANCE, (u32::from(number) * u32::from(launch.processes) + u32::from(slot)).to_string());
+            command.env(INSTANCE, (u32::from(number) * u32::from(launch.processes) + u32::from(runner)).to_string());
         }
         let options = [("STARLING_RECOVER", launch.recover), ("STARLING_RESUME", launch.resume)];
         command.env("STARLING_RUN", control).envs(options.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, "1")));
@@ -125,7 +125,7 @@ impl Environment {
         let wanted = [("PYTHONUNBUFFERED", true), ("FORCE_COLOR", has_colour)];
         command.envs(wanted.iter().filter(|(name, is_on)| *is_on && variable(name).is_none()).map(|it| (it.0, "1")));
         preload::add(&mut command, &directory, variable("NODE_OPTIONS"));
-        if launch.keeps.code {
+        if launch.is_start() {
             preload::add_python(&mut command, variable("PYTHONPATH"));
         }
         Ok(command)
@@ -146,27 +146,22 @@ impl Environment {
 }
 
 /// Passes on what the worker packages must leave as it is.
-fn add_settings(command: &mut Command, config: &NodeConfig, Launch { keeps, adapter, .. }: &Launch) {
-    let settings = [
-        (keeps.ports, "own_ports"),
-        (keeps.code, "stock_fallback"),
-        (keeps.code, "auto_link"),
-        (keeps.options, "own_options"),
-        (keeps.code && stock::feature_that_needs_a_worker(config).is_some(), "needs_worker"),
-    ];
-    let settings: Vec<&str> = settings.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)).collect();
-    if !settings.is_empty() {
-        command.env("STARLING_RUN_SETTINGS", settings.join(","));
+fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
+    if !launch.is_start() {
+        return;
     }
-    if keeps.adapter {
-        command.env("STARLING_RUN_ADAPTER", adapter.map_or("auto", AdapterMode::as_str));
+    let mut settings = vec!["own_ports", "stock_fallback", "auto_link", "own_options"];
+    if stock::feature_that_needs_a_worker(config).is_some() {
+        settings.push("needs_worker");
     }
+    command.env("STARLING_RUN_SETTINGS", settings.join(","));
+    command.env("STARLING_RUN_ADAPTER", launch.adapter.map_or("auto", AdapterMode::as_str));
 }
 
 /// Assigns the process a private port. `gunicorn` are the operator's options for that server.
 fn add_ports(command: &mut Command, config: &NodeConfig, gunicorn: Option<OsString>) -> anyhow::Result<()> {
     let host = match &config.cluster.key_file {
-        _ if config.keeps().visitors => Ipv4Addr::LOCALHOST.into(),
+        _ if config.is_start() => Ipv4Addr::LOCALHOST.into(),
         // Other nodes connect to the address from which the worker has linked to them.
         Some(_) => wildcard(config.cluster.mesh_listen),
         None => admin_address(config).ip(),
@@ -177,7 +172,7 @@ fn add_ports(command: &mut Command, config: &NodeConfig, gunicorn: Option<OsStri
     if config.has_public_client_port() {
         command.env("STARLING_RUN_NODE_PORT", config.server.listen.port().to_string());
     }
-    if !config.keeps().ports {
+    if !config.is_start() {
         command.envs(["PORT", "UVICORN_PORT", "FLASK_RUN_PORT"].map(|name| (name, &port)));
         command.envs(["UVICORN_HOST", "FLASK_RUN_HOST"].map(|name| (name, &host)));
         command.env("GUNICORN_CMD_ARGS", gunicorn_options(address, gunicorn));

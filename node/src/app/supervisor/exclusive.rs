@@ -15,7 +15,7 @@ use crate::platform::{self, OpenFile};
 /// Node.js works without its inspector.
 pub(super) const INSPECTOR_PORT: u16 = 9_229;
 
-/// What the processes of an instance hold, apart from the port of their pages.
+/// What the processes of an execution hold, apart from the port of their pages.
 #[derive(Default)]
 pub(super) struct Holdings {
     fixed_ports: BTreeSet<u16>,

@@ -1,4 +1,4 @@
-//! The workers of one instance that have a control connection, and what the supervisor requests of them.
+//! The workers of one execution that have a control connection, and what the supervisor requests of them.
 //!
 //! Invariant: a request is state, so a worker that connects later gets it too.
 
@@ -63,7 +63,7 @@ impl Requests {
     }
 }
 
-/// The workers of one instance. A server such as Gunicorn has several.
+/// The workers of one execution. A server such as Gunicorn has several.
 #[derive(Default)]
 pub(super) struct Members {
     by_id: watch::Sender<BTreeMap<String, Member>>,

@@ -1,13 +1,13 @@
 //! Opens and closes the addresses that the application has requested.
 //!
-//! Invariant: an address closes only if no running instance has requested it.
+//! Invariant: an address closes only if no running execution has requested it.
 
 use std::{io, net::SocketAddr};
 
 use super::site::Site;
 use crate::{config::KeyRow, net::dual_stack::Binding, state::NodeState};
 
-/// The node's ports, and the addresses that the running instances have requested.
+/// The node's ports, and the addresses that the running executions have requested.
 pub(super) struct Ports<'a> {
     node: &'a NodeState,
     requested: Vec<Binding>,
@@ -18,7 +18,7 @@ impl<'a> Ports<'a> {
         Ports { node, requested }
     }
 
-    /// Listens at all `bindings` for the instance of `site`, or else at none of them.
+    /// Listens at all `bindings` for the execution of `site`, or else at none of them.
     pub(super) async fn listen(&self, site: &Site, bindings: &[Binding]) -> io::Result<()> {
         let (own, client_port) = (self.node.application.ports(), self.node.settings().config.server.listen);
         // An earlier version may have had the same port on other interfaces.
@@ -38,17 +38,17 @@ impl<'a> Ports<'a> {
 
     /// Closes the addresses of earlier versions.
     pub(super) async fn close_unused(&self) {
-        if self.node.settings().config.keeps().ports {
+        if self.node.settings().config.is_start() {
             self.node.application.ports().close(|held| !self.is_requested(held)).await;
         }
     }
 
-    /// Closes a port, unless a running instance has requested it.
+    /// Closes a port, unless a running execution has requested it.
     pub(super) async fn release(&self, port: u16) {
         self.node.application.ports().close(|held| held.address.port() == port && !self.is_requested(held)).await;
     }
 
-    /// The reply to `holds` for the instance of `site`.
+    /// The reply to `holds` for the execution of `site`.
     pub(super) fn describe(&self, site: &Site, port: u16) -> &'static str {
         let client_port = self.node.settings().config.server.listen;
         if site.bindings().iter().any(|binding| binding.address.port() == port) {

@@ -1,4 +1,4 @@
-//! Replaces the process of one slot, in a restart or a reload.
+//! Replaces the process of one runner, in a restart or a reload.
 //!
 //! Invariants:
 //! - A reload stops the old process only after its successor has served for `PROBATION`. Until the old one is drained or
@@ -14,12 +14,12 @@ use tokio::{
 
 use super::{
     exclusive::Holdings,
+    execution::{Execution, Occasion},
     group::Processes,
-    instance::{Instance, Occasion},
     output::Output,
     preload,
     returns::{Decisions, Returns},
-    slot::{Change, STARTED_AFTER, Slot},
+    runner::{Change, Runner, STARTED_AFTER},
     stock,
     stragglers::Stragglers,
     workers::{POLL_INTERVAL, Workers, until},
@@ -67,7 +67,7 @@ struct Handover {
     returns: Option<Returns>,
 }
 
-/// The view of a new instance, while the instance itself is watched for its exit.
+/// The view of a new execution, while the execution itself is watched for its exit.
 struct Candidate<'a> {
     workers: Workers<'a>,
     processes: Processes,
@@ -75,30 +75,30 @@ struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    fn of(instance: &Instance<'a>) -> Candidate<'a> {
-        Candidate { workers: instance.workers(), processes: instance.processes(), output: instance.output().clone() }
+    fn of(execution: &Execution<'a>) -> Candidate<'a> {
+        Candidate { workers: execution.workers(), processes: execution.processes(), output: execution.output().clone() }
     }
 }
 
 pub(super) struct Replacement<'s, 'a> {
-    slot: &'s mut Slot<'a>,
+    runner: &'s mut Runner<'a>,
     stragglers: &'s Stragglers<'a>,
     node: &'a Context,
     options: ReloadOptions,
 }
 
 impl<'s, 'a> Replacement<'s, 'a> {
-    pub(super) fn new(slot: &'s mut Slot<'a>, stragglers: &'s Stragglers<'a>, options: ReloadOptions) -> Self {
-        Replacement { node: slot.launcher().node(), slot, stragglers, options }
+    pub(super) fn new(runner: &'s mut Runner<'a>, stragglers: &'s Stragglers<'a>, options: ReloadOptions) -> Self {
+        Replacement { node: runner.launcher().node(), runner, stragglers, options }
     }
 
-    /// Stops the old process, waits until the other slots at `stopped` have done so, and starts the new one.
+    /// Stops the old process, waits until the other runners at `stopped` have done so, and starts the new one.
     pub(super) async fn restart(self, stopped: &Barrier) -> Result<(), Failure> {
-        let returns = self.slot.current().and_then(|old| self.returns(old, Decisions::default()));
+        let returns = self.runner.current().and_then(|old| self.returns(old, Decisions::default()));
         self.progress("stopping the old process");
         // The process that has served saves its state last.
         self.stragglers.stop().await;
-        self.slot.stop(Occasion::Restart).await;
+        self.runner.stop(Occasion::Restart).await;
         tokio::select! {
             biased;
             () = self.node.shutdown.reaches(Urgency::Paced) => return Err(Failure::new(STOPPING)),
@@ -118,7 +118,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
             Ok(())
         };
         let result = self.while_running(&mut new, serves).await;
-        self.slot.replace(new).await;
+        self.runner.replace(new).await;
         let reason = match result {
             Ok(()) => return Ok(()),
             Err(Fault::Late(reason)) => format!("{reason}; it keeps starting"),
@@ -132,7 +132,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
 
     /// Starts the new process while the old one serves.
     pub(super) async fn reload(mut self) -> Result<(), Failure> {
-        let Some(old) = self.slot.current() else { return self.restart(&Barrier::new(1)).await };
+        let Some(old) = self.runner.current() else { return self.restart(&Barrier::new(1)).await };
         if let Some(reason) = old.workers().members().site().stock_because() {
             return Err(Failure::new(stock::refusal("`starling reload`", &reason) + ". Use `starling restart`"));
         }
@@ -161,8 +161,8 @@ impl<'s, 'a> Replacement<'s, 'a> {
         result
     }
 
-    fn start(&self) -> Result<Instance<'a>, Failure> {
-        self.slot.start().map_err(|error| Failure::new(format!("{error:#}")))
+    fn start(&self) -> Result<Execution<'a>, Failure> {
+        self.runner.start().map_err(|error| Failure::new(format!("{error:#}")))
     }
 
     fn progress(&self, text: &str) {
@@ -173,17 +173,17 @@ impl<'s, 'a> Replacement<'s, 'a> {
         self.node.reloads.update(|report| report.warning = Some(text.to_owned()));
     }
 
-    fn returns(&self, old: &Instance<'a>, before: Decisions) -> Option<Returns> {
+    fn returns(&self, old: &Execution<'a>, before: Decisions) -> Option<Returns> {
         Returns::expect(&old.workers(), before).filter(|_| !self.options.force)
     }
 
     /// Returns what the old process has held since its start. Fails if that is certainly exclusive.
-    async fn holdings(&self, old: &Instance<'a>) -> Result<Holdings, Failure> {
+    async fn holdings(&self, old: &Execution<'a>) -> Result<Holdings, Failure> {
         if self.options.force || old.workers().members().all().is_empty() {
             return Ok(Holdings::default());
         }
         let (mut holdings, mut samples) = (old.holdings().await, 1);
-        while let Some(conflict) = holdings.conflict(self.slot.launcher().environment().processes()) {
+        while let Some(conflict) = holdings.conflict(self.runner.launcher().environment().processes()) {
             if samples == SAMPLES {
                 return Err(Failure::new(cannot_run_twice(&conflict)));
             }
@@ -191,14 +191,14 @@ impl<'s, 'a> Replacement<'s, 'a> {
             holdings.intersect(&old.holdings().await);
             samples += 1;
         }
-        self.slot.first_holdings().inspect(|first| holdings.intersect(first));
+        self.runner.first_holdings().inspect(|first| holdings.intersect(first));
         Ok(holdings)
     }
 
     /// Runs `work`, unless the new process or the node ends first.
     async fn while_running<T>(
         &self,
-        new: &mut Instance<'a>,
+        new: &mut Execution<'a>,
         work: impl Future<Output = Result<T, Fault>>,
     ) -> Result<T, Fault> {
         tokio::select! {
@@ -238,7 +238,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
     }
 
     /// Takes the steps that can still be undone.
-    async fn hand_over(&self, old: &Instance<'a>, new: &Workers<'a>) -> Result<Handover, Fault> {
+    async fn hand_over(&self, old: &Execution<'a>, new: &Workers<'a>) -> Result<Handover, Fault> {
         self.progress("waiting for the handlers and HTTP responses of the old process");
         let is_settled = old.settle(Occasion::Reload).await;
         let mut returns = self.returns(old, Decisions::of(new));
@@ -252,7 +252,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
         Ok(Handover { is_settled, returns })
     }
 
-    async fn discard(&self, new: Instance<'a>, old: &Workers<'a>, fault: Fault) -> Failure {
+    async fn discard(&self, new: Execution<'a>, old: &Workers<'a>, fault: Fault) -> Failure {
         old.pause(false);
         let (reason, output) = match fault {
             Fault::Failed(reason) => (reason, new.discard().await),
@@ -268,9 +268,9 @@ impl<'s, 'a> Replacement<'s, 'a> {
     }
 
     /// Stops the old process. Its successor is restarted if it crashes meanwhile, and the reload then fails.
-    async fn retire(&mut self, new: Instance<'a>, Handover { is_settled, returns }: Handover) -> Result<(), Failure> {
+    async fn retire(&mut self, new: Execution<'a>, Handover { is_settled, returns }: Handover) -> Result<(), Failure> {
         let Candidate { workers, output, .. } = Candidate::of(&new);
-        let Some(old) = self.slot.replace(new).await else { return Ok(()) };
+        let Some(old) = self.runner.replace(new).await else { return Ok(()) };
         self.progress("stopping the old process");
         let links = old.workers().links();
         let admits = async {
@@ -283,13 +283,13 @@ impl<'s, 'a> Replacement<'s, 'a> {
         loop {
             let change = tokio::select! {
                 biased;
-                change = self.slot.next_change() => change,
+                change = self.runner.next_change() => change,
                 admits = &mut retired => return result.and(admits).map_err(|reason| Failure { reason, output: output.tail() }),
             };
             if let (Change::Exited(status), Ok(())) = (&change, &result) {
                 result = Err(format!("the new process ended after it had replaced the old one ({status})"));
             }
-            result = result.and(self.slot.apply(change).await.map_err(|error| format!("{error:#}")));
+            result = result.and(self.runner.apply(change).await.map_err(|error| format!("{error:#}")));
         }
     }
 }

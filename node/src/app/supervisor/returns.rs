@@ -15,7 +15,7 @@ const REFUSALS_ENOUGH: u64 = 10;
 /// A stock client reconnects within 1.5 s.
 const RETURN_TIME: Duration = Duration::from_secs(4);
 
-/// The sockets that an instance has admitted and refused.
+/// The sockets that an execution has admitted and refused.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Decisions {
     admitted: u64,
@@ -30,11 +30,11 @@ impl Decisions {
     }
 }
 
-/// The users that are expected at a new instance.
+/// The users that are expected at a new execution.
 #[derive(Clone, Copy)]
 pub(super) struct Returns {
     users: u64,
-    /// What the new instance has decided about other clients.
+    /// What the new execution has decided about other clients.
     before: Decisions,
     /// Whether clients are being refused in any case, so that refusals decide nothing until the users have had time.
     has_strangers: bool,
@@ -50,7 +50,7 @@ impl Returns {
         (users >= USERS_MIN).then_some(Returns { users, before, has_strangers })
     }
 
-    /// Watches `new` while the users leave the old instance within `window`.
+    /// Watches `new` while the users leave the old execution within `window`.
     pub(super) async fn check(self, new: &Workers<'_>, window: Duration) -> Result<(), String> {
         let deadline = Instant::now() + window + RETURN_TIME;
         loop {

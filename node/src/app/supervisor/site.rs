@@ -1,4 +1,4 @@
-//! Where and how one instance serves, as its processes have reported it.
+//! Where and how one execution serves, as its processes have reported it.
 //!
 //! A process sends one [`Request`] on a control connection of its own, and gets one line in reply.
 //!
@@ -6,9 +6,9 @@
 //! |---|---|
 //! | `listen` | `listening`, or `failed ERRNO TEXT`, or after a failed start `failed stock REASON` |
 //! | `certificate` | `accepted`, or `failed 0 TEXT` |
-//! | `holds`, `release` | `requested` by this instance, otherwise `held` by the node, or `free` |
+//! | `holds`, `release` | `requested` by this execution, otherwise `held` by the node, or `free` |
 //! | `stock` | `accepted`, or `refused TEXT` |
-//! | `stock` with `failed` | The same, or `taken` if another process of the instance remains a worker |
+//! | `stock` with `failed` | The same, or `taken` if another process of the execution remains a worker |
 //! | `inspector`, `loaded` | `accepted` |
 
 use std::{
@@ -29,7 +29,7 @@ const LOADED_MAX: usize = 1_024;
 #[derive(Deserialize)]
 pub(super) struct Request {
     pub(super) token: String,
-    /// With `listen`: the instance's earlier requests are those of a process that has ended.
+    /// With `listen`: the execution's earlier requests are those of a process that has ended.
     #[serde(default)]
     pub(super) replace: bool,
     /// With `stock`: the start of the process's worker has failed.
@@ -48,7 +48,7 @@ pub(super) enum Action {
     Certificate(Credentials),
     /// Whether the node listens on this port.
     Holds(u16),
-    /// The instance no longer needs the node to listen on this port.
+    /// The execution no longer needs the node to listen on this port.
     Release(u16),
     /// The process cannot be a worker for this reason, and listens by itself.
     Stock(String),
@@ -109,7 +109,7 @@ struct State {
 }
 
 impl Site {
-    /// The addresses that the node holds for this instance, oldest first.
+    /// The addresses that the node holds for this execution, oldest first.
     pub(super) fn bindings(&self) -> Vec<Binding> {
         self.0.borrow().bindings.clone()
     }
@@ -132,7 +132,7 @@ impl Site {
         self.0.send_modify(|state| state.certificate = certificate);
     }
 
-    /// Why the instance serves as a stock server.
+    /// Why the execution serves as a stock server.
     pub(super) fn stock_because(&self) -> Option<String> {
         self.0.borrow().stock_because.clone()
     }
@@ -141,12 +141,12 @@ impl Site {
         self.0.send_modify(|state| state.stock_because = reason);
     }
 
-    /// Records that a worker's start has failed. The later processes of the instance stay stock servers too.
+    /// Records that a worker's start has failed. The later processes of the execution stay stock servers too.
     pub(super) fn note_failure(&self) {
         self.0.send_modify(|state| state.has_failed = true);
     }
 
-    /// Why the instance serves as a stock server, if the start of a worker has failed.
+    /// Why the execution serves as a stock server, if the start of a worker has failed.
     pub(super) fn failure(&self) -> Option<String> {
         let state = self.0.borrow();
         state.stock_because.clone().filter(|_| state.has_failed)
@@ -161,7 +161,7 @@ impl Site {
         self.0.borrow().loaded.clone()
     }
 
-    /// Forgets the addresses of an instance that has ended, or that listens there by itself.
+    /// Forgets the addresses of an execution that has ended, or that listens there by itself.
     pub(super) fn clear_bindings(&self) {
         self.0.send_modify(|state| state.bindings.clear());
     }
@@ -174,14 +174,14 @@ impl Site {
         self.0.borrow().inspector.is_some()
     }
 
-    /// Makes the instance end, as if it had exited. Returns the reply for its process.
+    /// Makes the execution end, as if it had exited. Returns the reply for its process.
     pub(super) fn refuse(&self, reason: String) -> String {
         let reply = format!("refused {reason}\n");
         self.0.send_modify(|state| _ = state.refusal.get_or_insert(reason));
         reply
     }
 
-    /// Completes with the reason when the instance has been refused. Cancel safe.
+    /// Completes with the reason when the execution has been refused. Cancel safe.
     pub(super) async fn refused(&self) -> String {
         let mut changes = self.0.subscribe();
         let reason = changes.wait_for(|it| it.refusal.is_some()).await.ok().and_then(|it| it.refusal.clone());

@@ -23,7 +23,7 @@ pub(super) fn check(node: &NodeState, reason: &str) -> Result<(), String> {
     feature_that_needs_a_worker(&node.settings().config).map_or(Ok(()), |feature| Err(refusal(feature, reason)))
 }
 
-/// Records and logs that an instance serves as a stock server. Fails as [`check`] does.
+/// Records and logs that an execution serves as a stock server. Fails as [`check`] does.
 pub(super) fn accept(node: &NodeState, members: &Members, reason: &str) -> Result<(), String> {
     check(node, reason)?;
     if members.site().stock_because().as_deref() != Some(reason) {
@@ -38,7 +38,7 @@ pub(super) fn refusal(feature: &str, reason: &str) -> String {
     format!("{feature} needs a worker, but the application can serve only as a stock server, because {reason}")
 }
 
-/// Notices an instance that listens without having reported anything. Completes when it is known how that serves.
+/// Notices an execution that listens without having reported anything. Completes when it is known how that serves.
 pub(super) async fn detect(node: &NodeState, processes: Processes, workers: Workers<'_>) {
     let members = workers.members();
     // While the node holds the port of an earlier process, this one cannot be serving its visitors.
@@ -49,7 +49,7 @@ pub(super) async fn detect(node: &NodeState, processes: Processes, workers: Work
             && node.application.ports().addresses().is_empty()
     };
     let mut listened = 0;
-    while node.settings().config.keeps().code && is_unknown() {
+    while node.settings().config.is_start() && is_unknown() {
         if listened == CHECKS {
             // The port may be one for metrics during a slow start, so the process is left running.
             return accept(node, members, UNKNOWN).unwrap_or_else(|refusal| tracing::error!("{refusal}"));

@@ -10,14 +10,14 @@ use tokio::{
     time::timeout,
 };
 
-use super::{instance::Instance, workers::until};
+use super::{execution::Execution, workers::until};
 
 /// With so many, a reload starts no further process.
 const COUNT_MAX: usize = 4;
 const START_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 struct Straggler<'a> {
-    instance: Instance<'a>,
+    execution: Execution<'a>,
     stop: watch::Receiver<()>,
 }
 
@@ -48,9 +48,9 @@ impl<'a> Stragglers<'a> {
         self.stop.receiver_count() >= COUNT_MAX
     }
 
-    pub(super) fn add(&self, instance: Instance<'a>) {
+    pub(super) fn add(&self, execution: Execution<'a>) {
         // If the supervisor has ended, this kills the process.
-        let _ = self.queue.send(Straggler { instance, stop: self.stop.subscribe() });
+        let _ = self.queue.send(Straggler { execution, stop: self.stop.subscribe() });
     }
 
     /// Stops all, whether they have started or not.
@@ -62,18 +62,18 @@ impl<'a> Stragglers<'a> {
 
 impl Straggler<'_> {
     async fn run(self) {
-        let Straggler { mut instance, mut stop } = self;
-        let (workers, pid) = (instance.workers(), instance.pid());
+        let Straggler { mut execution, mut stop } = self;
+        let (workers, pid) = (execution.workers(), execution.pid());
         let started = until(|| {
             workers.pause(true);
             workers.links().iter().any(|link| !link.is_starting())
         });
         tokio::select! {
-            _ = instance.exited() => {}
+            _ = execution.exited() => {}
             _ = timeout(START_TIMEOUT, started) => {}
             _ = stop.changed() => {}
         }
-        instance.discard().await;
+        execution.discard().await;
         tracing::info!(pid, "the process of the failed reload has ended");
     }
 }

@@ -16,16 +16,16 @@ use crate::{
     state::NodeState,
 };
 
-/// The pause between two checks is this share of the instance's age, because some applications never get a worker.
+/// The pause between two checks is this share of the execution's age, because some applications never get a worker.
 const AGE_PER_PAUSE: u32 = 200;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Completes when the instance has a worker, or has been refused. `port` is the value of its `PORT`.
+/// Completes when the execution has a worker, or has been refused. `port` is the value of its `PORT`.
 pub(super) async fn watch(node: &NodeState, processes: Processes, workers: Workers<'_>, port: Option<u16>) {
     let (members, start) = (workers.members(), Instant::now());
     let is_undecided = || members.all().is_empty() && members.site().bindings().is_empty();
-    while node.mesh.is_some() && node.settings().config.keeps().code && is_undecided() {
+    while node.mesh.is_some() && node.settings().config.is_start() && is_undecided() {
         sleep((start.elapsed() / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         let loaded = members.site().loaded();
         let reports = loaded.len();

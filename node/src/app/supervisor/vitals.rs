@@ -35,7 +35,7 @@ pub(super) enum State {
     Hung,
 }
 
-/// The history of one slot.
+/// The history of one runner.
 pub(super) struct Vitals {
     state: State,
     since: Instant,
@@ -84,7 +84,7 @@ impl Vitals {
     }
 }
 
-/// The trouble of each slot that has some.
+/// The trouble of each runner that has some.
 pub(super) struct Troubles(Mutex<BTreeMap<u16, &'static str>>);
 
 impl Troubles {
@@ -93,10 +93,10 @@ impl Troubles {
         Troubles(Mutex::default())
     }
 
-    pub(super) fn report(&self, node: &NodeState, slot: u16, vitals: &Vitals) {
+    pub(super) fn report(&self, node: &NodeState, runner: u16, vitals: &Vitals) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.remove(&slot);
-        all.extend(vitals.trouble(Instant::now()).map(|why| (slot, why)));
+        all.remove(&runner);
+        all.extend(vitals.trouble(Instant::now()).map(|why| (runner, why)));
         let is_served =
             || node.workers.links().iter().any(|link| link.takes_clients() && !link.is_silent() && !link.is_foreign());
         node.health.set_application(all.values().next().map(|why| ApplicationTrouble { why, is_served: is_served() }));

@@ -1,4 +1,4 @@
-//! The workers of one instance, as the node sees them: whether they serve, and how their clients leave.
+//! The workers of one execution, as the node sees them: whether they serve, and how their clients leave.
 
 use std::{
     collections::BTreeSet,
@@ -57,13 +57,13 @@ impl<'a> Workers<'a> {
         links
     }
 
-    /// What keeps a client from connecting to the instance.
+    /// What keeps a client from connecting to the execution.
     pub(super) async fn obstacle(&self) -> Option<String> {
         if self.is_stock() {
             return None;
         }
         if self.members.all().is_empty() {
-            let unseen = if self.node.settings().config.keeps().code { "bundled" } else { "in Python or bundled" };
+            let unseen = if self.node.settings().config.is_start() { "bundled" } else { "in Python or bundled" };
             return Some(format!(
                 "it has no Socket.IO server that listens (it is still starting, or it is {unseen} and does not call the \
                  worker package)"
@@ -98,12 +98,12 @@ impl<'a> Workers<'a> {
         self.members.site().stock_because().is_some()
     }
 
-    /// Whether the instance serves pages and has no Socket.IO server, as during an application's setup.
+    /// Whether the execution serves pages and has no Socket.IO server, as during an application's setup.
     pub(super) fn serves_only_pages(&self) -> bool {
         self.members.all().is_empty() && self.members.claims().serves_pages()
     }
 
-    /// Whether the instance has workers, and all have stopped responding.
+    /// Whether the execution has workers, and all have stopped responding.
     pub(super) fn is_hung(&self) -> bool {
         !self.members.all().is_empty() && self.all_responsive(|_| false)
     }
@@ -121,7 +121,7 @@ impl<'a> Workers<'a> {
         runs_alone(self.node) && self.members.is_plain()
     }
 
-    /// The number of workers of other instances and machines that have clients, or can get some.
+    /// The number of workers of other executions and machines that have clients, or can get some.
     pub(super) fn others(&self) -> usize {
         let members = self.members.all();
         let is_other = |link: &&Arc<Link>| !members.contains_key(&link.hello().id);
@@ -131,7 +131,7 @@ impl<'a> Workers<'a> {
 
 /// Commands.
 impl Workers<'_> {
-    /// Sets whether this node keeps new clients and requests away from the instance.
+    /// Sets whether this node keeps new clients and requests away from the execution.
     pub(super) fn pause(&self, is_paused: bool) {
         if self.links().iter().filter(|link| link.duty().set_paused(is_paused)).count() > 0 {
             Vetting(self.node).review();

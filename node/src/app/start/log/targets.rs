@@ -44,7 +44,11 @@ const MOVES: [Moves; 3] = [
         ("state::auth", "auth"),
         ("util::file_watch", "files::file_watch"),
     ],
-    &[("api::workers", "links")],
+    &[
+        ("api::workers", "links"),
+        ("app::supervisor::instance", "app::supervisor::execution"),
+        ("app::supervisor::slot", "app::supervisor::runner"),
+    ],
 ];
 
 /// Adds to a filter the current paths of the modules that its directives name by an old path.

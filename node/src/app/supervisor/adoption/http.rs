@@ -1,4 +1,4 @@
-//! The options of the application that the node adopts only with `Keeps::options`, and otherwise warns about.
+//! The options of the application that the node adopts only under `starling start`, and otherwise warns about.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ impl Announced {
 
     /// Names the options that have no effect, except those whose key the operator has set.
     pub(super) fn warn_if_ignored(&self, config: &NodeConfig) {
-        let (limits, is_kept) = (&config.limits, config.keeps().options);
+        let (limits, is_kept) = (&config.limits, config.is_start());
         let options = [
             ("serveClient", "socketio.serve_client", self.serve_client == Some(false) && config.socketio.serve_client),
             ("maxHeaderSize", "limits.header_bytes", self.header_bytes.map(size) > Some(limits.header_bytes.bytes())),

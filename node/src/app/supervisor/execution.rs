@@ -1,7 +1,7 @@
 //! One run of the application's command: its start and its graceful stop.
 //!
 //! Invariants:
-//! - An instance gets its signal only after its handlers and its HTTP responses have ended, or after the time for that.
+//! - An execution gets its signal only after its handlers and its HTTP responses have ended, or after the time for that.
 //! - A plain process then still has its clients, as on a stock server. The clients of any other have left.
 
 use std::{future::pending, io, time::Duration};
@@ -50,7 +50,7 @@ const OWN_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long killed processes may take to end. One that has left the group can keep the output open for ever.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why an instance stops.
+/// Why an execution stops.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Occasion {
     /// Its successor serves.
@@ -74,7 +74,7 @@ impl Occasion {
 
     /// How long HTTP responses continue after the signal, and how much longer the processes have to exit.
     fn limits(self, config: &NodeConfig) -> (Duration, Duration) {
-        let (responses, exit) = match (config.keeps().signals, self) {
+        let (responses, exit) = match (config.is_start(), self) {
             (false, _) => (RESPONSES_AFTER_SIGNAL, EXIT_TIMEOUT),
             (true, Occasion::Shutdown) => (OWN_SHUTDOWN_TIMEOUT, OWN_SHUTDOWN_TIMEOUT),
             (true, _) => (RESPONSES_AFTER_SIGNAL, OWN_DEPLOY_TIMEOUT),
@@ -87,7 +87,7 @@ impl Occasion {
     }
 }
 
-/// What all instances share.
+/// What all executions share.
 pub(super) struct Launcher<'a> {
     node: &'a Context,
     environment: &'a Environment,
@@ -118,10 +118,10 @@ impl<'a> Launcher<'a> {
         self.control.ports()
     }
 
-    /// Starts the process of the slot with this number. Its predecessor has requested `port`.
-    pub(super) fn start(&self, slot: u16, port: Option<u16>) -> anyhow::Result<Instance<'a>> {
+    /// Starts the process of the runner with this number. Its predecessor has requested `port`.
+    pub(super) fn start(&self, runner: u16, port: Option<u16>) -> anyhow::Result<Execution<'a>> {
         let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open()?);
-        let mut command = self.environment.command(&self.node.settings().config, &control, slot)?;
+        let mut command = self.environment.command(&self.node.settings().config, &control, runner)?;
         command.envs(claims::variables(self.node, port));
         command.stdin(self.input.connect()?).stdout(stdout).stderr(stderr);
         let group =
@@ -131,24 +131,24 @@ impl<'a> Launcher<'a> {
         let watch = unloaded::watch(node, group.processes(), workers.clone(), self.environment.port());
         let detection = join(stock::detect(node, group.processes(), workers.clone()), watch);
         let detection = Mutex::new(detection.map(drop).boxed().fuse());
-        Ok(Instance { node, pid, group, output, workers, detection, control, signals })
+        Ok(Execution { node, pid, group, output, workers, detection, control, signals })
     }
 }
 
-/// Dropping an instance kills its processes.
-pub(super) struct Instance<'a> {
+/// Dropping an execution kills its processes.
+pub(super) struct Execution<'a> {
     node: &'a Context,
     pid: u32,
     group: Group,
     output: Output,
     workers: Workers<'a>,
-    /// Runs while the instance is watched for its exit. The mutex only makes the instance `Sync`.
+    /// Runs while the execution is watched for its exit. The mutex only makes the execution `Sync`.
     detection: Mutex<Fuse<BoxFuture<'a, ()>>>,
     control: &'a Control,
     signals: &'a Signals,
 }
 
-impl<'a> Instance<'a> {
+impl<'a> Execution<'a> {
     pub(super) fn pid(&self) -> u32 {
         self.pid
     }
@@ -187,7 +187,7 @@ impl<'a> Instance<'a> {
         self.finish(occasion, is_settled).await
     }
 
-    /// Stops an instance that has failed to replace its predecessor, whose options then apply again.
+    /// Stops an execution that has failed to replace its predecessor, whose options then apply again.
     pub(super) async fn discard(self) -> String {
         let control = self.control;
         self.workers.pause(true);
@@ -198,7 +198,7 @@ impl<'a> Instance<'a> {
         output
     }
 
-    /// The first part of a stop, after which the instance can still go on. Returns whether the signal is due.
+    /// The first part of a stop, after which the execution can still go on. Returns whether the signal is due.
     pub(super) async fn settle(&self, occasion: Occasion) -> bool {
         if !self.workers.is_plain() {
             return false;
@@ -209,7 +209,7 @@ impl<'a> Instance<'a> {
         timeout(DRAIN_TIMEOUT, self.workers.settle(occasion.responses(), needs_handler)).await.unwrap_or(true)
     }
 
-    /// The rest of a stop, given the result of [`Instance::settle`].
+    /// The rest of a stop, given the result of [`Execution::settle`].
     pub(super) async fn finish(mut self, occasion: Occasion, is_settled: bool) -> Stopped {
         let (workers, pid) = (self.workers(), self.pid);
         let (for_responses, for_exit) = occasion.limits(&self.node.settings().config);
@@ -264,7 +264,7 @@ impl<'a> Instance<'a> {
         members.until_all(|member| member.pid.is_none_or(|pid| !pids.contains(&pid))).await;
         self.group.signal(signal);
         let _ = self.group.exited().await;
-        if self.node.settings().config.keeps().signals {
+        if self.node.settings().config.is_start() {
             // A shell exits on its signal while the server that it has started still shuts down. A job in its
             // background ignores SIGINT.
             if signal == Signal::INT && timeout(EXIT_TIMEOUT, self.group.emptied()).await.is_err() {
@@ -288,7 +288,7 @@ impl<'a> Instance<'a> {
     }
 }
 
-/// What remains of an instance.
+/// What remains of an execution.
 pub(super) struct Stopped {
     pub(super) ending: Ending,
     /// Its last output.

@@ -11,7 +11,7 @@ use super::{
     adapter,
     ending::{ApplicationExit, Ending},
     exclusive::Holdings,
-    instance::{Instance, Launcher, Occasion},
+    execution::{Execution, Launcher, Occasion},
     ports, preload, privileges,
     vitals::{State, Troubles, Vitals},
     workers::POLL_INTERVAL,
@@ -27,7 +27,7 @@ const SLOW_START: Duration = Duration::from_secs(5);
 pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What a slot knows about its present process.
+/// What a runner knows about its present process.
 #[derive(Default)]
 struct Findings {
     serves: bool,
@@ -36,11 +36,11 @@ struct Findings {
     holdings: Option<Holdings>,
 }
 
-pub(super) struct Slot<'a> {
+pub(super) struct Runner<'a> {
     number: u16,
     launcher: &'a Launcher<'a>,
     troubles: &'a Troubles,
-    current: Option<Instance<'a>>,
+    current: Option<Execution<'a>>,
     findings: Findings,
     vitals: Vitals,
     /// When a slow start is next examined or, without a process, when the next one starts.
@@ -50,25 +50,25 @@ pub(super) struct Slot<'a> {
     port: Option<u16>,
 }
 
-/// What happens to the process of a slot.
+/// What happens to the process of a runner.
 pub(super) enum Change {
     StartDue,
     CheckDue,
     Exited(Ending),
 }
 
-impl<'a> Slot<'a> {
-    pub(super) fn new(number: u16, launcher: &'a Launcher<'a>, troubles: &'a Troubles) -> Slot<'a> {
+impl<'a> Runner<'a> {
+    pub(super) fn new(number: u16, launcher: &'a Launcher<'a>, troubles: &'a Troubles) -> Runner<'a> {
         let (due, findings) = (Instant::now(), Findings::default());
         let vitals = Vitals::new(State::New, due);
-        Slot { number, launcher, troubles, current: None, findings, vitals, due, has_served: false, port: None }
+        Runner { number, launcher, troubles, current: None, findings, vitals, due, has_served: false, port: None }
     }
 
     pub(super) fn launcher(&self) -> &'a Launcher<'a> {
         self.launcher
     }
 
-    pub(super) fn current(&self) -> Option<&Instance<'a>> {
+    pub(super) fn current(&self) -> Option<&Execution<'a>> {
         self.current.as_ref()
     }
 
@@ -77,13 +77,13 @@ impl<'a> Slot<'a> {
         self.findings.holdings.as_ref()
     }
 
-    /// Starts a process, which is not yet that of the slot.
-    pub(super) fn start(&self) -> anyhow::Result<Instance<'a>> {
+    /// Starts a process, which is not yet that of the runner.
+    pub(super) fn start(&self) -> anyhow::Result<Execution<'a>> {
         self.launcher.start(self.number, self.port)
     }
 
-    /// Makes `new` the process of the slot, and returns the previous one.
-    pub(super) async fn replace(&mut self, new: Instance<'a>) -> Option<Instance<'a>> {
+    /// Makes `new` the process of the runner, and returns the previous one.
+    pub(super) async fn replace(&mut self, new: Execution<'a>) -> Option<Execution<'a>> {
         let old = self.set_current(new);
         self.vitals = Vitals::new(State::New, Instant::now());
         self.check().await;
@@ -91,23 +91,23 @@ impl<'a> Slot<'a> {
     }
 
     pub(super) async fn stop(&mut self, occasion: Occasion) {
-        if let Some(instance) = self.current.take() {
-            instance.stop(occasion).await;
+        if let Some(execution) = self.current.take() {
+            execution.stop(occasion).await;
         }
         self.due = Instant::now();
     }
 
     /// Stops the process for good. Fails if it exits with an error that the command passes on.
     pub(super) async fn shut_down(self) -> anyhow::Result<()> {
-        let Some(instance) = self.current else { return Ok(()) };
-        let ending = instance.stop(Occasion::Shutdown).await.ending;
+        let Some(execution) = self.current else { return Ok(()) };
+        let ending = execution.stop(Occasion::Shutdown).await.ending;
         let code = ending.passed_code(&self.launcher.node().settings().config);
         code.map_or(Ok(()), |code| Err(ApplicationExit::new(code, format!("the application ended ({ending})")).into()))
     }
 
     /// Cancel safe.
     pub(super) async fn next_change(&mut self) -> Change {
-        let Some(instance) = &mut self.current else {
+        let Some(execution) = &mut self.current else {
             // Some managers send their signal to the application too.
             if !self.launcher.node().shutdown.is_accepting() {
                 return pending().await;
@@ -118,10 +118,10 @@ impl<'a> Slot<'a> {
         let mut changes = self.launcher.node().workers.subscribe();
         // A missed ping precedes a hang by more than a tick.
         let is_calm = self.vitals.has_been(State::Serving, STARTED_AFTER, Instant::now())
-            && !instance.workers().links().iter().any(|link| link.silence().has_missed_ping());
+            && !execution.workers().links().iter().any(|link| link.silence().has_missed_ping());
         let interval = if is_calm { IDLE_TICK } else { WATCH_INTERVAL };
         tokio::select! {
-            status = instance.exited() => Change::Exited(status),
+            status = execution.exited() => Change::Exited(status),
             _ = changes.changed(), if is_calm => Change::CheckDue,
             () = next_tick(if self.findings.serves { interval } else { POLL_INTERVAL }) => Change::CheckDue,
         }
@@ -132,14 +132,14 @@ impl<'a> Slot<'a> {
     pub(super) async fn apply(&mut self, change: Change) -> anyhow::Result<()> {
         match change {
             Change::StartDue => match self.start() {
-                Ok(instance) => drop(self.set_current(instance)),
+                Ok(execution) => drop(self.set_current(execution)),
                 Err(error) if self.has_served => self.back_off(&format!("{error:#}")),
                 Err(error) => return Err(error),
             },
             Change::CheckDue => self.check().await,
             Change::Exited(ending) => {
-                let Some(instance) = self.current.take() else { return Ok(()) };
-                let output = instance.kill().await.output;
+                let Some(execution) = self.current.take() else { return Ok(()) };
+                let output = execution.kill().await.output;
                 if !self.has_served {
                     return Err(self.failed_start(ending, &output));
                 }
@@ -159,9 +159,9 @@ impl<'a> Slot<'a> {
         ApplicationExit::new(ending.passed_code(config).unwrap_or(1), message).into()
     }
 
-    fn set_current(&mut self, instance: Instance<'a>) -> Option<Instance<'a>> {
+    fn set_current(&mut self, execution: Execution<'a>) -> Option<Execution<'a>> {
         (self.findings, self.due) = (Findings::default(), Instant::now() + SLOW_START);
-        self.current.replace(instance)
+        self.current.replace(execution)
     }
 
     fn back_off(&mut self, reason: &str) {
@@ -171,7 +171,7 @@ impl<'a> Slot<'a> {
     }
 
     async fn check(&mut self) {
-        let (node, workers) = (self.launcher.node(), self.current.as_ref().map(Instance::workers));
+        let (node, workers) = (self.launcher.node(), self.current.as_ref().map(Execution::workers));
         if !self.findings.serves {
             self.check_start().await;
         }
@@ -187,11 +187,11 @@ impl<'a> Slot<'a> {
         let now = Instant::now();
         self.vitals.observe(state, now);
         self.troubles.report(node, self.number, &self.vitals);
-        let Some(instance) = &self.current else { return };
+        let Some(execution) = &self.current else { return };
         if self.findings.holdings.is_none() && self.vitals.has_been(State::Serving, STARTED_AFTER, now) {
-            (self.findings.holdings, self.has_served) = (Some(instance.holdings().await), true);
+            (self.findings.holdings, self.has_served) = (Some(execution.holdings().await), true);
             // An application may change its user only after it listens.
-            privileges::warn_if_only_node_is_root(instance.processes(), instance.workers().members()).await;
+            privileges::warn_if_only_node_is_root(execution.processes(), execution.workers().members()).await;
         }
         if self.vitals.has_hung_too_long(node.settings().own_pause(), now) && !node.settings().config.development {
             self.stop(Occasion::Restart).await;
@@ -200,8 +200,8 @@ impl<'a> Slot<'a> {
     }
 
     async fn check_start(&mut self) {
-        let Some(instance) = &self.current else { return };
-        let (pid, workers) = (instance.pid(), instance.workers());
+        let Some(execution) = &self.current else { return };
+        let (pid, workers) = (execution.pid(), execution.workers());
         if workers.is_stock() {
             return;
         }
@@ -210,7 +210,7 @@ impl<'a> Slot<'a> {
             let (node, site) = (self.launcher.node(), workers.members().site());
             self.port = site.bindings().first().map(|binding| binding.address.port());
             self.launcher.ports().close_unused().await;
-            privileges::warn_if_only_node_is_root(instance.processes(), workers.members()).await;
+            privileges::warn_if_only_node_is_root(execution.processes(), workers.members()).await;
             adapter::compare_with_peers(node).await;
             return tracing::info!(pid, url = %ports::urls(node, site), "the application serves");
         };
@@ -218,7 +218,7 @@ impl<'a> Slot<'a> {
             return;
         }
         self.due = Instant::now() + SLOW_START;
-        let reason = preload::explain(obstacle, instance.processes(), &workers).await;
+        let reason = preload::explain(obstacle, execution.processes(), &workers).await;
         let is_lasting = self.findings.suspected.replace(reason.clone()).as_ref() == Some(&reason);
         if is_lasting && self.findings.reported.as_ref() != Some(&reason) {
             tracing::warn!(pid, reason, pages = workers.serves_only_pages(), "the application does not serve yet");
