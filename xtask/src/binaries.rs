@@ -38,3 +38,19 @@ pub(crate) fn with_binaries(command: &mut Command) -> Result<&mut Command> {
     build()?;
     Ok(command.env("STARLING_BIN", folder().join("starling")).env("LOADTEST_BIN", folder().join("loadtest")))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tests_reuse_the_build_of_cargo_run() {
+        let crates = |selection: &str| {
+            let mut tree = run::cargo(&["tree", "--locked", "--prefix=none", "--format={p} {f}", selection]);
+            run::output(&mut tree).unwrap().replace(" (*)", "")
+        };
+        let (server, tests) = (crates("--edges=no-dev"), crates("--workspace"));
+        let rebuilt: Vec<_> = server.lines().filter(|line| !tests.lines().any(|it| it == *line)).collect();
+        assert!(rebuilt.is_empty(), "add to node/Cargo.toml the features that the workspace gives to {rebuilt:?}");
+    }
+}

@@ -36,7 +36,6 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         Some(binary) => binary.clone(),
         None => {
             install::make()?;
-            // Another profile or a further package would not reuse the build of `cargo run --release`.
             run::check(&mut run::cargo(&["build", "--release", "--locked"]))?;
             run::target().join("release/starling")
         }

@@ -48,11 +48,11 @@ verify_unit() {
   ! grep "$1" found
 }
 
-# The cargo commands of the pages use the binary under test, because an optimized build takes many minutes.
+# The cargo commands of the pages use the binary under test, because a build takes many minutes.
 cargo() {
   case "$*" in
-    "run --release -- "*) "$SERVER_BIN" "${@:4}" ;;
-    "xtask install") CARGO_MANIFEST_DIR="$ROOT/xtask" "$XTASK_BIN" install --binary "$SERVER_BIN" ;;
+    "run -- "*) "$SERVER_BIN" "${@:3}" ;;
+    "xtask install"*) CARGO_MANIFEST_DIR="$ROOT/xtask" "$XTASK_BIN" install --binary "$SERVER_BIN" "${@:3}" ;;
     *) echo "the tests cannot run: cargo $*" >&2 && return 1 ;;
   esac
 }

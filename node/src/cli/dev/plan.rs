@@ -141,6 +141,10 @@ impl Plan {
                 "  open     http://127.0.0.1:{port}/   the demo: kill a node and watch its clients go on"
             ));
         }
+        if cfg!(debug_assertions) {
+            lines.push(String::new());
+            lines.push("  This build is not optimized. To measure its speed, build it with --release.".to_owned());
+        }
         lines.push(String::new());
         lines.join("\n")
     }
@@ -180,6 +184,7 @@ mod tests {
         assert!(welcome.contains("chat     http://127.0.0.1:3000/?nodes=3000,3010,3020"), "{welcome}");
         assert!(welcome.contains("open     http://127.0.0.1:3003/"), "{welcome}");
         assert!(!plan.welcome(false).contains("3003"));
+        assert_eq!(welcome.contains("not optimized"), cfg!(debug_assertions), "{welcome}");
     }
 
     #[test]
