@@ -18,10 +18,10 @@ use crate::{
 };
 
 mod announcements;
-mod departures;
 mod disk;
 mod durable_replies;
 mod edits;
+mod former_members;
 mod liveness;
 mod outputs;
 mod pace;

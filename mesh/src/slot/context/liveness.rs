@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::departures::Departures;
+use super::former_members::FormerMembers;
 use crate::{LANES, MemberState, NodeId, Table, View, wire::term::Incarnation};
 
 /// A peer counts as reachable, and may join a replica set, for this long after its last message.
@@ -34,7 +34,7 @@ pub(crate) struct Liveness {
     /// The generations of the cluster members that can own slots, and of those that are leaving.
     members: BTreeMap<NodeId, u64>,
     leaving: BTreeMap<NodeId, u64>,
-    departures: Departures,
+    former_members: FormerMembers,
     /// When data last arrived from each peer.
     last_seen: BTreeMap<NodeId, Instant>,
     /// When this node last resumed from a pause.
@@ -61,7 +61,7 @@ impl Liveness {
             links: BTreeMap::new(),
             members: BTreeMap::new(),
             leaving: BTreeMap::new(),
-            departures: Departures::default(),
+            former_members: FormerMembers::default(),
             last_seen: BTreeMap::new(),
             resumed_at: None,
             received: BTreeMap::new(),
@@ -80,8 +80,8 @@ impl Liveness {
         self.members = view.members.iter().map(|member| (member.node, member.generation)).collect();
         let draining = view.outside.iter().filter(|member| member.state != MemberState::Down);
         self.leaving = draining.map(|member| (member.node, member.generation)).collect();
-        self.departures.note_view(view.members.iter().chain(&view.outside).map(|member| member.node), now);
-        let is_known = |node: &NodeId| self.links.contains_key(node) || !self.departures.contains(*node, now);
+        self.former_members.note_view(view.members.iter().chain(&view.outside).map(|member| member.node), now);
+        let is_known = |node: &NodeId| self.links.contains_key(node) || !self.former_members.contains(*node, now);
         self.last_seen.retain(|node, _| is_known(node));
         self.received.retain(|node, _| is_known(node));
         self.update_settled(now);
@@ -89,7 +89,7 @@ impl Liveness {
 
     /// Whether a node has been out of the cluster for so long that none of its publishes can arrive again.
     pub(crate) fn has_departed(&self, node: NodeId, now: Instant) -> bool {
-        node != self.me.node && !self.is_linked(node) && self.departures.contains(node, now)
+        node != self.me.node && !self.is_linked(node) && self.former_members.contains(node, now)
     }
 
     /// Records a link to this generation of `node`. A new link counts as a heartbeat.

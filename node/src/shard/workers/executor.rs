@@ -26,7 +26,7 @@ use super::{
     operation::Step,
     replayer::{self, Replayer},
     restorer::Restorer,
-    resume::{Departures, Phase},
+    resume::{Evacuation, Phase},
     selection::{audience, room_key},
     sequencer::Release,
     subscription::HistoryJoin,
@@ -331,7 +331,7 @@ impl<G: Host> Executor<'_, G> {
             (self.link.hello().resume && !is_linked) || connections.get(*key).is_some_and(|owned| owned.route.is_some())
         };
         let (urgent, keys): (Vec<_>, Vec<_>) = connections.of_link(link).partition(is_urgent);
-        let start = if self.link.hello().resume { Departures::moving } else { Departures::closing };
+        let start = if self.link.hello().resume { Evacuation::moving } else { Evacuation::closing };
         self.gateway.workers_mut().evacuations.insert(link, start(keys, window, self.now));
         urgent.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
     }

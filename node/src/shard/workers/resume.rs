@@ -3,7 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `saved` | What the next worker needs to know about a connection |
-//! | `departures` | How fast connections leave a worker that stops |
+//! | `evacuation` | How fast connections leave a worker that stops |
 //! | `moves` | The phase of each move |
 //! | `transitions` | The next action for a connection that leaves its worker, or waits in a move |
 //! | `placement` | Which worker takes a connection, and which one has too many |
@@ -17,7 +17,7 @@
 //! - The old worker's output to the client precedes the new worker's.
 
 mod balance;
-mod departures;
+mod evacuation;
 mod moves;
 mod origins;
 mod packed;
@@ -26,10 +26,10 @@ mod saved;
 mod stickiness;
 pub(super) mod transitions;
 
-pub(crate) use self::{balance::Balance, departures::Evacuations, stickiness::Stickiness};
+pub(crate) use self::{balance::Balance, evacuation::Evacuations, stickiness::Stickiness};
 pub(super) use self::{
     balance::Trial,
-    departures::Departures,
+    evacuation::Evacuation,
     moves::{Moves, Phase, Plan},
     origins::Origins,
     saved::Saved,

@@ -16,13 +16,13 @@ const RETURN_WINDOW: Duration = Duration::from_secs(600);
 const INHERITED_WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(super) struct Departures {
+pub(super) struct FormerMembers {
     first_view_at: Option<Instant>,
     /// The nodes of recent views, each with the time since which it has not been listed.
     unlisted_since: BTreeMap<NodeId, Option<Instant>>,
 }
 
-impl Departures {
+impl FormerMembers {
     pub(super) fn note_view(&mut self, listed: impl Iterator<Item = NodeId>, now: Instant) {
         self.first_view_at.get_or_insert(now);
         self.unlisted_since.retain(|_, since| now < *since.get_or_insert(now) + RETURN_WINDOW);
@@ -44,11 +44,11 @@ mod tests {
 
     #[test]
     fn a_node_from_before_the_start_departs_sooner_than_one_that_was_listed() {
-        let (mut departures, start) = (Departures::default(), clock::now());
-        departures.note_view([1, 2].map(NodeId).into_iter(), start);
-        departures.note_view([1].map(NodeId).into_iter(), start);
+        let (mut former_members, start) = (FormerMembers::default(), clock::now());
+        former_members.note_view([1, 2].map(NodeId).into_iter(), start);
+        former_members.note_view([1].map(NodeId).into_iter(), start);
         let after =
-            |seconds| [1, 2, 3].map(|node| departures.contains(NodeId(node), start + Duration::from_secs(seconds)));
+            |seconds| [1, 2, 3].map(|node| former_members.contains(NodeId(node), start + Duration::from_secs(seconds)));
         assert_eq!([59, 60, 600].map(after), [[false; 3], [false, false, true], [false, true, true]]);
     }
 }

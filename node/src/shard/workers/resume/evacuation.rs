@@ -21,11 +21,11 @@ const BATCH_MAX: usize = 256;
 
 /// The connections that remain to be moved or closed, for each worker that stops or is gone.
 #[derive(Default)]
-pub(crate) struct Evacuations(BTreeMap<LinkId, Departures<ConnKey>>);
+pub(crate) struct Evacuations(BTreeMap<LinkId, Evacuation<ConnKey>>);
 
 impl Evacuations {
-    pub(crate) fn insert(&mut self, link: LinkId, departures: Departures<ConnKey>) {
-        self.0.insert(link, departures);
+    pub(crate) fn insert(&mut self, link: LinkId, evacuation: Evacuation<ConnKey>) {
+        self.0.insert(link, evacuation);
     }
 
     pub(crate) fn contains(&self, link: LinkId) -> bool {
@@ -36,16 +36,16 @@ impl Evacuations {
         self.0.is_empty()
     }
 
-    /// As [`Departures::take_due`], for all workers.
+    /// As [`Evacuation::take_due`], for all workers.
     pub(crate) fn take_due(&mut self, busy: usize, now: Instant) -> Vec<ConnKey> {
-        let due = self.0.values_mut().flat_map(|departures| departures.take_due(busy, now)).collect();
-        self.0.retain(|_, departures| !departures.is_empty());
+        let due = self.0.values_mut().flat_map(|evacuation| evacuation.take_due(busy, now)).collect();
+        self.0.retain(|_, evacuation| !evacuation.is_empty());
         due
     }
 }
 
 /// The connections that remain with one worker.
-pub(crate) struct Departures<K> {
+pub(crate) struct Evacuation<K> {
     keys: Vec<K>,
     window: Duration,
     /// The number of moves that may be in progress; `None` if the connections are closed instead.
@@ -54,15 +54,15 @@ pub(crate) struct Departures<K> {
     pace: Option<Pace>,
 }
 
-impl<K> Departures<K> {
+impl<K> Evacuation<K> {
     /// Closes connections evenly over `window`.
-    pub(crate) fn closing(keys: Vec<K>, window: Duration, now: Instant) -> Departures<K> {
-        Departures { keys, window, batch: None, paced_from: now, pace: None }
+    pub(crate) fn closing(keys: Vec<K>, window: Duration, now: Instant) -> Evacuation<K> {
+        Evacuation { keys, window, batch: None, paced_from: now, pace: None }
     }
 
     /// Moves connections as fast as the workers can take them.
-    pub(crate) fn moving(keys: Vec<K>, window: Duration, now: Instant) -> Departures<K> {
-        Departures { keys, window, batch: Some(BATCH_MIN), paced_from: now + window.min(OVERRUN_MAX), pace: None }
+    pub(crate) fn moving(keys: Vec<K>, window: Duration, now: Instant) -> Evacuation<K> {
+        Evacuation { keys, window, batch: Some(BATCH_MIN), paced_from: now + window.min(OVERRUN_MAX), pace: None }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -93,15 +93,15 @@ mod tests {
     const WINDOW: Duration = Duration::from_secs(5);
     const TICK: Duration = Duration::from_millis(50);
 
-    type Start = fn(Vec<()>, Duration, Instant) -> Departures<()>;
+    type Start = fn(Vec<()>, Duration, Instant) -> Evacuation<()>;
 
-    /// The ticks that `count` departures take if the workers complete `speed` per tick, and the longest backlog.
+    /// The ticks that `count` moves take if the workers complete `speed` per tick, and the longest backlog.
     fn run(start: Start, count: usize, speed: usize) -> (u32, usize) {
         let begin = clock::now();
-        let (mut departures, mut ticks, mut busy, mut longest) = (start(vec![(); count], WINDOW, begin), 0, 0, 0);
-        while !departures.is_empty() {
+        let (mut evacuation, mut ticks, mut busy, mut longest) = (start(vec![(); count], WINDOW, begin), 0, 0, 0);
+        while !evacuation.is_empty() {
             ticks += 1;
-            busy += departures.take_due(busy, begin + TICK * ticks).len();
+            busy += evacuation.take_due(busy, begin + TICK * ticks).len();
             longest = longest.max(busy);
             busy = busy.saturating_sub(speed);
         }
@@ -110,21 +110,21 @@ mod tests {
 
     #[test]
     fn moves_follow_the_speed_of_the_workers() {
-        assert_eq!(run(Departures::moving, 30, 1_000), (1, 30));
-        assert_eq!(run(Departures::moving, 10_000, 1_000), (42, BATCH_MAX));
+        assert_eq!(run(Evacuation::moving, 30, 1_000), (1, 30));
+        assert_eq!(run(Evacuation::moving, 10_000, 1_000), (42, BATCH_MAX));
         // Spread evenly over the window, 33 moves a tick would leave these workers 800 behind.
-        assert!(run(Departures::moving, 3_300, 25).1 <= 64);
+        assert!(run(Evacuation::moving, 3_300, 25).1 <= 64);
     }
 
     #[test]
     fn workers_that_complete_no_move_get_every_connection_by_the_deadline() {
-        assert!(TICK * run(Departures::moving, 3_300, 0).0 <= WINDOW + OVERRUN_MAX + TICK);
+        assert!(TICK * run(Evacuation::moving, 3_300, 0).0 <= WINDOW + OVERRUN_MAX + TICK);
         let now = clock::now();
-        assert_eq!(Departures::moving(vec![(); 3_300], Duration::ZERO, now).take_due(500, now).len(), 3_300);
+        assert_eq!(Evacuation::moving(vec![(); 3_300], Duration::ZERO, now).take_due(500, now).len(), 3_300);
     }
 
     #[test]
     fn closing_takes_the_whole_window() {
-        assert_eq!(run(Departures::closing, 1_000, 1_000), (100, 10));
+        assert_eq!(run(Evacuation::closing, 1_000, 1_000), (100, 10));
     }
 }
