@@ -6,7 +6,7 @@
 //!   node then stops.
 
 use std::{
-    net::{SocketAddr, UdpSocket},
+    net::SocketAddr,
     sync::{Arc, mpsc},
     thread::{self, JoinHandle},
     time::Duration,
@@ -100,7 +100,7 @@ fn advertised(config: &NodeConfig) -> Option<SocketAddr> {
     let readings: Vec<_> = config.advertise.iter().flat_map(|advertise| advertise.readings(port)).collect();
     // A program may have replaced the address after loading the configuration.
     let is_ambiguous = readings.len() > 1 && readings.contains(&configured);
-    let local = readings.into_iter().find(|address| is_ambiguous && UdpSocket::bind((address.ip(), 0)).is_ok());
+    let local = readings.into_iter().find(|address| is_ambiguous && mesh::dns::is_local(address.ip()));
     local.or(Some(configured))
 }
 
