@@ -20,6 +20,7 @@
 //! | `reach` | Reports the instances that some workers cannot reach |
 //! | `machines` | Ends the links of workers whose machine is gone |
 //! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
+//! | `stand_in` | Passes the shards the position of a worker without a link |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | The broadcasts of processes without clients |
 //! | `repeated` | Warns about broadcasts that several workers each send |
@@ -50,6 +51,7 @@ pub(crate) mod session;
 #[cfg(test)]
 pub(crate) mod simulated;
 pub(crate) mod socket;
+mod stand_in;
 mod transport;
 mod unapplied;
 pub(crate) mod vetting;

@@ -4,7 +4,7 @@
 //! - Admission of clients: `admission` and `ip_limits` (connection limits), `http_connections` (shedding).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling run`: `application`.
-//! - Other nodes: `view`, `peers`, `absences`, `exits`, `heartbeats`, `distance`, `old_peers`.
+//! - Other nodes: `view`, `peers`, `peer_call`, `absences`, `exits`, `heartbeats`, `distance`, `old_peers`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
@@ -25,6 +25,7 @@ pub(crate) mod ip_limits;
 pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod old_peers;
+pub(crate) mod peer_call;
 pub(crate) mod peers;
 pub(crate) mod reloads;
 pub(crate) mod repair;

@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use mesh::{Member, MemberState, wire::request::Request};
+use mesh::{Member, MemberState};
+use serde::de::DeserializeOwned;
 
 use crate::state::NodeState;
 
-/// Returns the name of every peer that has not left, with its reply if it has sent one.
-pub(super) async fn request(
+/// Returns the name of every peer that has not left, with its reply if it has sent a `T`.
+pub(super) async fn request<T: DeserializeOwned>(
     node: &NodeState,
     kind: &str,
     body: &[u8],
     timeout: Duration,
-) -> Vec<(String, Option<Bytes>)> {
+) -> Vec<(String, Option<T>)> {
     let Some(mesh) = &node.mesh else { return Vec::new() };
-    let (view, body) = (mesh.view(), &Request::Facts { kind, said: body }.encode());
+    let (view, call) = (mesh.view(), &node.peer_call(kind, body, timeout));
     let send = |peer: &Member| {
         let (id, name, is_down) = (peer.node, peer.name.clone(), peer.state == MemberState::Down);
-        async move { (name, if is_down { None } else { mesh.request(id, body.clone(), timeout).await.ok() }) }
+        async move { (name, if is_down { None } else { call.query(id).await.ok() }) }
     };
     let peers = view.members.iter().chain(&view.outside).filter(|member| member.node != node.node && !member.left);
     let requests: Vec<_> = peers.map(send).collect();

@@ -61,8 +61,8 @@ async fn request_all<T: DeserializeOwned>(node: &NodeState, request: &PeerReques
     let (mut replies, mut missing) = (Vec::new(), Vec::new());
     let timeout = if matches!(request, PeerRequest::FromClients(_)) { NAMES_TIMEOUT } else { REQUEST_TIMEOUT };
     let json = serde_json::to_vec(request).unwrap_or_default();
-    for (name, body) in all_peers::request(node, KIND, &json, timeout).await {
-        match body.and_then(|body| serde_json::from_slice(&body).ok()) {
+    for (name, reply) in all_peers::request(node, KIND, &json, timeout).await {
+        match reply {
             Some(reply) => replies.push(reply),
             None => missing.push(name),
         }

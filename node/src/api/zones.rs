@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use mesh::wire::request::Request;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +49,7 @@ impl Survey {
         let (view, mut requests) = (mesh.view(), Vec::new());
         for member in view.members.iter().chain(&view.outside).filter(|it| it.state != mesh::MemberState::Down) {
             let Some(zone) = view.table.zone(member.node) else { continue };
-            let send = || mesh.request(member.node, Request::Facts { kind: KIND, said: &[] }.encode(), REQUEST_TIMEOUT);
+            let send = || node.peer_call(KIND, &[], REQUEST_TIMEOUT).send(member.node);
             requests.push((member.node.0, zone.to_owned(), (member.node != node.node).then(send)));
         }
         for (ordinal, zone, request) in requests {

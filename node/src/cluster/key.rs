@@ -14,7 +14,7 @@ use std::{path::Path, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use mesh::{ClusterKey, ClusterKeys, NodeId, wire::request::Request};
+use mesh::{ClusterKey, ClusterKeys, NodeId};
 
 use crate::{
     config::{previous_of, read_key_file},
@@ -89,9 +89,8 @@ async fn reload_if_changed(path: &Path, used: &mut Vec<String>, context: &Contex
 /// Sends a request to every linked peer, and returns the replies. Nodes of version 0.1.0 refuse these requests.
 async fn request_all(node: &NodeState, kind: &str) -> Vec<(NodeId, Bytes)> {
     let Some(mesh) = &node.mesh else { return Vec::new() };
-    let request = |peer: NodeId| async move {
-        Some((peer, mesh.request(peer, Request::Facts { kind, said: &[] }.encode(), REQUEST_TIMEOUT).await.ok()?))
-    };
+    let call = &node.peer_call(kind, &[], REQUEST_TIMEOUT);
+    let request = |peer: NodeId| async move { Some((peer, call.send(peer).await.ok()?)) };
     join_all(mesh.links().iter().map(|link| request(link.node))).await.into_iter().flatten().collect()
 }
 

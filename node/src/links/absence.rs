@@ -12,15 +12,17 @@ use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream::Fut
 use mesh::{NodeId, RequestError};
 use tokio::task::unconstrained;
 
-use super::{directory, dispatch::Dispatcher};
+use super::{
+    directory,
+    dispatch::Dispatcher,
+    stand_in::{self, hello},
+};
 use crate::{
     logging::log_limit::warn_limited,
-    metrics::WorkerLinkEnd,
     runtime::{clock, time::next_tick},
     shard::{context::Context, workers::audit},
     worker::{
         ProtocolError,
-        batch::WorkerMessage,
         command::{Backlog, Command, Hello, Start},
         continuity::Lag,
         decode::decode,
@@ -127,26 +129,18 @@ fn repair(context: &Context, sender: &str, extract: Extract) -> Result<(), Proto
     Ok(())
 }
 
-fn hello(sender: &str, position: u64) -> Hello {
-    Hello { id: sender.to_owned(), name: sender.to_owned(), number: position, position, ..Hello::default() }
-}
-
-/// Passes the shards a link that begins as the sender's own would, and ends after these commands.
+/// Applies a sender's commands as if its own link had carried them. The dispatcher also opens the sender's tail.
 fn replay(context: &Context, hello: Hello, commands: Vec<(Command, usize)>) {
-    let (source, position, link) = (hello.source(), hello.position, context.workers.unlisted(hello));
-    link.end(WorkerLinkEnd::Closed, "");
-    context.workers.journal().link(source, position);
-    context.send_to_shards(|| WorkerMessage::Linked(link.clone()));
-    let dispatch = async {
-        let mut dispatcher = Dispatcher::without_requests(context, link.clone());
-        for (command, bytes) in commands {
-            // An operation for all nodes cannot fail.
-            let _ = dispatcher.dispatch(command, bytes).await;
-        }
-        dispatcher.finish().await;
-    };
-    // These commands take no share of a budget, so nothing waits.
-    unconstrained(dispatch).now_or_never();
-    context.workers.journal().unlink(source, clock::wall_us());
-    context.send_to_shards(|| WorkerMessage::Unlinked(link.id()));
+    stand_in::link(context, hello, |link| {
+        let dispatch = async {
+            let mut dispatcher = Dispatcher::without_requests(context, link.clone());
+            for (command, bytes) in commands {
+                // An operation for all nodes cannot fail.
+                let _ = dispatcher.dispatch(command, bytes).await;
+            }
+            dispatcher.finish().await;
+        };
+        // These commands take no share of a budget, so nothing waits.
+        unconstrained(dispatch).now_or_never();
+    });
 }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::{MemberState, NodeId, wire::request::Request};
+use mesh::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ use crate::{
     config::AdapterMode,
     metrics::{Label as _, WorkerMove},
     runtime::clock,
-    state::{NodeState, application::sharing::SharingReport},
+    state::{NodeState, application::sharing::SharingReport, view::running_peers},
     worker::link::Link,
 };
 
@@ -197,16 +197,13 @@ pub(super) type Peer = (NodeId, u64, IpAddr);
 /// The other nodes that are not down.
 pub(super) fn peers(node: &NodeState) -> Vec<Peer> {
     let Some(view) = node.mesh.as_ref().map(|mesh| mesh.view()) else { return Vec::new() };
-    let others = view.members.iter().chain(&view.outside).filter(|member| member.node != node.node);
-    let alive = others.filter(|member| member.state != MemberState::Down);
-    alive.map(|member| (member.node, member.generation, member.addr.ip())).collect()
+    running_peers(&view, node.node).map(|member| (member.node, member.generation, member.addr.ip())).collect()
 }
 
 /// Requests the entry of one peer.
 pub(super) async fn entry_of(node: &NodeState, peer: Peer, timeout: Duration) -> Option<NodeWorkers> {
-    let body =
-        node.mesh.as_ref()?.request(peer.0, Request::Facts { kind: KIND, said: &[] }.encode(), timeout).await.ok()?;
-    Some(with_address(serde_json::from_slice(&body).ok()?, Some(peer.2)))
+    let entry = node.peer_call(KIND, &[], timeout).query(peer.0).await.ok()?;
+    Some(with_address(entry, Some(peer.2)))
 }
 
 /// Requests the entries of these peers, all at once.

@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::{RequestError, wire::request::Request};
+use mesh::RequestError;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{self, Peer};
@@ -127,9 +127,8 @@ fn is_closer<'a>(
 }
 
 async fn request(node: &NodeState, peer: Peer) -> Option<(Peer, Machine)> {
-    let body = Request::Facts { kind: KIND, said: &[] }.encode();
-    let machine = match node.mesh.as_ref()?.request(peer.0, body, REQUEST_TIMEOUT).await {
-        Ok(reply) => serde_json::from_slice(&reply).unwrap_or_default(),
+    let machine = match node.peer_call(KIND, &[], REQUEST_TIMEOUT).query(peer.0).await {
+        Ok(machine) => machine,
         // A node of an earlier release is known by its address alone.
         Err(RequestError::Refused) => Machine::default(),
         Err(_) => return None,

@@ -4,7 +4,6 @@
 
 use std::{any::Any, ops::Deref, sync::Arc};
 
-use mesh::NodeId;
 use protocol::sid::Sid;
 
 use super::{
@@ -16,11 +15,7 @@ use super::{
     message::{AdminMessage, HandlerMessage, Message},
     socket_ref::Requester,
 };
-use crate::{
-    runtime::mailbox,
-    state::{NodeState, view::running_peers},
-    worker::batch::WorkerMessage,
-};
+use crate::{runtime::mailbox, state::NodeState, worker::batch::WorkerMessage};
 
 /// Maximum bytes of history queued for the disk. New messages are refused once half of that is queued.
 pub(crate) const STORE_QUEUE_BYTES: usize = 16 * 1024 * 1024;
@@ -64,12 +59,6 @@ impl Context {
     /// The mailbox of the shard that a slot belongs to.
     pub(crate) fn mailbox_of_slot(&self, slot: u16) -> &mailbox::Sender<Message> {
         &self.shards[usize::from(self.shard_of_slot(slot))]
-    }
-
-    /// The other nodes that are not known to be down.
-    pub(crate) fn live_peers(&self) -> Vec<NodeId> {
-        let Some(mesh) = &self.mesh else { return Vec::new() };
-        running_peers(&mesh.view(), self.node).map(|member| member.node).collect()
     }
 
     /// Waits until the shard that will run an emitter's operation has room in its mailbox.

@@ -8,7 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use mesh::{Responder, room::RoomKey, wire::request::Request};
+use mesh::{Responder, room::RoomKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -19,7 +19,7 @@ use super::{
     message::{HandlerMessage, Message, reply},
     survey::{Entry, Finish, Part, Survey, Wanted},
 };
-use crate::runtime::clock;
+use crate::{runtime::clock, state::peer_call::json};
 
 /// The kind of the mesh request. A node of release 0.2.0 refuses it, which makes the result incomplete.
 pub(crate) const KIND: &str = "room-users";
@@ -92,9 +92,8 @@ struct Query {
 /// Returns the parts of all nodes as one, and whether none is missing.
 async fn collect(context: &Context, room: &RoomKey, wanted: Wanted, wait: Duration) -> (Part, bool) {
     let query = Query { namespace: room.namespace().to_owned(), room: room.room().to_owned(), wanted: wanted.clone() };
-    let body = Request::Facts { kind: KIND, said: &serde_json::to_vec(&query).unwrap_or_default() }.encode();
-    let request = |node| Some(context.mesh.as_ref()?.request(node, body.clone(), wait));
-    let requests: Vec<_> = context.live_peers().into_iter().filter_map(request).collect();
+    let call = context.peer_call(KIND, &json(&query), wait);
+    let requests: Vec<_> = context.live_peers().into_iter().map(|node| call.send(node)).collect();
     let (to, local) = oneshot::channel();
     survey(context, query, Box::new(move |part| reply(to, part)));
     let (local, remote) = tokio::join!(timeout(wait, local), join_all(requests));

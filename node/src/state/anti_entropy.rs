@@ -9,7 +9,6 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::wire::request::Request;
 
 use super::{
     node::NodeState,
@@ -29,12 +28,10 @@ pub(crate) async fn broadcast<T: ReplicatedSet>(context: &NodeState, set: &T, en
     }
     persist(context, set);
     let Some(mesh) = &context.mesh else { return Some(Vec::new()) };
-    let payload = encode_request(set, vec![entry]);
-    let body = Request::Facts { kind: T::KIND, said: &payload }.encode();
+    let call = context.peer_call(T::KIND, &encode_request(set, vec![entry]), REQUEST_TIMEOUT);
     let view = mesh.view();
     // Send all requests before awaiting the first reply.
-    let requests =
-        others(&view, context.node).map(|(node, name)| (name, mesh.request(node, body.clone(), REQUEST_TIMEOUT)));
+    let requests = others(&view, context.node).map(|(node, name)| (name, call.send(node)));
     let mut timed_out = Vec::new();
     for (name, answer) in requests.collect::<Vec<_>>() {
         if answer.await.is_err() {
@@ -69,14 +66,11 @@ pub(crate) async fn sync_with_all<T: ReplicatedSet>(context: &NodeState, set: &T
 
 /// Sends the local digest to one peer, in round-robin order, and merges its reply.
 async fn sync_with_peer<T: ReplicatedSet>(context: &NodeState, set: &T, round: usize) {
-    let Some(mesh) = &context.mesh else { return };
-    let others: Vec<_> = others(&mesh.view(), context.node).collect();
-    let Some((node, _)) = round.checked_rem(others.len()).and_then(|at| others.get(at)) else { return };
-    let payload = encode_request(set, Vec::new());
-    let body = Request::Facts { kind: T::KIND, said: &payload }.encode();
+    let others = context.live_peers();
+    let Some(node) = round.checked_rem(others.len()).and_then(|at| others.get(at)) else { return };
+    let call = context.peer_call(T::KIND, &encode_request(set, Vec::new()), REQUEST_TIMEOUT);
     // A peer that does not reply is tried again in a later round.
-    if let Ok(answer) = mesh.request(*node, body, REQUEST_TIMEOUT).await
-        && let Ok(facts) = serde_json::from_slice(&answer)
+    if let Ok(facts) = call.query(*node).await
         && !set.merge(facts)
     {
         tracing::error!(kind = T::KIND, "the replicated set is full; some entries from other nodes were dropped");

@@ -12,7 +12,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mesh::{LinkState, NodeId, wire::request::Request};
+use mesh::{LinkState, NodeId};
 
 use super::node::NodeState;
 use crate::runtime::{clock, time::next_tick};
@@ -70,12 +70,10 @@ fn fastest_link(node: &NodeState) -> Option<Duration> {
 
 /// Whether a majority of the cluster replies slowly, and has fast links itself. A link's own estimate can be outdated.
 async fn probe(node: &NodeState, peers: &[NodeId]) -> bool {
-    let Some(mesh) = &node.mesh else { return false };
-    let sent_at = clock::now();
+    let (call, sent_at) = (&node.peer_call(KIND, &[], PROBE_TIMEOUT), clock::now());
     let probes = peers.iter().map(|peer| async move {
-        let reply = mesh.request(*peer, Request::Facts { kind: KIND, said: &[] }.encode(), PROBE_TIMEOUT).await;
-        let fastest = reply.ok().and_then(|body| serde_json::from_slice::<Duration>(&body).ok());
-        fastest.is_some_and(|it| clock::now() - sent_at >= SLOW_ROUND_TRIP.max(it.saturating_mul(SLOW_FACTOR)))
+        let fastest = call.query::<Duration>(*peer).await;
+        fastest.is_ok_and(|it| clock::now() - sent_at >= SLOW_ROUND_TRIP.max(it.saturating_mul(SLOW_FACTOR)))
     });
     let confirming = join_all(probes).await.into_iter().filter(|confirms| *confirms).count();
     2 * confirming > peers.len() + 1

@@ -3,7 +3,11 @@
 //! It is built once, before the first thread starts. Each part synchronizes itself, so any thread may use it without
 //! waiting.
 
-use std::{net::IpAddr, sync::Arc, time::Instant};
+use std::{
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use arc_swap::Guard;
 use bytestring::ByteString;
@@ -22,12 +26,14 @@ use super::{
     heartbeats::Heartbeats,
     http_connections::Reach,
     old_peers::OldPeers,
+    peer_call::PeerCall,
     reloads::Reloads,
     repair_queue::Repairs,
     settings::{Settings, SharedSettings},
     shutdown::Shutdown,
     threads::Threads,
     tombstones::Tombstones,
+    view::running_peers,
 };
 use crate::{
     auth::Authenticator,
@@ -79,6 +85,17 @@ pub(crate) struct NodeState {
 }
 
 impl NodeState {
+    /// The other nodes that are not known to be down.
+    pub(crate) fn live_peers(&self) -> Vec<NodeId> {
+        let Some(mesh) = &self.mesh else { return Vec::new() };
+        running_peers(&mesh.view(), self.node).map(|member| member.node).collect()
+    }
+
+    /// Prepares a request to other nodes.
+    pub(crate) fn peer_call(&self, kind: &str, payload: &[u8], timeout: Duration) -> PeerCall<'_> {
+        PeerCall::new(self.mesh.as_ref(), kind, payload, timeout)
+    }
+
     /// Whether this node carries a worker's links to the other nodes.
     pub(crate) fn carries_links_of(&self, worker: &Hello) -> bool {
         worker.is_own && self.mesh.is_some() && self.settings().config.carries_links()

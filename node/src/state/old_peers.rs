@@ -17,10 +17,10 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::{NodeId, RequestError, wire::request::Request};
+use mesh::{NodeId, RequestError};
 use tokio::sync::Notify;
 
-use super::{Mesh, view::running_peers};
+use super::{Mesh, peer_call::PeerCall, view::running_peers};
 
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "hashed-session-ids";
@@ -137,7 +137,7 @@ fn generations(mesh: &Mesh, own: NodeId) -> BTreeMap<NodeId, u64> {
 }
 
 async fn query(mesh: &Mesh, peer: NodeId) -> Option<Age> {
-    match mesh.request(peer, Request::Facts { kind: KIND, said: KNOWS_MASKED_IDS }.encode(), TIMEOUT).await {
+    match PeerCall::new(Some(mesh), KIND, KNOWS_MASKED_IDS, TIMEOUT).send(peer).await {
         Ok(body) if body.is_empty() => Some(Age::PlainSocketIds),
         Ok(_) => Some(Age::Current),
         Err(RequestError::Refused) => Some(Age::UnhashedSessions),

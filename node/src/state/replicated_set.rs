@@ -14,6 +14,7 @@ use std::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::peer_call::json;
 use crate::files::durable::sync_parent;
 
 /// A grow-only set that is replicated to every node.
@@ -47,11 +48,6 @@ pub(crate) trait ReplicatedSet {
 struct SyncRequest<F> {
     facts: Vec<F>,
     digest: u64,
-}
-
-/// Serializes a value as JSON. This cannot fail, because all map keys are strings.
-fn json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).unwrap_or_default()
 }
 
 /// Encodes entries for a peer, with the digest of the whole set.

@@ -77,6 +77,6 @@ pub(super) async fn send<T: DeserializeOwned>(node: &NodeState, request: &Reques
     let json = serde_json::to_vec(request).unwrap_or_default();
     let peers = all_peers::request(node, KIND, &json, TIMEOUT);
     let (own, mut replies) = tokio::join!(reply(node.trace.clone(), request.clone()), peers);
-    replies.push((node.settings().config.cluster.node.clone(), own.map(Into::into)));
-    replies.into_iter().map(|(name, body)| (name, body.and_then(|it| serde_json::from_slice(&it).ok()))).collect()
+    replies.push((node.settings().config.cluster.node.clone(), own.and_then(|it| serde_json::from_slice(&it).ok())));
+    replies
 }

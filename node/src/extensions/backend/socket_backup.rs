@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use mesh::{MemberState, Mesh, NodeId, View, wire::request::Request};
+use mesh::{MemberState, NodeId, View};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Notify, watch},
@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use super::Webhooks;
-use crate::state::NodeState;
+use crate::state::{NodeState, peer_call::json};
 
 /// The `kind` that identifies backup updates in mesh requests.
 pub(crate) const KIND: &str = "will";
@@ -158,13 +158,10 @@ impl SocketBackup {
     }
 
     /// Sends all pending changes to the backup node. Returns `false` if it did not reply.
-    async fn send_changes(&self, mesh: &Mesh, backup_node: NodeId, generation: u64, mut first: bool) -> bool {
+    async fn send_changes(&self, node: &NodeState, backup_node: NodeId, mut first: bool) -> bool {
         loop {
-            let (part, last) = self.next_update(generation, first);
-            // Serializing cannot fail, because all map keys are strings.
-            let json = serde_json::to_vec(&part).unwrap_or_default();
-            let body = Request::Facts { kind: KIND, said: &json }.encode();
-            if mesh.request(backup_node, body, BACKUP_TIMEOUT).await.is_err() {
+            let (part, last) = self.next_update(node.generation, first);
+            if node.peer_call(KIND, &json(&part), BACKUP_TIMEOUT).send(backup_node).await.is_err() {
                 return false;
             }
             first = false;
@@ -198,7 +195,7 @@ pub(crate) async fn replicate(context: &NodeState, webhooks: Option<&Webhooks>) 
                 if first {
                     backup.resend_all();
                 }
-                backup.send_changes(mesh, node, context.generation, first).await
+                backup.send_changes(context, node, first).await
             }
             None => {
                 backup.skip_pending();

@@ -14,12 +14,12 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
 use mesh::{NodeId, RequestError};
 
-use super::wire::{ChunkReply, Request, WINDOW_MAX};
+use super::wire::{self, ChunkReply, Request, WINDOW_MAX};
 use crate::{
     logging::log_limit::warn_limited,
     runtime::{clock, random, time::sleep},
     shard::context::Context,
-    worker::emitted::BatchId,
+    worker::emitted::{BatchId, KIND},
 };
 
 /// A node does not decode a much larger request.
@@ -104,12 +104,13 @@ impl Stream {
             let (stream, number) = (self.id, self.confirmed + index as u64);
             let request =
                 if index == 0 { Request::Chunk { stream, number } } else { Request::Ahead { stream, number } };
-            let (mesh, node, is_retry) = (self.context.mesh.clone(), self.node, self.has_failed);
+            let (context, node, is_retry) = (self.context.clone(), self.node, self.has_failed);
             let exchange = async move {
                 if is_retry {
                     sleep(RETRY_PAUSE).await;
                 }
-                mesh.ok_or(RequestError::NoLink)?.request(node, request.encode(&chunk), REQUEST_TIMEOUT).await
+                let reply = context.peer_call(KIND, &wire::encode(&request, &chunk), REQUEST_TIMEOUT).send(node);
+                reply.await
             };
             let sent_at = clock::now();
             self.in_flight.push_back(exchange.map(move |reply| (reply, sent_at)).boxed());

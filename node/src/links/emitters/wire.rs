@@ -6,12 +6,10 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use mesh::wire::request;
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    links::directory,
     state::NodeState,
     worker::emitted::{BatchId, KIND, Place},
 };
@@ -44,12 +42,6 @@ pub(super) struct Header {
     pub(super) place: Place,
     /// The indexes of the broadcasts to history rooms, in rising order.
     pub(super) stored: Vec<usize>,
-}
-
-impl Request {
-    pub(super) fn encode(&self, bytes: &[u8]) -> Bytes {
-        request::Request::Facts { kind: KIND, said: &encode(self, bytes) }.encode()
-    }
 }
 
 pub(super) fn json(value: &impl Serialize) -> Bytes {
@@ -94,8 +86,6 @@ fn replies<T: DeserializeOwned>(
     node: &NodeState,
     request: &Request,
 ) -> FuturesUnordered<impl Future<Output = Option<T>> + use<T>> {
-    let body = request.encode(&[]);
-    let send = |peer: directory::Peer| Some(node.mesh.as_ref()?.request(peer.0, body.clone(), QUERY_TIMEOUT));
-    let requests = directory::peers(node).into_iter().filter_map(send);
-    requests.map(|reply| async move { serde_json::from_slice(&reply.await.ok()?).ok() }).collect()
+    let call = node.peer_call(KIND, &encode(request, &[]), QUERY_TIMEOUT);
+    node.live_peers().into_iter().map(|peer| call.query(peer).map(Result::ok)).collect()
 }

@@ -7,16 +7,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures_util::future::join_all;
-use mesh::wire::request::Request;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    metrics::WorkerLinkEnd,
-    runtime::clock,
-    shard::context::Context,
-    worker::{batch::WorkerMessage, command::Hello, continuity::Reached},
-};
+use crate::{links::stand_in, runtime::clock, shard::context::Context, worker::continuity::Reached};
 
 /// The kind of the mesh request. The reply maps the ids of workers to their [`Baseline`].
 pub(crate) const KIND: &str = "worker_positions";
@@ -49,11 +42,9 @@ pub(crate) fn reply(context: &Context) -> Option<Vec<u8>> {
 /// Requests the highest positions of each worker from the other nodes.
 pub(super) async fn request(context: &Context) -> BTreeMap<String, Baseline> {
     let mut highest = BTreeMap::<String, Baseline>::new();
-    let Some(mesh) = &context.mesh else { return highest };
-    let body = Request::Facts { kind: KIND, said: &[] }.encode();
-    let requests = context.live_peers().into_iter().map(|peer| mesh.request(peer, body.clone(), REQUEST_TIMEOUT));
-    for reply in join_all(requests).await.into_iter().flatten() {
-        for (id, reported) in serde_json::from_slice::<BTreeMap<String, Baseline>>(&reply).unwrap_or_default() {
+    let call = context.peer_call(KIND, &[], REQUEST_TIMEOUT);
+    for reply in call.query_all::<BTreeMap<String, Baseline>>(&context.live_peers()).await {
+        for (id, reported) in reply {
             let known = highest.entry(id).or_default();
             known.last = known.last.max(reported.last);
             known.shared = known.shared.max(reported.shared);
@@ -69,18 +60,8 @@ pub(super) fn adopt(context: &Context, mut workers: BTreeMap<String, Baseline>) 
     for (id, Baseline { last, shared, is_linked }) in workers {
         context.workers.continuity().unlink(&id, Reached { last, shared }, clock::now());
         if is_linked {
-            announce(context, id, shared);
+            // Without this link, a new session would recover the worker's earlier events on another node.
+            stand_in::link(context, stand_in::hello(&id, shared), |_| {});
         }
     }
-}
-
-/// Passes the shards an empty link, so that a new session does not recover the worker's earlier events on another node.
-fn announce(context: &Context, id: String, position: u64) {
-    let hello = Hello { name: id.clone(), id, number: position, position, ..Hello::default() };
-    let (source, link) = (hello.source(), context.workers.unlisted(hello));
-    link.end(WorkerLinkEnd::Closed, "");
-    context.workers.journal().link(source, position);
-    context.workers.journal().unlink(source, clock::wall_us());
-    context.send_to_shards(|| WorkerMessage::Linked(link.clone()));
-    context.send_to_shards(|| WorkerMessage::Unlinked(link.id()));
 }

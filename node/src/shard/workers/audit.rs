@@ -6,8 +6,8 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use mesh::{NodeId, RequestError, Responder, wire::request};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use mesh::{NodeId, RequestError, Responder};
+use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
         time::{sleep, timeout},
     },
     shard::context::Context,
+    state::peer_call::json,
     worker::{
         batch::WorkerMessage,
         census::{Census, Holdings, Splits},
@@ -82,14 +83,15 @@ pub(crate) fn serve(context: &Context, body: &[u8], responder: Responder) {
 /// Requests the heads of a peer's tails, and compares its clock on the way.
 pub(crate) async fn heads(context: &Context, node: NodeId) -> Result<Vec<Head>, RequestError> {
     let sent_us = clock::wall_us();
-    let (peer_us, heads) = send(context, node, &Request::Heads).await?;
+    let (peer_us, heads) = context.peer_call(KIND, &json(&Request::Heads), TIMEOUT).query(node).await?;
     context.workers.clocks().note(node, peer_us, sent_us..clock::wall_us());
     Ok(heads)
 }
 
 /// Requests a sender's operations after the position `reached`.
 pub(crate) async fn extract(context: &Context, node: NodeId, sender: &str, reached: u64) -> Option<Extract> {
-    send(context, node, &Request::Tail { sender: sender.to_owned(), reached }).await.ok()?
+    let request = Request::Tail { sender: sender.to_owned(), reached };
+    context.peer_call(KIND, &json(&request), TAIL_TIMEOUT).query(node).await.ok()?
 }
 
 /// Sends this node's requests. Never returns.
@@ -132,9 +134,9 @@ fn report_splits(context: &Context, new: usize, total: usize) {
 /// The keys on this node, and on the peers that reply.
 async fn cluster_keys(context: &Context, except: Vec<String>) -> Holdings {
     let (own, request) = (local_keys(context, &except), Request::Keys { except });
-    let replies = join_all(context.live_peers().into_iter().map(|node| send(context, node, &request))).await;
+    let replies = context.peer_call(KIND, &json(&request), TIMEOUT).query_all(&context.live_peers()).await;
     let mut holdings = own.await;
-    replies.into_iter().flatten().for_each(|reply| holdings.merge(reply));
+    replies.into_iter().for_each(|reply| holdings.merge(reply));
     holdings
 }
 
@@ -156,7 +158,8 @@ fn local_keys(context: &Context, except: &[String]) -> impl Future<Output = Hold
 async fn exchange_external(context: &Context) {
     let external = context.workers.external();
     let exchange = |(node, sockets): (NodeId, Addressees)| async move {
-        match send::<Vec<u16>>(context, node, &Request::External { undelivered: sockets.clone() }).await {
+        let request = Request::External { undelivered: sockets.clone() };
+        match context.peer_call(KIND, &json(&request), TIMEOUT).query::<Vec<u16>>(node).await {
             Ok(slots) => slots.into_iter().for_each(|slot| external.note_slot(slot)),
             Err(RequestError::Refused) => {}
             Err(_) => external.keep_undelivered(node, &sockets),
@@ -167,16 +170,4 @@ async fn exchange_external(context: &Context) {
         join_all(external.take_undelivered().into_iter().map(exchange)).await;
         sleep(EXCHANGE_PAUSE).await;
     }
-}
-
-async fn send<T: DeserializeOwned>(context: &Context, node: NodeId, request: &Request) -> Result<T, RequestError> {
-    let body = request::Request::Facts { kind: KIND, said: &json(request) }.encode();
-    let limit = if matches!(request, Request::Tail { .. }) { TAIL_TIMEOUT } else { TIMEOUT };
-    let reply = context.mesh.as_ref().ok_or(RequestError::NoLink)?.request(node, body, limit).await?;
-    serde_json::from_slice(&reply).map_err(|_| RequestError::Refused)
-}
-
-fn json(value: &impl Serialize) -> Vec<u8> {
-    // Serializing strings and numbers cannot fail.
-    serde_json::to_vec(value).unwrap_or_default()
 }

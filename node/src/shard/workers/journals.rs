@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use mesh::{NodeId, wire::request};
+use futures_util::{FutureExt as _, future::join_all, stream::FuturesUnordered};
+use mesh::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     runtime::{clock, time::next_tick},
     shard::context::Context,
+    state::peer_call::json,
     worker::{
         batch::WorkerMessage,
         journal::{Excerpt, Query},
@@ -41,15 +41,14 @@ pub(crate) fn reply(context: &Context, body: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Requests an excerpt from every other node, except one that is `lost`.
-pub(crate) fn excerpts<'a>(
-    context: &'a Context,
+pub(crate) fn excerpts(
+    context: &Context,
     query: &Query,
     lost: Option<NodeId>,
-) -> FuturesUnordered<impl Future<Output = Option<Excerpt>> + use<'a>> {
-    let body = encode(&Request::Excerpt(Box::new(query.clone())));
+) -> FuturesUnordered<impl Future<Output = Option<Excerpt>> + use<>> {
+    let call = context.peer_call(KIND, &json(&Request::Excerpt(Box::new(query.clone()))), TIMEOUT);
     let peers = context.live_peers().into_iter().filter(|node| Some(*node) != lost);
-    let replies = peers.map(|node| send(context, node, body.clone()));
-    replies.map(|reply| async { serde_json::from_slice(&reply.await?).ok() }).collect()
+    peers.map(|node| call.query(node).map(Result::ok)).collect()
 }
 
 /// Closes the connection at `node` that has a socket under a claim before `claim`.
@@ -57,14 +56,14 @@ pub(crate) async fn evict(context: &Context, node: NodeId, socket: String, claim
     if node == context.node {
         evict_here(context, &socket, claim);
     } else {
-        send(context, node, encode(&Request::Evict { socket, claim })).await;
+        let _ = context.peer_call(KIND, &json(&Request::Evict { socket, claim }), TIMEOUT).send(node).await;
     }
 }
 
 /// Notifies the other nodes that this node's journal has begun.
 pub(crate) async fn announce_start(context: &Context) {
-    let requests = context.live_peers().into_iter().map(|node| send(context, node, encode(&Request::Started)));
-    requests.collect::<FuturesUnordered<_>>().count().await;
+    let call = context.peer_call(KIND, &json(&Request::Started), TIMEOUT);
+    join_all(context.live_peers().into_iter().map(|node| call.send(node))).await;
 }
 
 /// Drops the journal's old entries, and old reports. Never returns.
@@ -81,13 +80,4 @@ pub(crate) async fn expire(context: &Context) {
 
 fn evict_here(context: &Context, socket: &str, claim: u64) {
     context.send_to_shards(|| WorkerMessage::Evict { socket: socket.into(), claim });
-}
-
-fn encode(request: &Request) -> Bytes {
-    // Serializing strings and numbers cannot fail.
-    request::Request::Facts { kind: KIND, said: &serde_json::to_vec(request).unwrap_or_default() }.encode()
-}
-
-async fn send(context: &Context, node: NodeId, body: Bytes) -> Option<Bytes> {
-    context.mesh.as_ref()?.request(node, body, TIMEOUT).await.ok()
 }

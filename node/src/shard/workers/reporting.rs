@@ -6,12 +6,13 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use mesh::{NodeId, RequestError, wire::request};
+use mesh::{NodeId, RequestError};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     runtime::clock,
     shard::{context::Context, recovery::missed::ClaimedSession},
+    state::peer_call::json,
     worker::{
         journal::Park,
         reports::{Evidence, SocketHash},
@@ -65,13 +66,11 @@ pub(crate) fn reply(context: &Context, body: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns whether a peer will keep these sessions from being recovered as they were before their changes.
 pub(super) async fn announce(context: &Context, changes: Vec<(SocketHash, u64)>) -> bool {
-    let (mut peers, request) = (context.live_peers(), Request::Changed(changes));
+    let call = context.peer_call(KIND, &json(&Request::Changed(changes)), TIMEOUT);
+    let mut peers = context.live_peers();
     peers.sort_unstable_by_key(|peer| peer.0.wrapping_sub(context.node.0));
     peers.truncate(WITNESSES);
-    let mut replies = FuturesUnordered::new();
-    for peer in peers {
-        replies.push(send(context, peer, &request));
-    }
+    let mut replies: FuturesUnordered<_> = peers.into_iter().map(|peer| call.send(peer)).collect();
     while let Some(reply) = replies.next().await {
         if matches!(reply, Ok(_) | Err(RequestError::Refused)) {
             return true;
@@ -83,9 +82,9 @@ pub(super) async fn announce(context: &Context, changes: Vec<(SocketHash, u64)>)
 /// Looks for a report that matches the record of a session whose node `lost` has recorded no disconnect.
 pub(crate) async fn find(context: &Context, claimed: &ClaimedSession, lost: NodeId) -> Search {
     let (source, socket) = (claimed.trail().owner(), SocketHash::of(&claimed.query().socket));
-    let (request, peers) = (Request::Find { source, socket }, context.live_peers());
-    let others = peers.into_iter().filter(|peer| *peer != lost);
-    let results = join_all(others.map(|peer| send(context, peer, &request))).await;
+    let call = context.peer_call(KIND, &json(&Request::Find { source, socket }), TIMEOUT);
+    let others = context.live_peers().into_iter().filter(|peer| *peer != lost);
+    let results = join_all(others.map(|peer| call.send(peer))).await;
     if !context.absences.is_only_loss(lost, PARTITION_SPREAD, clock::now()) {
         return Search::Failed;
     }
@@ -110,10 +109,4 @@ pub(crate) async fn find(context: &Context, claimed: &ClaimedSession, lost: Node
 fn find_here(context: &Context, source: u64, socket: SocketHash) -> Option<Reply> {
     let has_worker = context.workers.links().iter().any(|link| link.hello().source() == source && !link.is_silent());
     Some(Reply { evidence: context.workers.reports().evidence(source, socket)?, has_worker })
-}
-
-async fn send(context: &Context, node: NodeId, request: &Request) -> Result<bytes::Bytes, RequestError> {
-    // Serializing numbers cannot fail.
-    let body = request::Request::Facts { kind: KIND, said: &serde_json::to_vec(request).unwrap_or_default() }.encode();
-    context.mesh.as_ref().ok_or(RequestError::NoLink)?.request(node, body, TIMEOUT).await
 }

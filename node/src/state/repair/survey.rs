@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use mesh::{Responder, room::RoomKey, wire::request::Request};
+use mesh::{Responder, room::RoomKey};
 use persistence::Store;
 
 use super::KIND;
-use crate::state::{NodeState, view::others};
+use crate::state::NodeState;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most rooms that one node lists.
@@ -21,13 +21,8 @@ type Names = (String, String);
 /// The damaged rooms of this node and of the peers that reply.
 pub(crate) async fn damaged_rooms(node: &NodeState) -> BTreeSet<Names> {
     let mut rooms = list(&node.store);
-    let Some(mesh) = &node.mesh else { return rooms };
-    let (view, request) = (mesh.view(), Request::Facts { kind: KIND, said: &[] }.encode());
-    let send = |(peer, _)| mesh.request(peer, request.clone(), REQUEST_TIMEOUT);
-    for reply in others(&view, node.node).map(send).collect::<Vec<_>>() {
-        let listed = reply.await.ok().and_then(|body| serde_json::from_slice::<Vec<Names>>(&body).ok());
-        rooms.extend(listed.unwrap_or_default());
-    }
+    let replies = node.peer_call(KIND, &[], REQUEST_TIMEOUT).query_all::<Vec<Names>>(&node.live_peers()).await;
+    rooms.extend(replies.into_iter().flatten());
     rooms
 }
 

@@ -6,11 +6,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use mesh::{
-    Mesh, NodeId, Responder,
-    room::RoomKey,
-    wire::{message::Frame, request::Request},
-};
+use mesh::{Mesh, NodeId, Responder, room::RoomKey, wire::message::Frame};
 use persistence::{Damage, Query, Record, Status, Store};
 use tokio::sync::oneshot;
 
@@ -45,17 +41,17 @@ pub(super) async fn repair_slot(node: &NodeState, mesh: &Mesh, slot: u16) -> boo
         if damaged.is_empty() || node.store.status() != Status::Ok {
             break;
         }
-        repair_from(node, mesh, peer, &damaged).await;
+        repair_from(node, peer, &damaged).await;
         damaged = node.store.damaged(slot);
     }
     damaged.is_empty()
 }
 
-async fn repair_from(node: &NodeState, mesh: &Mesh, peer: NodeId, damaged: &[Damage]) {
+async fn repair_from(node: &NodeState, peer: NodeId, damaged: &[Damage]) {
     let (mut copies, mut bytes) = (Vec::new(), 0);
     'rooms: for mut missing in damaged.chunk_by(|a, b| a.room == b.room) {
         while let Some(request) = encode_request(missing) {
-            let Ok(mut reply) = mesh.request(peer, request, REQUEST_TIMEOUT).await else { break 'rooms };
+            let Ok(mut reply) = node.peer_call(KIND, &request, REQUEST_TIMEOUT).send(peer).await else { break 'rooms };
             bytes += reply.len();
             let records: Vec<Record> = std::iter::from_fn(|| take_record(&mut reply)).collect();
             let covered = records.last().map_or(u64::MAX, |record| record.n);
@@ -83,13 +79,13 @@ async fn store(node: &NodeState, peer: NodeId, copies: Vec<Record>) {
 }
 
 /// The request for damaged records of one room; `None` if there are none.
-fn encode_request(missing: &[Damage]) -> Option<Bytes> {
+fn encode_request(missing: &[Damage]) -> Option<Vec<u8>> {
     let (first, last, mut out) = (missing.first()?, missing.last()?, Vec::new());
     out.put_u64(first.n);
     out.put_u64(last.n);
     out.put_u32(u32::try_from(missing.len()).unwrap_or(u32::MAX));
     out.put_slice(&first.room);
-    Some(Request::Facts { kind: KIND, said: &out }.encode())
+    Some(out)
 }
 
 fn decode_request(mut request: &[u8]) -> Option<Query> {
