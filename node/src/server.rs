@@ -40,7 +40,6 @@ mod worker_wait;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-use http_body_util::Full;
 
 use self::transport::Body;
 use crate::{metrics::RejectReason, net::http_client::streaming::Origin, shard::Shard};
@@ -73,7 +72,7 @@ fn malformed(shard: &Shard, message: &'static str) -> Response<Body> {
 }
 
 fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
-    let mut response = Response::new(Full::new(Bytes::from_static(text.as_bytes())));
+    let mut response = Response::new(Body::new(Bytes::from_static(text.as_bytes())));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response

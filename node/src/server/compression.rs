@@ -16,15 +16,15 @@ use tokio::task::yield_now;
 use super::{assets::accepts_gzip, replies, transport::Body};
 use crate::shard::{
     Shard,
-    transport::{deflate::Window, poll_reply::PollReply},
+    transport::{deflate::Window, pieces::Pieces, poll_reply::PollReply},
 };
 
 /// A gzip header without a name or a time (RFC 1952, 2.3).
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// An empty DEFLATE block that ends the stream.
 const FINAL_BLOCK: [u8; 2] = [3, 0];
-/// A response is compressed in pieces of this size, between which the shard serves other clients.
-const GZIP_PIECE_BYTES: usize = 128 * 1024;
+/// The shard serves other clients each time that it has compressed this much of a response.
+const GZIP_STEP_BYTES: usize = 128 * 1024;
 
 /// A `permessage-deflate` offer that this node can accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +132,7 @@ pub(super) async fn into_response(shard: &Rc<Shard>, reply: PollReply, threshold
     let settings = shard.context().settings();
     let mut response = replies::into_response(&settings.config, reply);
     if let Some(compressed) = compressed {
-        *response.body_mut() = compressed.into();
+        *response.body_mut() = compressed;
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         if !settings.config.is_start() {
             response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
@@ -142,17 +142,23 @@ pub(super) async fn into_response(shard: &Rc<Shard>, reply: PollReply, threshold
 }
 
 /// Compresses a response body in the gzip format. Returns `None` if that does not make it smaller.
-async fn gzip(shard: &Rc<Shard>, body: &[u8]) -> Option<Bytes> {
-    let (mut out, mut crc) = (GZIP_HEADER.to_vec(), Crc::new());
-    for (index, piece) in body.chunks(GZIP_PIECE_BYTES).enumerate() {
-        if index > 0 {
+async fn gzip(shard: &Rc<Shard>, body: &Pieces) -> Option<Pieces> {
+    let (mut out, mut crc, mut in_step) = (Pieces::new(Bytes::from_static(&GZIP_HEADER)), Crc::new(), 0);
+    for piece in body.iter() {
+        if in_step >= GZIP_STEP_BYTES {
+            in_step = 0;
             yield_now().await;
         }
-        crc.update(piece);
-        shard.with(|gateway| gateway.deflater().deflate(piece, &mut out));
+        in_step += piece.as_ref().len();
+        crc.update(piece.as_ref());
+        out.push(piece.deflated(|plain| {
+            let mut deflated = Vec::new();
+            shard.with(|gateway| gateway.deflater().deflate(plain, &mut deflated));
+            deflated.into()
+        }));
     }
-    out.extend([&FINAL_BLOCK[..], &crc.sum().to_le_bytes(), &crc.amount().to_le_bytes()].concat());
-    (out.len() < body.len()).then(|| out.into())
+    out.push(Bytes::from([&FINAL_BLOCK[..], &crc.sum().to_le_bytes(), &crc.amount().to_le_bytes()].concat()).into());
+    (out.len() < body.len()).then_some(out)
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 pub(super) mod grants;
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use http_body_util::Full;
 
 use super::remote_addr::ClientInfo;
 use crate::{
@@ -70,7 +69,7 @@ const METHODS: &str = "GET,HEAD,PUT,PATCH,POST,DELETE";
 
 /// Builds the response to a preflight request. The caller adds the origin-specific headers, as for any response.
 pub(super) fn preflight(request: &HeaderMap) -> Response<Body> {
-    let mut response = Response::new(Full::default());
+    let mut response = Response::new(Body::default());
     *response.status_mut() = StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));

@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
-use http_body_util::Full;
 
 use crate::{
     net::query::Query,
@@ -53,7 +52,7 @@ pub(super) fn respond<B>(context: &NodeState, assets: &Assets, request: &Request
     if settings.config.liveness_path.as_deref().is_some_and(|liveness| is_same_path(path, liveness)) {
         return Some(probe(context.health.live(clock::now())));
     }
-    assets.respond(path, request.headers()).map(|asset| asset.map(Full::new))
+    assets.respond(path, request.headers()).map(|asset| asset.map(Body::new))
 }
 
 /// The response to a probe, without the reasons for failed checks, which can name files and internal hosts.
@@ -61,7 +60,7 @@ fn probe(mut report: Report) -> Response<Body> {
     for check in &mut report.checks {
         check.why = None;
     }
-    let mut response = Response::new(Full::new(Bytes::from(serde_json::to_vec(&report).unwrap_or_default())));
+    let mut response = Response::new(Body::new(Bytes::from(serde_json::to_vec(&report).unwrap_or_default())));
     *response.status_mut() = if report.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -8,10 +8,11 @@ pub(crate) mod polling;
 pub(crate) mod readers;
 mod websocket;
 
-use bytes::Bytes;
-use http_body_util::Full;
-
-use crate::{metrics::RejectReason, runtime::pressure::Level, shard::context::Context};
+use crate::{
+    metrics::RejectReason,
+    runtime::pressure::Level,
+    shard::{context::Context, transport::pieces::Pieces},
+};
 
 /// The minimum rate, in bytes per second, at which a client must send the rest of a message that it has started.
 const RATE_MIN: f64 = 1_024.0;
@@ -29,4 +30,4 @@ fn must_shed_upload(received: usize, context: &Context) -> bool {
 }
 
 /// The body type of the node's own responses on the client port.
-pub(crate) type Body = Full<Bytes>;
+pub(crate) type Body = Pieces;

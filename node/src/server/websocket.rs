@@ -3,7 +3,6 @@
 //! Invariant: a request is validated completely before it takes a connection slot or touches a session.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
-use http_body_util::Full;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::server::transport::Body;
@@ -29,7 +28,7 @@ pub(super) fn accept<B>(request: &Request<B>) -> Result<Response<Body>, Invalid>
     if request.headers().get(header::SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
         return Err(Invalid::Version);
     }
-    let mut response = Response::new(Full::default());
+    let mut response = Response::new(Body::default());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));

@@ -7,7 +7,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::Full;
 use tokio::time::{sleep_until, timeout_at};
 
 use super::{
@@ -166,7 +165,7 @@ pub(super) fn add_headers(response: &mut Response<Body>, mut headers: HeaderMap)
 
 fn refusal(config: &NodeConfig, status: StatusCode, headers: HeaderMap, body: String) -> Box<Response<Body>> {
     let closes = config.is_start() && status == NO_RESPONSE && headers.is_empty() && body.is_empty();
-    let mut response = Response::new(Full::new(Bytes::from(body)));
+    let mut response = Response::new(Body::new(Bytes::from(body)));
     *response.status_mut() = status;
     add_headers(&mut response, headers);
     if closes {

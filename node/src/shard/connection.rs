@@ -42,11 +42,14 @@ use crate::{
     shard::{
         recovery::Session,
         room::RoomId,
-        transport::{deflate::Window, poll_reply::PollReply},
+        transport::{bodies::Sharing, deflate::Window, poll_reply::PollReply},
     },
     state::admission::SessionPermit,
     trace::{ConnectionId, Subject},
 };
+
+/// Up to this size, a polling client keeps its own copy of frames, which takes hardly more memory than sharing.
+const SHARED_FRAMES_MIN: usize = 512;
 
 /// A socket: one connection's state in one namespace.
 #[derive(Debug)]
@@ -275,26 +278,46 @@ impl Connection {
     /// The payload is malformed. Nothing was sent, except that a polling client gets the messages before the malformed
     /// one.
     pub(crate) fn send_payload(&mut self, payload: &Bytes) -> Result<(), TranscodeError> {
+        self.send_payload_sharing(payload, None)
+    }
+
+    /// Sends a room payload. With `sharing`, its long messages wait for a poll in memory that other clients share.
+    ///
+    /// # Errors
+    /// As `send_payload`.
+    pub(crate) fn send_payload_sharing(
+        &mut self,
+        payload: &Bytes,
+        sharing: Option<Sharing<'_>>,
+    ) -> Result<(), TranscodeError> {
         let parser = self.parser();
         let frames = match parser {
             Parser::Json => payload.clone(),
             Parser::MsgPack | Parser::Old => transcode(payload, parser)?,
         };
-        Ok(self.send_frames(&frames)?)
+        Ok(self.send_frames(&frames, sharing)?)
     }
 
-    /// Sends WebSocket frames that are already encoded for the client's parser.
+    /// Sends WebSocket frames that are already encoded for the client's parser. `sharing` applies to a polling client.
     ///
     /// # Errors
     /// The frames are malformed. A polling client gets those before the malformed one.
-    pub(crate) fn send_frames(&mut self, frames: &Bytes) -> Result<(), FrameError> {
+    pub(crate) fn send_frames(&mut self, frames: &Bytes, mut sharing: Option<Sharing<'_>>) -> Result<(), FrameError> {
         let (parser, polls) = (self.parser(), self.polls());
         match self.websocket() {
             Some(wire) => wire.put_messages(|out| out.extend_from_slice(frames)),
             None if !polls => {}
             None => {
                 for frame in frame::messages(frames) {
-                    self.session.send(parser.polled(frame?));
+                    let message = parser.polled(frame?);
+                    match sharing.as_mut().filter(|_| frames.len() > SHARED_FRAMES_MIN) {
+                        Some(sharing) => {
+                            // A short message is copied too, because a slice would keep all the frames in memory.
+                            let body = sharing.body_of_message(&message).unwrap_or_default();
+                            self.session.send_sharing(message, &body);
+                        }
+                        None => self.session.send(message),
+                    }
                 }
             }
         }

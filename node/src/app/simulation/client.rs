@@ -167,7 +167,7 @@ impl Client {
             network.node(transport.node).is_some() && (transport.is_connected || ledger.now < began + CONNECT_TIMEOUT);
         match transport.response.try_recv() {
             Ok(response) if response.code.is_none() => {
-                for packet in str::from_utf8(response.body()).unwrap().split('\u{1e}') {
+                for packet in String::from_utf8(response.body().to_vec()).unwrap().split('\u{1e}') {
                     self.receive(packet, began, ledger)?;
                 }
                 self.transport.iter_mut().for_each(Transport::poll);

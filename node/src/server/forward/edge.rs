@@ -7,7 +7,7 @@
 
 use std::{future::Future, pin::pin, rc::Rc, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use mesh::{
     NodeId, Pipe, PipeError, PipeUse,
     wire::forward::{CompressedUpgrade, Errand, What, Word},
@@ -28,7 +28,7 @@ use crate::{
     shard::{
         Shard,
         context::{Context, low_generation},
-        transport::{deflate::Window, poll_reply::PollReply},
+        transport::{deflate::Window, pieces::Cutter, poll_reply::PollReply},
     },
 };
 
@@ -259,15 +259,15 @@ async fn receive_reply(
     }
     let Ok(Word::Answer { status, content, code }) = Word::decode(&header) else { return Err(ForwardError::Lost) };
     let max = REPLY_PACKETS.saturating_mul(context.settings().session.max_payload.max(PACKET_BYTES_MIN));
-    let mut body = BytesMut::new();
+    let mut body = Cutter::default();
     while let Some(chunk) = timeout(PATIENCE, pipe.recv()).await.map_err(|_| ForwardError::TimedOut)?? {
         pipe.took(chunk.len()).await?;
         if body.len() + chunk.len() > max {
             return Err(ForwardError::Lost);
         }
-        body.extend_from_slice(&chunk);
+        body.push(&chunk);
     }
-    PollReply::from_peer(status, content, code, body.freeze()).ok_or(ForwardError::Lost)
+    PollReply::from_peer(status, content, code, body.finish()).ok_or(ForwardError::Lost)
 }
 
 async fn next_chunk(pipe: &Pipe, time_limit: Duration) -> Result<Bytes, ForwardError> {

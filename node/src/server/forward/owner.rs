@@ -31,9 +31,6 @@ use crate::{
 /// If a request has no reply after this time, a keep-alive shows the forwarding node that the session exists.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(1);
 
-/// A reply is sent in chunks of this size, each of which the forwarding node must accept within `PATIENCE`.
-const REPLY_STEP_BYTES: usize = 256 * 1024;
-
 /// Serves a request that another node forwarded for a session of this shard.
 pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, window, pipe }: Forwarded) {
     match what {
@@ -116,13 +113,13 @@ async fn upgrade(shard: &Rc<Shard>, sid: Sid, window: Option<Window>, pipe: &Pip
     }
 }
 
-/// Sends a complete reply to the forwarding node.
+/// Sends a complete reply to the forwarding node, which must accept each piece within `PATIENCE`.
 async fn send_reply(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
     let (header, mut body) = reply.into_forwarded();
     let send = async |bytes| timeout(PATIENCE, pipe.send(bytes)).await.unwrap_or(Err(PipeError::Lost));
     send(header.encode()).await?;
-    while !body.is_empty() {
-        send(body.split_to(body.len().min(REPLY_STEP_BYTES))).await?;
+    while let Some(piece) = body.pop() {
+        send(piece).await?;
     }
     pipe.finish().await;
     Ok(())

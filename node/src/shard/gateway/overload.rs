@@ -185,7 +185,10 @@ impl Overload {
 fn queue_memory(clients: &Clients) -> u64 {
     let mut footprint = Footprint::default();
     for (_, connection) in clients.iter().filter(|(_, connection)| !connection.shed) {
-        footprint.add_own(connection.session.buffered_bytes());
+        for (shared, own) in connection.session.buffered_memory() {
+            footprint.add_shared(shared);
+            footprint.add_own(own);
+        }
         connection.wire.iter().for_each(|wire| wire.add_to(&mut footprint));
     }
     footprint.bytes()

@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use protocol::engine::Message;
 
 /// A shorter body would take more memory to share than to copy.
 const BODY_BYTES_MIN: usize = 256;
@@ -18,7 +19,11 @@ const STORED_BLOCK_BYTES: usize = 6;
 
 /// The bodies that have entered a backlog in this turn.
 #[derive(Debug, Default)]
-pub(crate) struct Bodies(HashSet<Bytes, foldhash::fast::RandomState>);
+pub(crate) struct Bodies {
+    all: HashSet<Bytes, foldhash::fast::RandomState>,
+    /// The body that was requested last. The next client usually has the same one, which then needs no hash.
+    latest: Bytes,
+}
 
 impl Bodies {
     /// A view for the messages of one client, whose recovery token has `token_bytes`.
@@ -28,7 +33,7 @@ impl Bodies {
 
     /// Leaves the bodies to the backlogs that hold them.
     pub(crate) fn end_turn(&mut self) {
-        if !self.0.is_empty() {
+        if !self.all.is_empty() {
             *self = Bodies::default();
         }
     }
@@ -42,15 +47,27 @@ pub(crate) struct Sharing<'a> {
 }
 
 impl Sharing<'_> {
+    /// A proper prefix of a message's content, in memory that other clients share. `None` for a short message.
+    pub(crate) fn body_of_message(&mut self, message: &Message) -> Option<Bytes> {
+        self.body_of(match message {
+            Message::Text(text) => text.as_bytes(),
+            Message::Binary(data) => data,
+        })
+    }
+
     /// A proper prefix of a frame's payload, in memory that other clients share. `None` for a short payload.
     pub(crate) fn body_of(&mut self, payload: &[u8]) -> Option<Bytes> {
         let body = &payload[..payload.len().saturating_sub(self.unique_bytes) / STEP_BYTES * STEP_BYTES];
         (body.len() >= BODY_BYTES_MIN).then(|| {
-            self.bodies.0.get(body).cloned().unwrap_or_else(|| {
-                let body = Bytes::copy_from_slice(body);
-                self.bodies.0.insert(body.clone());
-                body
-            })
+            let Bodies { all, latest } = &mut *self.bodies;
+            if *latest != *body {
+                *latest = all.get(body).cloned().unwrap_or_else(|| {
+                    let body = Bytes::copy_from_slice(body);
+                    all.insert(body.clone());
+                    body
+                });
+            }
+            latest.clone()
         })
     }
 }

@@ -316,6 +316,12 @@ impl<'a> Delivery<'a> {
         let Fanout { env, clients, rooms, tally } = &mut self.fanout;
         let connection = clients.get_mut(key)?;
         let parser = connection.parser();
+        if connection.polls() && (token_bytes.is_some() || parser != Parser::Json) {
+            let sharing = rooms.bodies().before_token(token_bytes.unwrap_or(0), namespace);
+            let result = connection.send_payload_sharing(frames, Some(sharing));
+            self.finish_write(key, result);
+            return Some(());
+        }
         let wire = connection.websocket().filter(|wire| wire.lags() || frames.len() > COPY_BYTES_MAX)?;
         let converted = if parser == Parser::Json { None } else { Some(socketio::transcode(frames, parser).ok()?) };
         let unique_bytes = token_bytes.map_or(0, |bytes| bytes + AFTER_TOKEN_BYTES);
@@ -331,9 +337,16 @@ impl<'a> Delivery<'a> {
 
     /// Adds frames to a connection's own output.
     fn write(&mut self, key: ConnKey, frames: &Bytes) {
+        if let Some(result) = self.fanout.clients.get_mut(key).map(|connection| connection.send_payload(frames)) {
+            self.finish_write(key, result);
+        }
+    }
+
+    /// Counts a failed write, applies the connection's limits, and schedules its output.
+    fn finish_write(&mut self, key: ConnKey, result: Result<(), socketio::TranscodeError>) {
         let Fanout { env, clients, .. } = &mut self.fanout;
         let Some(connection) = clients.get_mut(key) else { return };
-        if let Err(error) = connection.send_payload(frames) {
+        if let Err(error) = result {
             env.context.metrics.worker_dropped.of(WorkerDrop::Encoding).inc();
             warn_limited!(%error, "dropping a worker's packet that cannot be converted for its client's parser");
         }

@@ -10,6 +10,7 @@ mod handshake;
 mod heartbeat;
 mod output;
 mod polling;
+mod queued;
 mod reason;
 mod refusal;
 mod upgrade;
@@ -23,6 +24,7 @@ use self::{
     graceful::GracefulClose,
     heartbeat::Heartbeat,
     polling::{Buffer, Polling},
+    queued::Queued,
     upgrade::{Candidate, Step},
 };
 pub use self::{
@@ -238,6 +240,12 @@ impl Session {
         self.emit_bounded(Packet::Message(message));
     }
 
+    /// Sends a message whose first bytes equal `start`, which other sessions may hold too. While the message waits for
+    /// a poll, the session keeps `start` and a copy of only the rest. A message that begins otherwise is kept whole.
+    pub fn send_sharing(&mut self, message: Message, start: &Bytes) {
+        self.emit_bounded(Queued::sharing(message, start));
+    }
+
     /// The memory used by packets that wait for a poll, in bytes.
     pub fn buffered_bytes(&self) -> usize {
         self.polling.memory()
@@ -343,7 +351,7 @@ impl Session {
         self.transport = Transport::WebSocket;
         self.release_poll(&Packet::Noop);
         self.outputs.push_back(Output::Upgraded);
-        let buffered = self.polling.take_buffer().into_iter().filter(|packet| *packet != Packet::Close);
+        let buffered = self.polling.take_buffer().filter(|packet| *packet != Packet::Close);
         self.outputs.extend(buffered.map(Output::WebSocket));
         if let Phase::Closing(reason, _) = self.phase {
             self.finish(reason);
@@ -357,16 +365,16 @@ impl Session {
     }
 
     /// Sends a packet on the current transport.
-    fn emit(&mut self, packet: Packet) {
+    fn emit(&mut self, packet: impl Into<Queued>) {
         match self.transport {
             Transport::Polling => self.polling.push(packet),
-            Transport::WebSocket => self.outputs.push_back(Output::WebSocket(packet)),
+            Transport::WebSocket => self.outputs.push_back(Output::WebSocket(packet.into().into_packet())),
         }
     }
 
     /// Sends a packet, or closes the session as a slow consumer if the polling buffer is full. Used for packets whose
     /// number is unbounded. Does nothing behind the close packet or frame.
-    fn emit_bounded(&mut self, packet: Packet) {
+    fn emit_bounded(&mut self, packet: impl Into<Queued>) {
         match &self.phase {
             Phase::Open => {}
             Phase::Graceful(close) if close.is_upgrading() => {}

@@ -7,9 +7,10 @@
 
 use std::{collections::VecDeque, time::Instant};
 
+use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::{CloseReason, Output, Phase, Session};
+use super::{CloseReason, Output, Phase, Session, queued::Queued};
 use crate::engine::{Message, Packet, Revision, burst_allowance};
 
 /// The default maximum number of packets per poll response, because python-engineio rejects more than 16. The remaining
@@ -36,6 +37,12 @@ impl Session {
         self.polling.memory() > limit.saturating_add(burst_allowance(largest))
     }
 
+    /// The memory of each message that waits for a poll: a buffer that other sessions may hold too, and the number of
+    /// further bytes.
+    pub fn buffered_memory(&self) -> impl Iterator<Item = (&Bytes, usize)> {
+        self.polling.buffer.iter().flat_map(|buffer| &buffer.packets).filter_map(Queued::memory)
+    }
+
     /// Handles a poll that the client aborted. Its response may be lost, so the session is closed.
     pub fn handle_get_aborted(&mut self, _now: Instant) {
         if std::mem::take(&mut self.polling.get_open) {
@@ -54,7 +61,7 @@ impl Session {
     /// Takes the messages that were waiting for a poll when the session ended. Otherwise they are freed with the session.
     pub fn take_unfetched(&mut self) -> impl Iterator<Item = Message> + use<> {
         let buffer = if let Phase::Closed(buffer) = &mut self.phase { buffer.take() } else { None };
-        let packets = buffer.into_iter().flat_map(|buffer| buffer.packets);
+        let packets = buffer.into_iter().flat_map(|buffer| buffer.packets).map(Queued::into_packet);
         packets.filter_map(|packet| if let Packet::Message(message) = packet { Some(message) } else { None })
     }
 
@@ -83,14 +90,15 @@ pub(super) struct Polling {
 
 #[derive(Default)]
 pub(super) struct Buffer {
-    packets: VecDeque<Packet>,
+    packets: VecDeque<Queued>,
     bytes: usize,
     /// The encoded length of the largest packet since the buffer was last empty.
     largest: usize,
 }
 
 impl Polling {
-    pub(super) fn push(&mut self, packet: Packet) {
+    pub(super) fn push(&mut self, packet: impl Into<Queued>) {
+        let packet = packet.into();
         let (buffer, length) = (self.buffer.get_or_insert_default(), packet.encoded_len());
         buffer.largest = if buffer.packets.is_empty() { length } else { buffer.largest.max(length) };
         buffer.bytes += length;
@@ -99,7 +107,7 @@ impl Polling {
 
     /// The memory used by the buffered packets, including their queue entries.
     pub(super) fn memory(&self) -> usize {
-        self.buffer.as_ref().map_or(0, |buffer| buffer.bytes + buffer.packets.len() * size_of::<Packet>())
+        self.buffer.as_ref().map_or(0, |buffer| buffer.bytes + buffer.packets.len() * size_of::<Queued>())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -117,17 +125,16 @@ impl Polling {
         self.get_open = false;
         // The close packet gets a response of its own. The JavaScript client handles it at once but dispatches events a
         // tick later: it would buffer them without advancing its offset, and receive them again on recovery.
-        let before_close = buffer.packets.iter().take_while(|packet| **packet != Packet::Close);
+        let before_close = buffer.packets.iter().take_while(|packet| !packet.is_close());
         let mut bytes = 0;
         let fitting = before_close.enumerate().take_while(|(index, packet)| {
             bytes += packet.encoded_len() + 1;
             *index < PACKETS_PER_RESPONSE || (self.long_responses && bytes <= max_bytes)
         });
         let count = fitting.count().max(1);
-        let body =
-            revision.encode_body(buffer.packets.iter().take(count).map(|packet| as_sent(packet, self.omits_close)));
-        buffer.bytes -= buffer.packets.drain(..count).map(|packet| packet.encoded_len()).sum::<usize>();
-        Some(body)
+        let packets: Vec<Packet> = buffer.packets.drain(..count).map(Queued::into_packet).collect();
+        buffer.bytes -= packets.iter().map(Packet::encoded_len).sum::<usize>();
+        Some(revision.encode_body(packets.iter().map(|packet| as_sent(packet, self.omits_close))))
     }
 
     pub(super) fn into_buffer(self) -> Option<Box<Buffer>> {
@@ -135,7 +142,7 @@ impl Polling {
     }
 
     /// Takes all buffered packets, oldest first.
-    pub(super) fn take_buffer(&mut self) -> VecDeque<Packet> {
-        self.buffer.take().map(|buffer| buffer.packets).unwrap_or_default()
+    pub(super) fn take_buffer(&mut self) -> impl Iterator<Item = Packet> + use<> {
+        self.buffer.take().into_iter().flat_map(|buffer| buffer.packets).map(Queued::into_packet)
     }
 }

@@ -95,7 +95,7 @@ impl Footprint {
         }
     }
 
-    fn add_shared(&mut self, bytes: &Bytes) {
+    pub(crate) fn add_shared(&mut self, bytes: &Bytes) {
         let longest = self.buffers.entry(bytes.as_ptr_range().end.addr()).or_default();
         *longest = bytes.len().max(*longest);
     }

@@ -26,7 +26,10 @@ use crate::{
         env::Env,
         recovery::{Phase, Positions, room_hash},
         room::{Batch, Encoding, QueuedMessage, Recipient, Room, RoomId},
-        transport::{bodies::AFTER_TOKEN_BYTES, deflate::Deflater},
+        transport::{
+            bodies::{AFTER_TOKEN_BYTES, Sharing},
+            deflate::Deflater,
+        },
     },
 };
 
@@ -121,19 +124,19 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: tur
             continue;
         }
         tally.deliveries += count;
+        let sharing = token_bytes.map(|bytes| rooms.bodies().before_token(bytes, namespace));
         if let Some(wire) = connection.websocket() {
-            let sharing = token_bytes.map(|bytes| rooms.bodies().before_token(bytes, namespace));
             let next = wire.write_shared(&frames, sharing, env.burst_bytes(), tally);
             clients.after_write(key, next);
             continue;
         }
-        queue_for_poll(clients, key, &frames, env);
+        queue_for_poll(clients, key, &frames, sharing, env);
     }
 }
 
-fn queue_for_poll(clients: &mut Clients, key: ConnKey, frames: &Bytes, env: &Env) {
+fn queue_for_poll(clients: &mut Clients, key: ConnKey, frames: &Bytes, sharing: Option<Sharing<'_>>, env: &Env) {
     let Some(connection) = clients.get_mut(key) else { return };
-    if let Err(error) = connection.send_frames(frames) {
+    if let Err(error) = connection.send_frames(frames, sharing) {
         tracing::warn!(%error, "skipped messages that cannot be encoded for the client's parser");
     }
     if connection.polls_too_slowly(env.burst_bytes()) {

@@ -47,7 +47,7 @@ fn poll(gateway: &mut Gateway, sid: Sid, now: Instant) -> oneshot::Receiver<Poll
 }
 
 fn body(response: &mut oneshot::Receiver<PollReply>) -> Option<String> {
-    response.try_recv().ok().map(|reply| String::from_utf8_lossy(reply.body()).into_owned())
+    response.try_recv().ok().map(|reply| String::from_utf8_lossy(&reply.body().to_vec()).into_owned())
 }
 
 #[test]

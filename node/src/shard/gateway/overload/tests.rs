@@ -110,7 +110,7 @@ fn connections_opened_during_shedding_are_shed_too() {
 fn a_polling_client_gets_a_close_packet_and_no_disconnect() {
     let mut fixture = Fixture::new(1);
     fixture.shed(1);
-    let (_, body) = fixture.poll(0).unwrap().into_forwarded();
+    let body = bytes::Bytes::from(fixture.poll(0).unwrap().body().to_vec());
     assert_eq!(body, "1", "only the transport is closed");
     assert!(fixture.gateway.clients.get(fixture.keys[0]).is_none());
 }

@@ -58,7 +58,7 @@ impl Fixture {
 }
 
 fn answer(poll: &mut oneshot::Receiver<PollReply>) -> Option<Bytes> {
-    poll.try_recv().ok().map(|reply| reply.into_forwarded().1)
+    poll.try_recv().ok().map(|reply| reply.body().to_vec().into())
 }
 
 #[test]
