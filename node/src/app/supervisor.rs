@@ -10,7 +10,7 @@
 //! | `workers` | Those workers as the node sees them |
 //! | `claims` | Which of its Node.js processes are the application |
 //! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
-//! | `unloaded` | Keeps an application without the worker package out of a cluster |
+//! | `unloaded`, `reservation` | Keep an application without the worker package out of a cluster |
 //! | `adapter` | Checks and reports how its rooms are shared |
 //! | `privileges` | Warns if only the node runs as root |
 //! | `storage` | Chooses and reports where its history lies |
@@ -45,6 +45,7 @@ mod ports;
 mod preload;
 mod privileges;
 mod replacement;
+mod reservation;
 mod returns;
 mod runner;
 mod signals;

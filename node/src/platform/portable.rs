@@ -125,6 +125,10 @@ pub(crate) fn program_and_variable(_pid: u32, _name: &str) -> Option<(PathBuf, O
     None
 }
 
+pub(crate) fn program_of(_pid: u32) -> Option<PathBuf> {
+    None
+}
+
 pub(crate) fn user_of(_pid: u32) -> Option<u32> {
     None
 }

@@ -114,8 +114,9 @@ macro_rules! checks {
                     system::program_and_variable(pid, "PATH").map(|found| found.1) == std::env::var_os("PATH"),
                     system::ignores_hangup().is_some(),
                     system::user_of(pid) == Some(rustix::process::geteuid().as_raw()),
+                    system::program_of(pid).is_some(),
                 ];
-                assert_eq!(found, [$is_complete; 7]);
+                assert_eq!(found, [$is_complete; 8]);
                 assert!(!files.contains(&OpenFile::Locked(shared.path().canonicalize().unwrap())));
                 assert!(!system::ended_children().contains(&pid));
             }

@@ -109,6 +109,39 @@ async def test_cluster_refuses_a_stock_server_without_waiting_for_a_client(tmp_p
         assert "a cluster needs a worker" in service.log() and reason in service.log()
 
 
+HIDDEN = """
+import sys, threading, socketio, werkzeug.serving as serving
+mounted = socketio.WSGIApp(socketio.Server(async_mode="threading"), socketio_path="live")
+tested = threading.Event()
+
+def health(environ, start):
+    start("200 OK", [])
+    tested.set()
+    return []
+
+threading.Thread(target=serving.make_server("127.0.0.1", int(sys.argv[1]), health).serve_forever, daemon=True).start()
+tested.wait()
+print("the health server runs")
+serving.run_simple("127.0.0.1", int(sys.argv[2]), lambda *request: globals()["mounted"](*request))
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "texts"),
+    [
+        ("python {script} {health} {port}", ["the health server runs", "does not visibly lead"]),
+        ("env -u STARLING_RUN PORT={port} python -m wrapped plain", ["has removed the variables"]),
+    ],
+    ids=["hidden", "unloaded"],
+)
+async def test_cluster_finds_a_stock_server_without_the_variable_port(tmp_path, command, texts):
+    (script := tmp_path / "hidden.py").write_text(HIDDEN)
+    health, port = free_ports(2)
+    with instance(tmp_path, command.format(script=script, health=health, port=port), PORT="", **cluster()) as service:
+        await until(lambda: service.process.poll() == 1)
+        assert all(text in service.log() for text in ["a cluster needs a worker", *texts])
+
+
 @pytest.mark.parametrize(
     ("name", "packages", "code"),
     [
@@ -137,6 +170,17 @@ async def test_cluster_refuses_an_unsupported_server_at_its_start(tmp_path, name
     with instance(tmp_path, command, **cluster()) as service:
         await service.prints(f"does not support {name}")
         await until(lambda: service.process.poll() == 1)
+
+
+async def test_only_a_worker_serves_at_the_port_of_the_node(clients, tmp_path):
+    (port,) = free_ports(1)
+    variables = {"STARLING_SERVER__LISTEN": f"[::]:{port}", "PORT": ""}
+    with instance(tmp_path, f"PORT={port} python -m wrapped hidden; exit 1", **variables, **cluster()) as service:
+        await until(lambda: service.process.poll() == 1)
+        assert "a cluster needs a worker" in service.log() and "Uvicorn running" not in service.log()
+    with instance(tmp_path, f"PORT={port} python -m wrapped plain", **variables, **cluster()) as service:
+        await service.links()
+        assert await (await clients.connect(f"http://127.0.0.1:{port}")).call("pid", timeout=TIMEOUT)
 
 
 async def test_read_of_the_local_rooms_is_reported(clients, tmp_path):

@@ -59,6 +59,7 @@ const RULES: &[Rule] = &[
             "tests/workers/setup/package",
             "tests/workers/start/failed_steps",
             "tests/workers/start/pauses",
+            "tests/workers/start/probes",
         ],
     ),
     rule("worker-js", Rest, JS, &["tests/workers"]),

@@ -179,6 +179,8 @@ impl Control {
     /// Performs a request about an execution's site. Returns the reply, or the reason for refusing the execution.
     async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
         let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
+        // A migration reports `loaded` too, and the server after it may still lack the package.
+        members.reservation().release(!matches!(action, Action::Loaded(_)));
         if let (Action::Stock(reason), true) = (&action, failed) {
             if timeout(SIBLINGS_TIMEOUT, members.until_all(|_| false)).await.is_err() {
                 tracing::error!(reason, "a process cannot be a worker like the others, so it ends");

@@ -128,7 +128,7 @@ impl<'a> Launcher<'a> {
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;
         let (pid, workers) = (group.pid(), Workers::new(self.node, members));
         let Launcher { node, control, signals, .. } = *self;
-        let watch = unloaded::watch(node, group.processes(), workers.clone(), self.environment.port());
+        let watch = unloaded::watch(node, self.environment, (pid, group.processes()), workers.clone());
         let detection = join(stock::detect(node, group.processes(), workers.clone()), watch);
         let detection = Mutex::new(detection.map(drop).boxed().fuse());
         Ok(Execution { node, pid, group, output, workers, detection, control, signals })
@@ -284,6 +284,7 @@ impl<'a> Execution<'a> {
         self.group.signal(Signal::KILL);
         let ended = timeout(KILL_TIMEOUT, async { tokio::join!(self.group.exited(), self.output.ended()).0 }).await;
         self.workers.members().site().clear_bindings();
+        self.workers.members().reservation().release(true);
         Stopped { ending: Ending::Exited(ended.unwrap_or_else(|late| Err(late.into()))), output: self.output.tail() }
     }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::sync::watch;
 
-use super::{adoption::ServerOptions, claims::Claims, site::Site};
+use super::{adoption::ServerOptions, claims::Claims, reservation::Reservation, site::Site};
 use crate::state::application::sharing::AdapterUse;
 
 /// A worker with an open control connection.
@@ -70,6 +70,7 @@ pub(super) struct Members {
     requests: watch::Sender<Requests>,
     claims: Claims,
     site: Site,
+    reservation: Reservation,
 }
 
 impl Members {
@@ -79,6 +80,10 @@ impl Members {
 
     pub(super) fn claims(&self) -> &Claims {
         &self.claims
+    }
+
+    pub(super) fn reservation(&self) -> &Reservation {
+        &self.reservation
     }
 
     pub(super) fn site(&self) -> &Site {

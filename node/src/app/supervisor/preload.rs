@@ -66,8 +66,11 @@ fn installed(program: &Path, path: &str) -> Option<PathBuf> {
     Some(bundle::find(program)?.join(path)).filter(|found| found.exists())
 }
 
-/// Returns `obstacle`, or its cause if a Node.js process has lost the preload.
+/// Returns `obstacle`, or its cause if a process lacks the preload.
 pub(super) async fn explain(obstacle: String, processes: Processes, workers: &Workers<'_>) -> String {
+    if let Some(reason) = workers.members().reservation().reason() {
+        return reason.to_owned();
+    }
     let is_lost = |pids: &[u32]| pids.iter().any(|pid| has_lost_preload(*pid) == Some(true));
     if workers.members().all().is_empty() && processes.inspect(is_lost).await { REPLACED.to_owned() } else { obstacle }
 }
@@ -79,11 +82,14 @@ fn has_lost_preload(pid: u32) -> Option<bool> {
 }
 
 /// Why the variables of a Node.js or Python process do not load the worker package.
+#[derive(Clone, Copy)]
 pub(super) struct Absence {
     pub(super) reason: &'static str,
     pub(super) is_python: bool,
     /// Whether the process was certainly meant to have the package.
     pub(super) is_accident: bool,
+    /// Whether it is a Python program, such as supervisord, whose Node.js children would have the package.
+    pub(super) may_be_launcher: bool,
 }
 
 /// `None` for a process whose variables load the package, and for any other program.
@@ -107,7 +113,13 @@ pub(super) fn absence_in(pid: u32) -> Option<Absence> {
     } else {
         has_lost_preload(pid)?.then_some(REPLACED)?
     };
-    Some(Absence { reason, is_python, is_accident: [REPLACED, PATH_REPLACED].contains(&reason) })
+    let may_be_launcher = is_python && reason == MISSING && !variable(OWN_OPTIONS)?.is_empty();
+    Some(Absence { reason, is_python, may_be_launcher, is_accident: [REPLACED, PATH_REPLACED].contains(&reason) })
+}
+
+/// Whether a server has reported that it cannot listen. Node.js, Gunicorn and the C libraries all use these words.
+pub(super) fn shows_taken_port(output: &str) -> bool {
+    output.contains(" in use")
 }
 
 /// With the preload, no server fails to listen on the node's port.

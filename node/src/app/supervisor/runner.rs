@@ -12,7 +12,7 @@ use super::{
     ending::{ApplicationExit, Ending},
     exclusive::Holdings,
     execution::{Execution, Launcher, Occasion},
-    ports, preload, privileges,
+    ports, preload, privileges, stock,
     vitals::{State, Troubles, Vitals},
     workers::POLL_INTERVAL,
 };
@@ -139,7 +139,10 @@ impl<'a> Runner<'a> {
             Change::CheckDue => self.check().await,
             Change::Exited(ending) => {
                 let Some(execution) = self.current.take() else { return Ok(()) };
+                let absence = execution.workers().members().reservation().reason();
                 let output = execution.kill().await.output;
+                let absence = absence.filter(|_| preload::shows_taken_port(&output));
+                let ending = absence.map_or(ending, |reason| Ending::Refused(stock::refusal("a cluster", reason)));
                 if !self.has_served {
                     return Err(self.failed_start(ending, &output));
                 }

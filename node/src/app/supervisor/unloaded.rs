@@ -1,16 +1,36 @@
-//! Ends an instance of a cluster whose application listens without the worker package.
+//! Ends an instance of a cluster whose application lacks the worker package.
 //!
 //! The application would reply to the readiness probe itself, and then serve rooms of its own.
 //!
-//! Invariant: a process that does not listen, such as a migration, is left alone. So is any other program than Node.js
-//! and Python, and with the variable `PORT` a process that listens on another port.
+//! Invariants:
+//! - A process that does not listen, such as a migration, is left alone. So is any other program than Node.js and
+//!   Python, and with the variable `PORT` a process that listens on another port.
+//! - `PORT` is reserved only against the command's own process, which is no migration. It is not reserved from
+//!   the start, because a script may start a proxy there.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    collections::HashMap,
+    io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
 
 use socket2::Type;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::{Instant, sleep, timeout},
+};
 
-use super::{exclusive::INSPECTOR_PORT, group::Processes, preload, stock, workers::Workers};
+use super::{
+    environment::Environment,
+    exclusive::INSPECTOR_PORT,
+    group::Processes,
+    preload::{self, Absence},
+    stock,
+    workers::Workers,
+};
 use crate::{
     platform::{self, OpenFile},
     state::NodeState,
@@ -20,49 +40,156 @@ use crate::{
 const AGE_PER_PAUSE: u32 = 200;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How often in one pause the supervisor reads which program the command's own process runs.
+const STEPS_PER_PAUSE: u32 = 10;
+const SHELLS: [&str; 4] = ["sh", "dash", "bash", "busybox"];
 
-/// Completes when the execution has a worker, or has been refused. `port` is the value of its `PORT`.
-pub(super) async fn watch(node: &NodeState, processes: Processes, workers: Workers<'_>, port: Option<u16>) {
-    let (members, start) = (workers.members(), Instant::now());
-    let is_undecided = || members.all().is_empty() && members.site().bindings().is_empty();
+/// A request that every Engine.IO server refuses without opening a session, and the texts of those refusals.
+const TEST_REQUEST: &[u8] = b"GET /socket.io/?EIO=4&transport=starling HTTP/1.0\r\nHost: localhost\r\n\r\n";
+const TEST_REFUSALS: [&str; 2] = ["\"Transport unknown\"", "\"Invalid transport\""];
+const TEST_REPLY_BYTES: u64 = 16 << 10;
+const TEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Completes when the execution has a worker, or has been refused. `command` is the id of its first process.
+pub(super) async fn watch(
+    node: &NodeState,
+    environment: &Environment,
+    (command, processes): (u32, Processes),
+    workers: Workers<'_>,
+) {
+    let (members, start, port) = (workers.members(), Instant::now(), environment.port());
+    let (site, mut program, mut tests) = (members.site(), None, Tests::default());
+    let is_undecided = || members.all().is_empty() && site.bindings().is_empty();
     while node.mesh.is_some() && node.settings().config.is_start() && is_undecided() {
-        sleep((start.elapsed() / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX)).await;
-        let loaded = members.site().loaded();
+        pause((start.elapsed() / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX), command, &mut program).await;
+        let loaded = site.loaded();
         let reports = loaded.len();
-        if let Some(reason) = processes.inspect(move |pids| find(pids, &loaded, port)).await
-            && members.site().loaded().len() == reports
-            && is_undecided()
+        let is_current = || site.loaded().len() == reports && is_undecided();
+        let Survey { lacking, has_others } = processes.inspect(move |pids| Survey::of(pids, &loaded)).await;
+        match lacking.iter().find(|(pid, absence)| *pid == command && !absence.may_be_launcher) {
+            // With several executions, one's reservation could keep another's worker from the port.
+            Some((_, absence)) if !has_others && is_current() => {
+                members.reservation().hold(absence.reason, port.filter(|_| environment.processes() == 1));
+            }
+            // The command has just ended, perhaps because of the reservation, whose reason the runner still needs.
+            None if !has_others && platform::program_of(command).is_none() => {}
+            Some(_) | None => members.reservation().release(false),
+        }
+        if !lacking.is_empty()
+            && let Some(reason) =
+                find_server(processes.inspect(move |_| listeners(&lacking)).await, port, &mut tests).await
+            && is_current()
         {
-            members.site().refuse(stock::refusal("a cluster", reason));
+            site.refuse(stock::refusal("a cluster", reason));
+            return;
+        }
+    }
+    members.reservation().release(true);
+}
+
+/// Ends early when the process `pid` runs another `program`, as after the `exec` of an entry script.
+async fn pause(time: Duration, pid: u32, program: &mut Option<PathBuf>) {
+    for _ in 0..STEPS_PER_PAUSE {
+        sleep(time / STEPS_PER_PAUSE).await;
+        if std::mem::replace(program, platform::program_of(pid)) != *program {
             return;
         }
     }
 }
 
-/// The reason for which a process that serves lacks the package. `loaded` are those that have it in another way.
-fn find(pids: &[u32], loaded: &[u32], port: Option<u16>) -> Option<&'static str> {
-    // A forked child of Python has the package of its parent, and sends no report.
-    let may_be_forked = pids.iter().any(|pid| loaded.contains(pid));
-    pids.iter().filter(|pid| !loaded.contains(pid)).find_map(|pid| {
-        let absence = preload::absence_in(*pid).filter(|absence| !(absence.is_python && may_be_forked))?;
-        let is_for_visitors = |address: SocketAddr| match port {
-            Some(port) => address.port() == port,
-            None => absence.is_accident && !is_private(address),
-        };
-        listeners(*pid).any(is_for_visitors).then_some(absence.reason)
-    })
+/// The processes of an execution at one time.
+#[derive(Default)]
+struct Survey {
+    /// The Node.js and Python processes that lack the package.
+    lacking: Vec<(u32, Absence)>,
+    /// Whether any other process is no shell, and so may need the port.
+    has_others: bool,
 }
 
-fn listeners(pid: u32) -> impl Iterator<Item = SocketAddr> {
-    platform::open_files(&[pid]).into_iter().filter_map(|file| match file {
-        OpenFile::Socket(address, kind) => (kind == Type::STREAM).then_some(address),
-        OpenFile::SharedListener(address) => Some(address),
-        OpenFile::Locked(_) => None,
-    })
+impl Survey {
+    /// `loaded` are the processes that have the package whatever their variables are.
+    fn of(pids: &[u32], loaded: &[u32]) -> Survey {
+        // A forked child of Python has the package of its parent, and sends no report.
+        let (may_be_forked, mut survey) = (pids.iter().any(|pid| loaded.contains(pid)), Survey::default());
+        for &pid in pids {
+            match preload::absence_in(pid).filter(|it| !(loaded.contains(&pid) || (it.is_python && may_be_forked))) {
+                Some(absence) => survey.lacking.push((pid, absence)),
+                None => survey.has_others |= may_need_port(pid),
+            }
+        }
+        survey
+    }
+}
+
+/// A process without a readable program has ended, unless it belongs to another user.
+fn may_need_port(pid: u32) -> bool {
+    platform::program_of(pid).map_or_else(
+        || platform::user_of(pid).is_some_and(|user| user != rustix::process::geteuid().as_raw()),
+        |program| !SHELLS.iter().any(|name| program.ends_with(name)),
+    )
+}
+
+fn listeners(lacking: &[(u32, Absence)]) -> Vec<(SocketAddr, Absence)> {
+    let of_process = |&(pid, absence): &(u32, Absence)| {
+        platform::open_files(&[pid]).into_iter().filter_map(move |file| match file {
+            OpenFile::Socket(address, kind) => (kind == Type::STREAM).then_some((address, absence)),
+            OpenFile::SharedListener(address) => Some((address, absence)),
+            OpenFile::Locked(_) => None,
+        })
+    };
+    lacking.iter().flat_map(of_process).collect()
+}
+
+/// Why the application's server lacks the package, if it is one of the `listeners`.
+async fn find_server(
+    listeners: Vec<(SocketAddr, Absence)>,
+    port: Option<u16>,
+    tests: &mut Tests,
+) -> Option<&'static str> {
+    tests.0.retain(|tested, _| listeners.iter().any(|(address, _)| address == tested));
+    for (address, absence) in listeners {
+        let is_for_visitors = match port {
+            Some(port) => address.port() == port,
+            None => !is_private(address) && (absence.is_accident || tests.finds_engine_io(address).await),
+        };
+        if is_for_visitors {
+            return Some(absence.reason);
+        }
+    }
+    None
 }
 
 /// Whether this is an inspector, or may be the port that a bundled worker package has opened for the node.
 fn is_private(address: SocketAddr) -> bool {
     let is_assigned = platform::ephemeral_ports().is_some_and(|ports| ports.contains(&address.port()));
     address.port() == INSPECTOR_PORT || (is_assigned && address.ip().to_canonical().is_loopback())
+}
+
+/// Distinguishes a Socket.IO server from a tool's server. Each address has the times of its first and its next test.
+#[derive(Default)]
+struct Tests(HashMap<SocketAddr, (Instant, Instant)>);
+
+impl Tests {
+    /// A server may attach Socket.IO later, so it gets the request again, at intervals that double.
+    async fn finds_engine_io(&mut self, address: SocketAddr) -> bool {
+        let now = Instant::now();
+        let (first, next) = self.0.entry(address).or_insert((now, now));
+        if now < *next {
+            return false;
+        }
+        *next = now + TEST_TIMEOUT.max(now - *first);
+        let mut reply = Vec::new();
+        // A reply that breaks off, or whose connection stays open, still counts.
+        let _ = timeout(TEST_TIMEOUT, send_test(address, &mut reply)).await;
+        TEST_REFUSALS.iter().any(|text| String::from_utf8_lossy(&reply).contains(text))
+    }
+}
+
+async fn send_test(address: SocketAddr, reply: &mut Vec<u8>) -> io::Result<usize> {
+    let loopback: [SocketAddr; 2] =
+        [(Ipv4Addr::LOCALHOST, address.port()).into(), (Ipv6Addr::LOCALHOST, address.port()).into()];
+    let addresses = if address.ip().is_unspecified() { &loopback[..] } else { std::slice::from_ref(&address) };
+    let mut stream = TcpStream::connect(addresses).await?;
+    stream.write_all(TEST_REQUEST).await?;
+    stream.take(TEST_REPLY_BYTES).read_to_end(reply).await
 }

@@ -42,6 +42,11 @@ pub(crate) fn program_and_variable(pid: u32, name: &str) -> Option<(PathBuf, OsS
     Some((process.exe().ok()?, process.environ().ok()?.remove(OsStr::new(name)).unwrap_or_default()))
 }
 
+/// The executable of a process.
+pub(crate) fn program_of(pid: u32) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/exe")).ok()
+}
+
 /// The effective user of a process.
 pub(crate) fn user_of(pid: u32) -> Option<u32> {
     Some(Process::new(pid.cast_signed()).ok()?.status().ok()?.euid)

@@ -43,10 +43,11 @@ def find(http_server: str, application: object) -> Target | str | None:
         return str(error)
 
 
-def has_hidden_mount(http_server: object) -> bool:
-    """Whether a Socket.IO server is mounted, and no HTTP server of this one's class visibly leads to it."""
+def hidden_paths(http_server: object) -> set[str]:
+    """The paths of the mounted Socket.IO servers to which no HTTP server of this one's class visibly leads."""
     others = [each for each in gc.get_objects() if type(each) is type(http_server) and each is not http_server]
-    return any(Mounts(server).exist and not route_to(server, others) for server in [*records.servers])
+    mounts = (Mounts(server) for server in [*records.servers] if not route_to(server, others))
+    return {each.path or "socket.io" for each in mounts if each.exist}
 
 
 def link(target: Target) -> Coroutine[Any, Any, object] | None:

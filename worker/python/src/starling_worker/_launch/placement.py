@@ -169,8 +169,8 @@ class Placement:
         except (ImportError, AttributeError) as error:
             raise ObstacleError(f"{NEEDS_VERSION} ({error})") from None
         if (target := linker.find(front.name, front.application)) is None:
-            if self._would_pass_probe(front, addresses) and linker.has_hidden_mount(front.server):
-                raise ObstacleError(UNKNOWN_SERVER)
+            if "STARLING_RUN_CLUSTER" in os.environ and self._is_main():
+                self._check_hidden_mounts(front, addresses)
             return None
         if isinstance(target, str) or front.obstacle:
             raise ObstacleError(front.obstacle or target)
@@ -181,13 +181,16 @@ class Placement:
             raise ObstacleError("its HTTP server listens on a random port")
         return target
 
-    def _would_pass_probe(self, front: Front, addresses: list[Address]) -> bool:
-        """Whether this is evidently the main server of an instance in a cluster, and not one for health or metrics."""
-        if "STARLING_RUN_CLUSTER" not in os.environ or not self._is_main():
-            return False
-        if port := os.environ.get("PORT"):
-            return any(str(address.port) == port for address in addresses) and _is_main_thread()
-        return front.name in ("Uvicorn", "Gunicorn") and self._is_whole_command and _is_main_thread()
+    def _check_hidden_mounts(self, front: Front, addresses: list[Address]) -> None:
+        """Refuses a cluster's main server if a mount is hidden. Tests a server that may be for health or metrics."""
+        port = os.environ.get("PORT")
+        probed = [address for address in addresses if address.port and (not port or str(address.port) == port)]
+        is_evident = bool(probed) if port else front.name in ("Uvicorn", "Gunicorn") and self._is_whole_command
+        for path in sys.modules[_LINKER].hidden_paths(front.server) if probed or is_evident else ():
+            if is_evident and _is_main_thread():
+                raise ObstacleError(UNKNOWN_SERVER)
+            if probed:
+                import_module("starling_worker._first_client").send_soon(probed[0], path)
 
     def _move(self, front: Front, target: Any, reservations: Sequence[Reservation], addresses: list[Address]) -> bool:
         # The sockets of further addresses only have to exist.
