@@ -52,10 +52,13 @@ pub(crate) fn nextest(output: &str) -> Result<Count> {
     something_ran(tally(tail, &["failed", "timed"])?, "nextest")
 }
 
-/// The first lines that name a failed test or trial. A run repeats them at its end, because CI systems cut long logs.
+/// The first lines that name a failed test or trial, and the start of the errors that Node.js reports. A run repeats
+/// them at its end, because CI systems cut long logs.
 pub(crate) fn failures(output: &str) -> impl Iterator<Item = &str> {
     const STARTS: [&str; 6] = ["FAIL", "ERROR:", "TIMEOUT [", "✖ ", "VIOLATION", "to repeat:"];
-    output.lines().map(str::trim).filter(|line| STARTS.iter().any(|start| line.starts_with(start))).take(10)
+    let lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
+    let errors = lines.clone().skip_while(|line| *line != "✖ failing tests:").skip(1).take(20);
+    lines.filter(|line| STARTS.iter().any(|start| line.starts_with(start))).take(10).chain(errors)
 }
 
 /// Parses the last line of `cargo xtask test`: `12 passed, 1 failed`.
@@ -156,6 +159,7 @@ mod tests {
     fn a_failed_trial_is_found_among_those_that_passed() {
         let output = "2 rounds, 2 clean\n  VIOLATION lost: 3 times\nto repeat: chaos\n0 violations\n";
         assert_eq!(failures(output).collect::<Vec<_>>(), ["VIOLATION lost: 3 times", "to repeat: chaos"]);
+        assert_eq!(failures("✖ failing tests:\n\n✖ a test\n  Error: its cause\n").last(), Some("Error: its cause"));
     }
 
     #[test]

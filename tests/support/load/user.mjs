@@ -17,7 +17,7 @@ const BUFFERED_MAX = 4;
 export class User {
   /** @type {string | undefined} the host name of its first worker */
   worker;
-  /** @type {{ id: string, recovered: boolean, began: Date, ended?: Date, reason?: string }[]} */
+  /** @type {{ id: string, recovered: boolean, began: Date, worker?: string, ended?: Date, reason?: string }[]} */
   connections = [];
   /** @type {Map<number, Request>} those without an ack */
   #requests = new Map();
@@ -35,7 +35,7 @@ export class User {
     const timing = { reconnectionDelay: 100, reconnectionDelayMax: 500 };
     this.#socket = io(url, { forceNew: true, query: { user: name }, auth: { rooms: this.rooms }, ...timing, ...options });
     this.#socket.on("connect", () => this.#begin()).on("disconnect", (reason) => this.#end(reason));
-    this.#socket.on("welcome", (worker) => (this.worker ??= worker)).on("event", (_kind, id) => this.#receive(id));
+    this.#socket.on("welcome", (worker) => this.#noteWorker(worker)).on("event", (_kind, id) => this.#receive(id));
     this.#followWrites();
   }
 
@@ -96,6 +96,13 @@ export class User {
     const recovered = Boolean(this.#socket.recovered);
     this.connections.push({ id: this.#socket.id, recovered, began: new Date() });
     this.#context.checker.connect(this.name, { rooms: this.rooms, recovered }, Date.now());
+  }
+
+  /** @param {string} worker */
+  #noteWorker(worker) {
+    this.#begin();
+    this.connections.at(-1).worker = worker;
+    this.worker ??= worker;
   }
 
   /** @param {number} id */

@@ -34,7 +34,9 @@ async function serve(service, load, language, routing) {
 async function assertUnharmed(load) {
   await load.served();
   await load.post(load.users[0].url, LOBBY);
-  assert.deepEqual(await load.verify(), []);
+  const findings = await load.verify();
+  const harmed = load.users.filter(({ name }) => findings.some(({ user }) => user === name));
+  assert.deepEqual(findings, [], JSON.stringify([harmed.map(({ name, connections }) => [name, connections]), findings]));
   assert.ok(load.users.every(({ wasDisconnected }) => wasDisconnected));
   assert.deepEqual(await load.pages.versions(), ["1", "2"]);
 }
