@@ -74,6 +74,8 @@ const RARE: &[(Scenario, u64)] = &[
     (Scenario::Partitions, 379),
     // A merge gives new offsets to messages that still wait for their markers.
     (Scenario::Mixed, 1294),
+    // The replica of the winning epoch dies during a merge.
+    (Scenario::Mixed, 221),
     // A client recovers at a node that only then receives a stored message that the client has.
     (Scenario::Mixed, 2041),
     // A node that has paused receives an emitter's stored message before that emitter's first batch.

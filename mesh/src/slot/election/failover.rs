@@ -51,11 +51,14 @@ pub(crate) fn check_owner(
     // If two nodes opened the slot at once, each with the other as its replica, no ack will come, so wait less.
     let in_other_epoch = term.triple.replica.is_some_and(|replica| owner_state.is_in_other_epoch(replica, now));
     let timeout = if other == term.triple.replica || in_other_epoch { REPLICA_SILENT } else { VOTE_TIMEOUT };
-    if (other.is_some() || in_other_epoch)
-        && unconfirmed_since.is_some_and(|since| cx.liveness.has_waited(since, timeout, now))
-    {
-        // The replica has not acked in time and a competing epoch exists, so it must be in that epoch. The witness's
-        // vote is enough to replace it.
+    // A replica that has not acked in time while a competing epoch exists must be in that epoch.
+    let is_elsewhere = (other.is_some() || in_other_epoch)
+        && unconfirmed_since.is_some_and(|since| cx.liveness.has_waited(since, timeout, now));
+    // The owner recruits no member before the merge ends, but cannot commit the merged frames without a replica.
+    let blocks_merge = other.is_some_and(|other| !cx.liveness.is_gone(other))
+        && term.triple.replica.is_some_and(|replica| cx.liveness.is_silent(replica, VOTE_TIMEOUT, now));
+    if is_elsewhere || blocks_merge {
+        // The witness's vote is enough to replace the replica.
         let can_vote = |witness: &Incarnation| {
             let has_left = other == Some(*witness) || owner_state.is_in_other_epoch(*witness, now);
             // A witness that has not confirmed an elected term may only be stalled. The vote has its own timeout.

@@ -158,6 +158,32 @@ fn a_merge_follows_its_target_into_a_third_epoch() {
 }
 
 #[test]
+fn a_merge_ends_although_the_replica_of_its_target_dies() {
+    // The replica dies after each number of frames from the minority, and so also in the middle of the merge.
+    let mut interrupted_merges = 0;
+    for frames in 0..40 {
+        let room = room_of(0, 3);
+        let (mut world, owner, _) = healed(&room);
+        world.stalled.insert((0, owner));
+        for _ in 0..frames {
+            world.pass(Duration::from_millis(10));
+            world.carry((0, owner));
+        }
+        let minority = world.nodes[0].slots.terms.as_owner(room.slot());
+        interrupted_merges += usize::from(minority.is_some_and(terms::OwnerState::is_merging));
+        world.cut_all(3 - owner);
+        world.view(&[0, owner]);
+        world.stalled.clear();
+        world.pass(Duration::from_secs(8));
+        world.publish(0, &room, "after");
+        world.pass(Duration::from_secs(1));
+        let history = payloads(&world.history(owner, &room, Want::Last(9)));
+        assert_eq!(history.len(), 4, "{history:?} after {frames} frames");
+    }
+    assert!(interrupted_merges > 0);
+}
+
+#[test]
 fn a_replica_that_is_left_alone_deduplicates_without_a_scan_of_its_disk() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     world.publish_with(0, &room, "once", 0, "id");
