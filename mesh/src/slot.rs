@@ -200,7 +200,7 @@ impl Slots {
 
     /// Returns the next effect that the driver must perform.
     pub fn poll_effect(&mut self) -> Option<Effect> {
-        if self.cx.outputs.is_empty() {
+        if self.cx.outputs.is_empty() && (self.cx.outputs.has_due() || self.cx.stores.has_acks_to_release()) {
             self.flush_due();
         }
         self.cx.outputs.pop()

@@ -49,6 +49,7 @@ const COPY_BYTES_MAX: usize = 64 << 10;
 
 /// Commands for this node, each with the size of its frame.
 pub(super) type Commands = Vec<(Command, usize)>;
+type Outlets<'a> = SmallVec<[&'a Arc<Outlet>; 16]>;
 
 /// The carried links of one worker.
 pub(super) struct Carrier {
@@ -175,7 +176,7 @@ impl Carrier {
         let hold = HOLD_MAX.min(HOLD_PER_LINK * u32::try_from(self.outlets.len()).unwrap_or(u32::MAX));
         let now = clock::now();
         // Packets leave one by one, so peers with recipients come first.
-        let (urgent, others): (Vec<_>, Vec<_>) =
+        let (urgent, others): (Outlets<'_>, Outlets<'_>) =
             self.outlets.values().partition(|outlet| outlet.with_outbox(|outbox| outbox.is_urgent()));
         self.mesh.transmit(|_| urgent.iter().chain(&others).for_each(|outlet| outlet.flush(hold, now)));
         let pressure = &self.node.context().pressure;

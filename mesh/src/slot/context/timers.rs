@@ -81,7 +81,8 @@ impl Sweep {
 
     /// The slots that are checked although they are at rest, including those of other shards.
     pub(crate) fn audited(self) -> impl Iterator<Item = u16> {
-        (0..SLOTS).filter(move |slot| (slot / self.shards) % AUDIT_TURNS == self.turn)
+        let firsts = (self.turn * self.shards..SLOTS).step_by(usize::from(AUDIT_TURNS * self.shards));
+        firsts.flat_map(move |first| first..SLOTS.min(first + self.shards))
     }
 }
 
