@@ -135,10 +135,10 @@ class Link:
         self.changes += 1
         self.send(frame)
 
-    def send_revised(self, frame: bytes, hold: float = 0) -> None:
+    def send_revised(self, frame: bytes) -> None:
         """Sends a frame of revision 2, unless the node has revision 1."""
         if self.revision != 1:
-            self.send(frame, hold)
+            self.send(frame)
 
     def send(self, frame: bytes, hold: float = 0) -> None:
         """The frame waits up to `hold` seconds for others to share its write."""

@@ -205,13 +205,13 @@ class Links:
 
     def send_all(self, frame: bytes, rooms: Iterable[str] = ()) -> None:
         """Sends a frame to every node. A node without members in any of `rooms` gets it a little later."""
-        position = self._next_position(frame)
-        links = self.share(position + frame)
-        buckets = [bucket_of(room) for room in rooms] if links else []
+        numbered = self._next_position(frame) + frame
+        links = self.share(numbered)
+        # The frames for a single node are never held.
+        buckets = [bucket_of(room) for room in rooms] if links and len(self._links) > 1 else []
         for link in links:
-            hold = 0 if link.interest.may_have(buckets) else hold_seconds(len(self._links))
-            link.send_revised(position, hold)
-            link.send(frame, hold)
+            hold = hold_seconds(len(self._links)) if buckets and not link.interest.may_have(buckets) else 0
+            link.send(frame if link.revision == 1 else numbered, hold)
 
     def send_change(self, frame: bytes) -> None:
         """Sends a bulk operation, which a later query must see."""

@@ -55,7 +55,8 @@ def utf8(value: str) -> bytes:
 
 
 def text(value: str) -> bytes:
-    return blob(utf8(value))
+    data = utf8(value)
+    return len(data).to_bytes(4, "big") + data
 
 
 def texts(values: Collection[str]) -> bytes:
@@ -67,6 +68,8 @@ def document(value: Json) -> bytes:
 
 
 def packet(value: Packet) -> bytes:
+    if not value.attachments:
+        return text(value.text) + b"\0\0\0\0"
     return b"".join([text(value.text), u32(len(value.attachments)), *map(blob, value.attachments)])
 
 
