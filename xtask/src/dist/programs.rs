@@ -33,7 +33,9 @@ impl Programs {
             // Zig would link at a fixed address, which prevents address randomization.
             cargo.env("RUSTFLAGS", "-Clink-arg=-pie").env("JEMALLOC_SYS_WITH_LG_PAGE", architecture.page_bits);
             // For musl, jemalloc's crate leaves out the thread that releases memory while the node is idle.
-            run::check(cargo.env("JEMALLOC_SYS_WITH_MALLOC_CONF", "background_thread:true"))?;
+            let variable = "JEMALLOC_SYS_WITH_MALLOC_CONF";
+            let configured = std::env::var(variable).map(|options| options + ",").unwrap_or_default();
+            run::check(cargo.env(variable, configured + "background_thread:true"))?;
             Programs::inspect(run::target().join(static_target(architecture)).join("dist"), architecture)
         };
         Architecture::ALL.into_iter().map(build).collect()
