@@ -95,7 +95,8 @@ fn run_pytest(files: &Files, python: &Path) -> Result<Count> {
 }
 
 fn worker_node(files: &Files, python: &Path) -> Result<Command> {
-    let mut node = node(files, &[TWO_FILES, "--test-timeout=300000"])?;
+    // Node.js 20 applies this limit to a whole file, and the comparisons with stock servers take minutes.
+    let mut node = node(files, &[TWO_FILES, "--test-timeout=900000"])?;
     node.current_dir(install::worker_js()?).env("WORKER_PYTHON", python);
     Ok(node)
 }
