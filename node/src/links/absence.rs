@@ -34,6 +34,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval while no sender is absent and the cluster does not change.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// After a peer's return, a running sender gets this long to link again. Its own link may show that nothing is missing.
+const RELINK_TIME: Duration = Duration::from_millis(2_500);
 
 /// Compares this node's positions with those of its peers. Never returns.
 pub(crate) async fn watch(context: &Context) {
@@ -89,6 +91,9 @@ async fn catch_up(context: &Context, heads: &[(NodeId, Head)], serving: Duration
     let newest = Head { sender: newest.sender.clone(), is_linked, ..*newest };
     let lag = context.workers.continuity().compare(&newest, serving, clock::now());
     let Some(Lag::Repair(reached)) = lag else { return lag.is_some() };
+    if is_linked && context.absences.returns().any.is_some_and(|at| clock::now() < at + RELINK_TIME) {
+        return true;
+    }
     let best = heads.iter().max_by_key(|(_, head)| ((head.start..head.visible).contains(&reached), head.visible));
     if let Some((node, _)) = best
         && let Some(extract) = audit::extract(context, *node, &newest.sender, reached).await

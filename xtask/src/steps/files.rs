@@ -51,6 +51,7 @@ const RULES: &[Rule] = &[
         JS,
         &[
             "tests/workers/adapters/other_steps",
+            "tests/workers/cluster/returns",
             "tests/workers/http/balancers",
             "tests/workers/http/sites",
             "tests/workers/presence/statuses_outages",

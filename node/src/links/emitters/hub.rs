@@ -26,7 +26,7 @@ use super::{
     outbox::{self, Delivery, Outbox, Outcome},
     recent::Recent,
     storing::{self, Job},
-    wire::{self, ChunkReply, Header, Request, WINDOW_MAX},
+    wire::{self, ChunkReply, Header, Request, Summary, WINDOW_MAX},
 };
 use crate::{
     formats::maps::HashMap,
@@ -123,8 +123,11 @@ impl Hub {
             Some((index, (place.after + 1 + index as u64, storing::stored(&self.context, command)?.clone(), *bytes)))
         });
         let (stored, messages): (Vec<_>, Vec<_>) = to_store.unzip();
-        let (count, header) = (stored.len(), Header { id: Some(id), place, stored });
+        let (count, header) = (stored.len(), Header { stored, ..Header::new(Some(id), place) });
         let at_peers = self.forward(&header, &frames);
+        if earlier.is_none() {
+            self.recent.note_own(id, place, operations.len());
+        }
         // After a join or a leave, the job may cause another sender's event, which must find the rooms changed.
         let changes_rooms = operations.iter().any(|(command, _)| matches!(command, Command::Bulk(_)));
         let enough = if changes_rooms { at_peers.len() } else { at_peers.len() / 2 };
@@ -202,6 +205,7 @@ impl Hub {
                 continue;
             };
             if self.context.settings().config.workers.enabled {
+                header.latest.iter().for_each(|summary| self.skip_duplicate(*summary));
                 duplicates
                     .extend(header.id.filter(|id| self.recent.place_of(*id).is_some_and(|it| it != header.place)));
                 dispatched.push(self.apply(header, operations, false));
@@ -219,6 +223,15 @@ impl Hub {
         Some(reply)
     }
 
+    /// An emitter repeats a batch elsewhere when its node is cut off. That node's feed then has no gap at the batch.
+    fn skip_duplicate(&mut self, Summary { id, place, operations }: Summary) {
+        if self.recent.place_of(id).is_some_and(|known| known != place) {
+            // The operations of a known batch are only counted.
+            let placeholders = (0..operations).map(|_| (Command::Ping, 0)).collect();
+            drop(self.apply(Header::new(Some(id), place), placeholders, false));
+        }
+    }
+
     /// Expires old state, and sends the heartbeat by which a node finds out that it has missed the last batches.
     fn tick(&mut self) {
         let now = clock::now();
@@ -227,14 +240,14 @@ impl Hub {
         self.heads.retain(|_, (_, at)| now < *at + 2 * UNLINK_AFTER);
         self.feeds.retain(|_, feed| !feed.has_ended());
         if self.next.after > 0 || !self.outboxes.is_empty() {
-            let heartbeat = Header { id: None, place: self.next, stored: Vec::new() };
+            let heartbeat = Header::new(None, self.next);
             drop(self.forward(&heartbeat, &[]));
             drop(self.apply(heartbeat, Vec::new(), false));
         }
     }
 
     fn skip_to(&mut self, heads: Vec<Place>, done: oneshot::Sender<()>) {
-        let apply = |place| self.apply(Header { id: None, place, stored: Vec::new() }, Vec::new(), false);
+        let apply = |place| self.apply(Header::new(None, place), Vec::new(), false);
         let dispatched = join_all(heads.into_iter().map(apply));
         self.tasks.spawn(async move {
             dispatched.await;
@@ -243,7 +256,7 @@ impl Hub {
     }
 
     fn flush(&mut self, done: oneshot::Sender<()>) {
-        let heartbeat = wire::encode(&Header { id: None, place: self.next, stored: Vec::new() }, &[]);
+        let heartbeat = wire::encode(&Header::new(None, self.next), &[]);
         let behind = self.outboxes.values().filter(|outbox| outbox.is_behind());
         let deliveries = behind.map(|outbox| outbox.send(&self.context, None, heartbeat.clone())).collect();
         self.tasks.spawn(async move {
@@ -255,11 +268,15 @@ impl Hub {
     fn forward(&mut self, header: &Header, frames: &[u8]) -> Vec<Delivery> {
         let peers = directory::peers(&self.context);
         self.outboxes.retain(|peer, outbox| peers.contains(peer) && !outbox.has_ended());
+        let bytes = if self.outboxes.len() < peers.len() {
+            wire::encode(&Header { latest: self.recent.own(), ..header.clone() }, frames)
+        } else {
+            wire::encode(header, frames)
+        };
         for peer in peers {
             let open = || Outbox::open(self.context.clone(), peer.0, &mut self.tasks);
             self.outboxes.entry(peer).or_insert_with(open);
         }
-        let bytes = wire::encode(header, frames);
         self.outboxes.values().map(|outbox| outbox.send(&self.context, header.id, bytes.clone())).collect()
     }
 

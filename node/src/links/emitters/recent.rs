@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::feed::Progress;
+use super::{feed::Progress, wire::Summary};
 use crate::worker::emitted::{BatchId, Place};
 
 /// Equals the deduplication window of rooms.
@@ -13,6 +13,8 @@ const WINDOW: Duration = Duration::from_secs(120);
 /// Longer than a batch waits for its predecessor.
 const EXPECTED_FOR: Duration = Duration::from_secs(10);
 const BATCHES_MAX: usize = 200_000;
+/// An emitter has one batch in flight, so this covers as many emitters when their node is cut off.
+const OWN_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Recent {
@@ -23,6 +25,8 @@ pub(super) struct Recent {
     expected: HashMap<BatchId, (Progress, Instant)>,
     /// The emitters that were sent on to another node, each with that time.
     redirected: HashMap<u64, Instant>,
+    /// The last batches of this node's feed, oldest first.
+    own: VecDeque<Summary>,
 }
 
 impl Recent {
@@ -58,6 +62,18 @@ impl Recent {
         self.arrivals.push_back((id, now));
         self.expire_batches(now);
         Some(progress)
+    }
+
+    /// Records a new batch of this node's feed.
+    pub(super) fn note_own(&mut self, id: BatchId, place: Place, operations: usize) {
+        self.own.extend(u16::try_from(operations).map(|operations| Summary { id, place, operations }));
+        if self.own.len() > OWN_MAX {
+            self.own.pop_front();
+        }
+    }
+
+    pub(super) fn own(&self) -> Vec<Summary> {
+        self.own.iter().copied().collect()
     }
 
     pub(super) fn expire(&mut self, now: Instant) {

@@ -42,6 +42,23 @@ pub(super) struct Header {
     pub(super) place: Place,
     /// The indexes of the broadcasts to history rooms, in rising order.
     pub(super) stored: Vec<usize>,
+    /// When a stream begins: the last batches of the sender's feed. Nodes up to 0.5.0 ignore it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) latest: Vec<Summary>,
+}
+
+impl Header {
+    pub(super) fn new(id: Option<BatchId>, place: Place) -> Header {
+        Header { id, place, stored: Vec::new(), latest: Vec::new() }
+    }
+}
+
+/// A batch without its frames.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Summary {
+    pub(super) id: BatchId,
+    pub(super) place: Place,
+    pub(super) operations: u16,
 }
 
 pub(super) fn json(value: &impl Serialize) -> Bytes {
