@@ -8,7 +8,7 @@ import { ask, connect, join, MODES, publish, received } from "../support/client.
 import { fleet } from "../support/fleet.mjs";
 import { scatter } from "../support/scatter.mjs";
 
-/** Follows docs/how-to/production.md. */
+/** Follows docs/reference/configuration.md. */
 async function rotate(key, nodes) {
   const reloads = (node) => node.metric("starling_cluster_key_reloads_total", { result: "replaced" });
   const step = async (change) => {
