@@ -129,7 +129,7 @@ impl Plan {
             lines.push("  Clients need a worker. Add this line to your application:".to_owned());
             lines.push(format!("    await useStarling(io, {{ url: \"{}\" }});", self.admin_url(0)));
             lines.push(
-                "  Its clients reconnect when it restarts. To miss no event then, see `recover` in docs/how-to/workers.md."
+                "  Its clients reconnect when it restarts. To miss no event then, see `recover` in docs/how-to/deploy.md."
                     .to_owned(),
             );
         } else if self.nodes > 1 && self.upstream.is_none() {

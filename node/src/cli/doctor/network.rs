@@ -112,7 +112,7 @@ pub(super) fn redis(config: &Config) -> Option<Finding> {
         Ok(()) => Finding::ok(ABOUT, format!("{url} answers, and lets the bridge subscribe")),
         Err(error) => {
             let found = format!("{url}: {error}");
-            Finding::warn(ABOUT, found, "see that it runs, and what its user may do: docs/how-to/move-from-redis.md")
+            Finding::warn(ABOUT, found, "see that it runs, and what its user may do: docs/how-to/redis-bridge.md")
         }
     })
 }
