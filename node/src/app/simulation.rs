@@ -89,6 +89,8 @@ const RARE: &[(Scenario, u64)] = &[
     (Scenario::Streams, 16),
     // Streams stall for so long that only sockets bring the broadcasts in time.
     (Scenario::Streams, 51),
+    // All instances start at once, and each worker links while its node queries the peers.
+    (Scenario::Drains, 1492),
 ];
 
 fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {

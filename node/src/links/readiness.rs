@@ -56,12 +56,16 @@ pub(crate) async fn watch(context: &Context) {
     let wait_ends = context.settings().config.is_instance().then(|| last_ready + instance_wait);
     loop {
         let is_complete = context.workers.is_complete();
-        let mut elsewhere = Vec::new();
+        let (mut elsewhere, had_links) = (Vec::new(), !context.workers.links().is_empty());
         let may_wait = wait_ends.is_none_or(|end| clock::now() < end);
-        if !is_complete || (may_wait && context.workers.links().is_empty()) {
+        if !is_complete || (may_wait && !had_links) {
             elsewhere.extend(directory::of_peers(context).await.flat_map(|node| node.workers));
         }
         let (links, now) = (changes.borrow_and_update().clone(), clock::now());
+        if has_keys && !is_complete && !had_links && !links.is_empty() {
+            // The replies may predate the first link. Two nodes could then each miss the other's worker, and split a key.
+            continue;
+        }
         let listed: BTreeSet<String> = elsewhere.iter().map(|it| it.id.clone()).collect();
         elsewhere.retain(|it| may_wait && (!is_complete || it.state != "stopping"));
         elsewhere.retain(|it| has_keys || links.is_empty() || !is_silent(it));
