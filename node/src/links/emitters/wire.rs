@@ -10,7 +10,7 @@ use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    state::NodeState,
+    state::{NodeState, peer_call},
     worker::emitted::{BatchId, KIND, Place},
 };
 
@@ -62,8 +62,7 @@ pub(super) struct Summary {
 }
 
 pub(super) fn json(value: &impl Serialize) -> Bytes {
-    // Serializing numbers cannot fail.
-    serde_json::to_vec(value).unwrap_or_default().into()
+    peer_call::json(value).into()
 }
 
 pub(super) fn encode(head: &impl Serialize, bytes: &[u8]) -> Bytes {
