@@ -41,7 +41,7 @@ pub(crate) struct Profile {
 }
 
 /// The secret by which a worker recognizes that a node, and no visitor, has stated the address of a page request.
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct PeerToken([u8; 32]);
 

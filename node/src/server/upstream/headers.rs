@@ -1,6 +1,6 @@
 //! The headers that change between a client and the upstream (RFC 9110, 7.6).
 
-use std::{io::Write, mem};
+use std::{cell::RefCell, io::Write, mem};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request};
 use smallvec::SmallVec;
@@ -67,17 +67,37 @@ pub(super) fn set_last(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
 }
 
-/// States the request's peer and scheme to the worker that has this token, and to no other.
-pub(super) fn set_peer(headers: &mut HeaderMap, client: &ClientInfo, token: Option<PeerToken>, config: &NodeConfig) {
-    headers.remove(forwarding_headers::PEER);
-    if let Some(value) = token.and_then(|token| peer_value(client, token)) {
-        // It comes first, because a server may ignore the headers beyond some number.
-        let others = mem::replace(headers, HeaderMap::with_capacity(headers.keys_len() + 1));
-        headers.insert(forwarding_headers::PEER, value);
-        headers.extend(others);
-    } else if client.ends().is_some() {
-        // This server sees the node as the caller, and may trust its headers.
-        forwarding_headers::replace(headers, client, config);
+/// The header that names the visitor of one connection to a worker. It keeps the last value, which rarely changes.
+#[derive(Default)]
+pub(super) struct PeerHeader(RefCell<Option<(ClientInfo, PeerToken, HeaderValue)>>);
+
+impl PeerHeader {
+    /// States the request's peer and scheme to the worker that has this token, and to no other.
+    pub(super) fn set(
+        &self,
+        headers: &mut HeaderMap,
+        client: &ClientInfo,
+        token: Option<PeerToken>,
+        config: &NodeConfig,
+    ) {
+        headers.remove(forwarding_headers::PEER);
+        if let Some(value) = token.and_then(|token| self.value(client, token)) {
+            // It comes first, because a server may ignore the headers beyond some number.
+            let others = mem::replace(headers, HeaderMap::with_capacity(headers.keys_len() + 1));
+            headers.insert(forwarding_headers::PEER, value);
+            headers.extend(others);
+        } else if client.ends().is_some() {
+            // This server sees the node as the caller, and may trust its headers.
+            forwarding_headers::replace(headers, client, config);
+        }
+    }
+
+    fn value(&self, client: &ClientInfo, token: PeerToken) -> Option<HeaderValue> {
+        let mut last = self.0.borrow_mut();
+        if !last.as_ref().is_some_and(|(last_client, last_token, _)| last_client == client && *last_token == token) {
+            *last = Some((client.clone(), token, peer_value(client, token)?));
+        }
+        last.as_ref().map(|(.., value)| value.clone())
     }
 }
 
@@ -107,5 +127,22 @@ pub(super) fn replace_hop_by_hop(headers: &mut HeaderMap, is_websocket: bool) {
     if is_websocket {
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{config::Networks, server::remote_addr::RemoteAddr};
+
+    #[test]
+    fn the_peer_header_follows_the_visitor_and_the_worker_of_each_request() {
+        let header = PeerHeader::default();
+        for (digit, address) in [("a", "192.0.2.1"), ("a", "192.0.2.1"), ("a", "192.0.2.2"), ("b", "192.0.2.2")] {
+            let remote = RemoteAddr { address: address.parse().unwrap(), secure: false, ends: None };
+            let (client, token) = (ClientInfo::of(remote, &HeaderMap::new(), &Networks(Vec::new())), digit.repeat(32));
+            let value = header.value(&client, token.clone().try_into().unwrap()).unwrap();
+            assert_eq!(value, format!("{token} {address} http"));
+        }
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use super::{
     Open,
     download::{CUT, Download},
-    headers::set_peer,
+    headers::PeerHeader,
 };
 use crate::{
     config::Server,
@@ -58,6 +58,7 @@ pub(super) struct Target {
 pub(in crate::server) struct Connections {
     client: StreamingClient,
     is_shared: bool,
+    peer_header: PeerHeader,
 }
 
 impl Connections {
@@ -109,12 +110,12 @@ impl Target {
     }
 
     pub(super) fn shared_connections(&self) -> Connections {
-        Connections { client: self.client.clone(), is_shared: true }
+        Connections { client: self.client.clone(), is_shared: true, peer_header: PeerHeader::default() }
     }
 
     /// None is opened before the first request, because an idle one can occupy a thread of the application.
     pub(super) fn own_connections(&self, is_verbatim: bool) -> Connections {
-        Connections { client: self.client.separate(is_verbatim), is_shared: false }
+        Connections { client: self.client.separate(is_verbatim), is_shared: false, peer_header: PeerHeader::default() }
     }
 
     /// Sends a request, and waits while the application is unreachable.
@@ -130,7 +131,7 @@ impl Target {
         loop {
             let (mut unreachable, mut reason) = (Vec::new(), None);
             while let Some(Choice { to, link, token }) = self.choose(node, connections, &unreachable) {
-                set_peer(request.headers_mut(), visitor, token, &node.settings().config);
+                connections.peer_header.set(request.headers_mut(), visitor, token, &node.settings().config);
                 let open = link.as_ref().map(|link| Open::count(link.page_requests()));
                 let (sending, cut) = (connections.client.send(to, request), link.as_deref().map(Link::pages_cut));
                 let sent = match cut {
