@@ -146,10 +146,14 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
         for task in shard.turn(clock::now()) {
             start(shard, readers, task);
         }
+        if !shard.has_more() {
+            continue;
+        }
+        readers.note_unfinished_turn(now);
         // Yield the core to the mesh thread. Shards occupy every core, and occasional frames from peers pass through
         // the mesh thread, so it must not wait behind the fan-out of a large room. The call returns immediately if no
         // other thread needs this core.
-        if shard.context().mesh.is_some() && shard.has_more() {
+        if shard.context().mesh.is_some() {
             std::thread::yield_now();
         }
     }

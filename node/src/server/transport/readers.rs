@@ -37,6 +37,8 @@ use crate::{
 const EVENTS_MAX: usize = 1_024;
 /// The most reads between two turns of the shard.
 const READS_MAX: usize = 128;
+/// How long the readers collect bursts after a turn that has left work for the next one.
+const BURST_TIME: Duration = Duration::from_secs(1);
 
 struct Entry {
     reader: Reader,
@@ -55,6 +57,7 @@ pub(crate) struct Readers {
     /// Carries the tokens of readers whose pause or connection has ended. Every `serve` empties it.
     wake: mpsc::UnboundedSender<Token>,
     woken: mpsc::UnboundedReceiver<Token>,
+    collects_bursts_until: Instant,
 }
 
 impl Readers {
@@ -70,7 +73,8 @@ impl Readers {
         let poller = AsyncFd::with_interest(Poll::new()?, Interest::READABLE)?;
         let (wake, woken) = mpsc::unbounded_channel();
         let (events, deadlines) = (Events::with_capacity(EVENTS_MAX), Deadlines::default());
-        Ok(Readers { poller, events, entries: Slab::new(), queue: VecDeque::new(), deadlines, wake, woken })
+        let (entries, queue) = (Slab::new(), VecDeque::new());
+        Ok(Readers { poller, events, entries, queue, deadlines, wake, woken, collects_bursts_until: clock::now() })
     }
 
     /// Starts reading a connection's WebSocket. `rest` holds the bytes that arrived together with the upgrade request.
@@ -110,6 +114,12 @@ impl Readers {
         }
     }
 
+    /// Records that a turn has left work, as the fan-out to a large room does. The messages of a burst share the writes
+    /// to such a room only if they arrive together, which is worth another read after each short one.
+    pub(crate) fn note_unfinished_turn(&mut self, now: Instant) {
+        self.collects_bursts_until = now + BURST_TIME;
+    }
+
     /// Runs the ready readers, until the shard needs a turn.
     pub(crate) fn serve(&mut self, shard: &Shard, now: Instant) {
         self.take_events();
@@ -118,14 +128,15 @@ impl Readers {
         }
         for _ in 0..READS_MAX {
             let Some(token) = self.queue.pop_front() else { break };
-            if self.run(shard, token) == Step::Yield || shard.needs_turn() {
+            if self.run(shard, token, now) == Step::Yield || shard.needs_turn() {
                 break;
             }
         }
     }
 
-    fn run(&mut self, shard: &Shard, token: Token) -> Step {
+    fn run(&mut self, shard: &Shard, token: Token, now: Instant) -> Step {
         let Some(entry) = self.entries.get_mut(token.0) else { return Step::Done };
+        entry.ready.collects_bursts = now < self.collects_bursts_until;
         let step = entry.reader.step(shard, &mut entry.ready);
         self.deadlines.set(token, entry.reader.deadline().filter(|_| step == Step::Wait));
         match step {

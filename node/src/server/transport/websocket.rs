@@ -51,6 +51,8 @@ pub(super) struct Readiness {
     /// Another read follows a short one. It finds the end of the stream after a hang-up, and with TLS the input behind
     /// a buffered record. Without workers it often finds the rest of a burst, which then shares the writes to a room.
     pub(super) reads_until_blocked: bool,
+    /// Another read follows a short one for now, because the shard serves a large room.
+    pub(super) collects_bursts: bool,
 }
 
 /// When a reader must run again.
@@ -170,7 +172,7 @@ impl Reader {
                 let left = read == scratch.len() || self.line.tcp().has_tls_input();
                 let late = self.backlog.record_read(left, clock::now)
                     && !shard.context().settings().client_limits.paces_messages();
-                ready.readable = ready.reads_until_blocked || self.backlog.is_standing();
+                ready.readable = ready.reads_until_blocked || ready.collects_bursts || self.backlog.is_standing();
                 let flow = self.parse(shard, &mut scratch[..read], late);
                 // The time that one large message takes to arrive does not count as a backlog.
                 if self.incomplete.as_ref().is_some_and(|parser| parser.pending_bytes() > scratch.len()) {
