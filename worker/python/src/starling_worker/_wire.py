@@ -55,8 +55,7 @@ def utf8(value: str) -> bytes:
 
 
 def text(value: str) -> bytes:
-    data = utf8(value)
-    return len(data).to_bytes(4, "big") + data
+    return blob(utf8(value))
 
 
 def texts(values: Collection[str]) -> bytes:
