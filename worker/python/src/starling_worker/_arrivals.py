@@ -10,7 +10,7 @@ from contextvars import copy_context
 from typing import Any
 
 from ._environ import TICKET, opens_websocket
-from ._launch.placement import UNKNOWN_SERVER, placement
+from ._launch.placement import placement
 from ._replay import ORIGIN_CHECKED, Headers, Replay
 
 # Marks the response to a replay that has arrived in another process on the same port. Its value is the ticket.
@@ -44,8 +44,7 @@ class Arrivals:
         if replay := self._expected.get(ticket):
             replay.arrival = dict(environ), copy_context()
             return self._ok([] if "HTTP_UPGRADE" in environ else self.cookie(replay.sid))
-        if self._awaits_address():
-            placement.decline(UNKNOWN_SERVER)
+        if self._awaits_address() and placement.admits_stock_client(self._eio):
             return self._stock_connect(environ, *args, **named)
         if ticket.isascii() and ticket.isalnum():
             return self._ok([(SIBLING_HEADER, ticket)])

@@ -1,10 +1,11 @@
 """Inspects and links the Socket.IO server behind an HTTP server, for the hooks of `_launch`."""
 
+import asyncio
 import contextlib
 import gc
 import socket
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Coroutine, Iterator
 from concurrent.futures import Future
 from typing import Any, NamedTuple
 
@@ -12,13 +13,12 @@ from . import _adapter, _forks, _startup
 from ._application import Application, check_monkey_patching
 from ._disconnects import has_reasons
 from ._errors import StarlingError
+from ._http.base import HttpServer
 from ._http.finder import Found
-from ._launch import control, records
+from ._launch import control, first_client, records
 from ._launch.listeners import Address
 from ._launch.wrapping import overridden
-from ._loop import on_loop
 from ._mounts import Mounts, route_to
-from ._worker import Worker
 
 _ASYNC_MODES = {"Uvicorn": "asgi", "aiohttp": "aiohttp", "Tornado": "tornado"}
 _LIBRARIES = ("socketio", "engineio")
@@ -47,13 +47,24 @@ def hidden_paths(http_server: object) -> set[str]:
     """The paths of the mounted Socket.IO servers to which no HTTP server of this one's class visibly leads."""
     others = [each for each in gc.get_objects() if type(each) is type(http_server) and each is not http_server]
     mounts = (Mounts(server) for server in [*records.servers] if not route_to(server, others))
-    return {each.path or "socket.io" for each in mounts if each.exist}
+    return {each.path or first_client.DEFAULT_PATH for each in mounts if each.exist}
 
 
-def link(target: Target) -> Coroutine[Any, Any, object] | None:
-    """Does nothing if the application has called `use_starling`."""
+def can_wait(http_server: str) -> bool:
+    """Whether a thread can watch an HTTP server. A process that already has a worker may be a job."""
+    try:
+        check_monkey_patching(http_server.lower())
+    except StarlingError:
+        return False
+    return not any(map(_startup.worker_of, [*records.servers]))
+
+
+def link(target: Target, late_port: int | None) -> Coroutine[Any, Any, object] | None:
+    """Does nothing if the application has called `use_starling`. `late_port` is that of a server that already runs."""
     if worker := _startup.worker_of(target.server):
         worker.site.search_mounts()
+        if late_port:
+            worker.site.follow(late_port)
         return None
     application = Application.inspect(target.server)
     if flask_app := getattr(target.route[-1], "flask_app", None):
@@ -76,8 +87,9 @@ def unlinking(addresses: list[Address]) -> Iterator[None]:
     yield
     for worker, found in workers.items():
         if isinstance(found, Found):
+            is_async = worker.application.server.is_asyncio_based()
             for address in addresses:
-                _listen(worker, found, address)
+                listen(found.server, address, asyncio.get_running_loop() if is_async else None)
 
 
 def _hides(outer: Target, inner: Target) -> bool:
@@ -113,27 +125,29 @@ def _obstacle_in_version(server: Any) -> str | None:
     )
 
 
-def _listen(worker: Worker, found: Found, address: Address) -> None:
+def listen(server: HttpServer, address: Address, loop: asyncio.AbstractEventLoop | None) -> None:
     """The HTTP server already runs on its private port, so a thread passes it the connections of its own address."""
     listener = address.bound_socket(address.reuse_port)
     listener.listen(socket.SOMAXCONN)
-    accepted: list[tuple[socket.socket, Any]] = []
 
-    def pass_on() -> None:
-        stream, peer = accepted.pop(0)
-        found.server.accept(stream, peer[0])
-
-    notify: Callable[[], object] = on_loop(pass_on) if worker.application.server.is_asyncio_based() else pass_on
+    def pass_on(stream: socket.socket, peer: Any) -> None:
+        if server.listeners():
+            server.accept(stream, peer[0])
+        else:
+            stream.close()
 
     def accept() -> None:
         with _forks.private(listener):
             while True:
                 try:
-                    accepted.append(listener.accept())
+                    accepted = listener.accept()
                 except OSError:
                     # The process has no free descriptor, or the visitor has gone.
                     time.sleep(_ACCEPT_PAUSE_SECONDS)
+                    continue
+                if loop:
+                    loop.call_soon_threadsafe(pass_on, *accepted)
                 else:
-                    notify()
+                    pass_on(*accepted)
 
     _forks.spawn(accept)

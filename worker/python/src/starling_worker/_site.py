@@ -106,6 +106,11 @@ class Site:
         """The application has called `wait`, so it is not about to start an HTTP server."""
         self._is_waiting = True
 
+    def follow(self, http_port: int) -> None:
+        """The HTTP server has listened on this port since before the application has mounted Socket.IO."""
+        self._http_port = http_port
+        self._finder.follow(http_port)
+
     def search_mounts(self) -> None:
         if not self._mounts.exist:
             self._mounts = Mounts(self._application.server)

@@ -72,6 +72,10 @@ class Finder:
         ports.warn_if_published(host)
         return ports.move(host, port)
 
+    def follow(self, http_port: int) -> None:
+        """Takes another port for that of the pages, and forgets the routes, which a later mount has changed."""
+        self._http_port, self._routes = http_port, dict.fromkeys(self._routes.copy())
+
     def is_starting(self) -> bool:
         return any(server.is_starting() for server in self._routes.copy())
 
@@ -94,6 +98,16 @@ class Finder:
                 if route is None:
                     route = self._routes[server] = route_to(self._sio, server.application())
                 yield Found(server, listeners, route)
+
+
+def wrap(name: str, server: object) -> HttpServer | None:
+    """Makes a server apply the header of `peer`. A socket stands for Eventlet's server, which may not exist yet."""
+    kinds: list[Any] = [Werkzeug, *_BY_MODULE.values(), *_BY_ASYNC_MODE.values()]
+    kind = next(each for each in kinds if each.name == name)
+    server_class = _install(kind)
+    if kind is Eventlet:
+        server = next((each for each in _instances((server_class,)) if vars(each).get("socket") is server), None)
+    return kind(server) if server_class and server is not None else None
 
 
 def unsupported_name() -> str | None:

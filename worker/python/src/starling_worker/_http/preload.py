@@ -44,8 +44,8 @@ _Patches = dict[str, Callable[[Any], None]]
 
 def install() -> None:
     if ports.are_own():
-        holds_port = "STARLING_RUN_OWN_PORT" in os.environ or "STARLING_RUN_NODE_PORT" in os.environ
-        _after_import({name: _patch_for_launch for name in _LAUNCH_HOOKS if holds_port or name != "socket"})
+        hooks_sockets = any(f"STARLING_RUN_{name}" in os.environ for name in ("OWN_PORT", "NODE_PORT", "CLUSTER"))
+        _after_import({name: _patch_for_launch for name in _LAUNCH_HOOKS if hooks_sockets or name != "socket"})
         is_in_cluster = "STARLING_RUN_CLUSTER" in os.environ and "needs_worker" in os.environ["STARLING_RUN_SETTINGS"]
         if is_in_cluster and ports.OWNER not in os.environ:
             _report_loaded()

@@ -1,7 +1,7 @@
 """Observes an application from the start of Python, so that it keeps its addresses and needs no `use_starling`.
 
-Invariant: this package imports its parent only in a process whose HTTP server starts beside a Socket.IO server. The
-parent imports `ssl`, which gevent must patch first, and python-socketio, which may be missing or too old.
+Invariant: this package imports its parent only in a process whose HTTP server starts beside a Socket.IO server, or
+waits for one. The parent imports `ssl`, which gevent must patch first, and python-socketio, which may be missing.
 """
 
 import functools

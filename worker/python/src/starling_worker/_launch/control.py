@@ -1,4 +1,4 @@
-"""The supervisor's settings, and the requests that each take one connection to its control port."""
+"""The supervisor's settings, and the requests to its control port."""
 
 import contextlib
 import errno
@@ -18,6 +18,35 @@ _refusal_status = 1
 
 class ObstacleError(Exception):
     """The text is the reason to serve as stock."""
+
+
+class Claim:
+    """Reports that this process has an HTTP server which may be the application's. It lasts until `end`."""
+
+    def __init__(self) -> None:
+        self._stream: socket.socket | None = None
+        self._pid = os.getpid()
+
+    @property
+    def is_open(self) -> bool:
+        return self._stream is not None
+
+    def request(self, pages: tuple[str, str] | None = None) -> bool:
+        """Returns false if a Node.js process is the application. `pages` are an address to forward to, and a token."""
+        claim = {"family": os.getpgrp(), "strength": "guess"}
+        with contextlib.suppress(ConnectionError):
+            self._stream = self._stream or _connect()
+            # Without `is_worker`, the supervisor refuses a process whose sibling has linked.
+            return _exchange(self._stream, {"claim": claim, "is_worker": True, "pages": pages}) != "taken"
+        return True
+
+    def end(self) -> None:
+        """Returns when the node has stopped forwarding."""
+        stream, self._stream = self._stream, None
+        if stream and os.getpid() == self._pid:
+            with stream, contextlib.suppress(OSError):
+                stream.shutdown(socket.SHUT_WR)
+                stream.recv(1)
 
 
 def has(setting: str) -> bool:
@@ -46,7 +75,12 @@ def port_state(port: int) -> str:
 def release(port: int) -> None:
     """Makes the node close a port that it holds only for an earlier process."""
     if port_state(port) == "held":
-        _request({"release": port})
+        withdraw(port)
+
+
+def withdraw(port: int) -> None:
+    """Undoes `listen` for a port."""
+    _request({"release": port})
 
 
 def report_stock(reason: str, failed: bool = False) -> None:
@@ -82,12 +116,17 @@ def refuse(text: str) -> NoReturn:
 
 def _request(fields: dict[str, object]) -> str:
     """The reply is empty without a supervisor, which a daemon can outlive."""
-    port, _, token = os.environ["STARLING_RUN"].partition(":")
-    with (
-        contextlib.suppress(ConnectionError),
-        socket.create_connection(("127.0.0.1", int(port)), REPLY_SECONDS) as stream,
-        stream.makefile("rb") as lines,
-    ):
-        stream.sendall(f"{json.dumps({'token': token, **fields})}\n".encode())
-        return lines.readline(MAX_LINE).decode(errors="replace").strip()
+    with contextlib.suppress(ConnectionError), _connect() as stream:
+        return _exchange(stream, fields)
     return ""
+
+
+def _connect() -> socket.socket:
+    return socket.create_connection(("127.0.0.1", int(os.environ["STARLING_RUN"].partition(":")[0])), REPLY_SECONDS)
+
+
+def _exchange(stream: socket.socket, fields: dict[str, object]) -> str:
+    token = os.environ["STARLING_RUN"].partition(":")[2]
+    stream.sendall(f"{json.dumps({'token': token, **fields})}\n".encode())
+    with stream.makefile("rb") as lines:
+        return lines.readline(MAX_LINE).decode(errors="replace").strip()

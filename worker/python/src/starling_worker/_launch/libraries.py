@@ -7,7 +7,7 @@ import traceback
 from importlib import import_module
 from typing import Any
 
-from . import early, records
+from . import early, first_client, records
 from .placement import UNKNOWN_SERVER, Front, failure_of, placement
 from .wrapping import around
 
@@ -35,9 +35,19 @@ def patch_socketio(socketio: Any) -> None:
     for kind in filter(None, (engineio.Server, getattr(engineio, "AsyncServer", None))):
 
         @around(kind, "_handle_connect")
-        def connect(original: Any, /, *args: object, **named: object) -> object:
-            placement.decline(UNKNOWN_SERVER)
-            return original(*args, **named)
+        def connect(original: Any, eio: Any, /, *args: object, **named: object) -> object:
+            if placement.admits_stock_client(eio):
+                return original(eio, *args, **named)
+            refusal = eio._bad_request("This server is becoming a worker of Starling. Connect again.")
+            return import_module("asyncio").sleep(0, refusal) if eio.is_asyncio_based() else refusal
+
+    for kind in filter(None, (getattr(engineio, name, None) for name in ("WSGIApp", "ASGIApp"))):
+
+        @around(kind, "__init__")
+        def mount(original: Any, app: object, /, *args: object, **named: object) -> None:
+            original(app, *args, **named)
+            records.paths.add(str(vars(app).get("engineio_path") or "").strip("/") or first_client.DEFAULT_PATH)
+            placement.note_mount()
 
     # A release without these classes or methods is too old for a worker.
     with contextlib.suppress(AttributeError):

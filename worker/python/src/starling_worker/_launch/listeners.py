@@ -16,6 +16,9 @@ from . import control
 _PRIVATE_HOST = "127.0.0.1"
 _BACKLOG = 2048
 
+# The private ports of servers that have started without Socket.IO.
+_waiting_ports: set[int] = set()
+
 
 class Address(NamedTuple):
     host: str
@@ -87,6 +90,10 @@ class Reservation(NamedTuple):
     def port(self) -> int:
         return int(self.listener.getsockname()[1])
 
+    def has_other_port(self) -> bool:
+        """Whether this process, or one that shares the socket, has bound it to a private port."""
+        return self.port() not in (0, self.address.port)
+
     def bind_private(self, port: int) -> bool:
         """Returns false if another server has the port. A port of 0 stands for any."""
         host = f"::ffff:{_PRIVATE_HOST}" if self.listener.family == socket.AF_INET6 else _PRIVATE_HOST
@@ -102,7 +109,7 @@ class Reservation(NamedTuple):
 
     def bind_requested(self) -> None:
         control.release(self.address.port)
-        if self.spare is None and self.port() in (0, self.address.port):
+        if self.spare is None and not self.has_other_port():
             self.listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, self.address.reuse_port)
             self._listen(self.address.host, self.address.port)
             return
@@ -122,13 +129,27 @@ class Reservation(NamedTuple):
         self.listener.listen(self.backlog)
 
 
+def held_ports() -> set[str]:
+    """The ports on which the node has listened since before this command."""
+    return set(filter(None, map(os.environ.get, ("STARLING_RUN_OWN_PORT", "STARLING_RUN_NODE_PORT"))))
+
+
 def private_address() -> Address:
     return Address(_PRIVATE_HOST, int(os.environ["STARLING_HTTP_PORT"]))
 
 
+def note_waiting_port(port: int) -> Address:
+    _waiting_ports.add(port)
+    return Address(_PRIVATE_HOST, port)
+
+
+def set_private_port(port: int) -> None:
+    os.environ["STARLING_HTTP_PORT"] = str(port)
+
+
 def is_private(listener: Any) -> bool:
     address = listener.getsockname()
-    return isinstance(address, tuple) and address[1] == private_address().port
+    return isinstance(address, tuple) and address[1] in (private_address().port, *_waiting_ports)
 
 
 def is_private_port_taken() -> bool:

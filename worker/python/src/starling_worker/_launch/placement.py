@@ -2,7 +2,8 @@
 
 Invariants:
 - The node gets only the addresses of one HTTP application of a command, and that one leads to a Socket.IO server.
-- A process links after the node has those addresses, and before its server accepts a connection.
+  In a cluster, the main server may also wait for one.
+- A process links after the node has those addresses, and before its Socket.IO server admits a client.
 - After an unexpected error before the first link, the server listens at its own addresses as a stock server.
 """
 
@@ -15,7 +16,7 @@ from collections.abc import Coroutine, Iterator, Sequence
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from . import control, listeners, records
+from . import control, first_client, listeners, processes, records
 from .control import ObstacleError
 from .listeners import Address, Reservation
 
@@ -25,6 +26,9 @@ GIVEN_SOCKET = "its HTTP server gets a socket that is already open"
 UNKNOWN_SERVER = "its HTTP server is not supported, or does not visibly lead to the Socket.IO server"
 NEEDS_VERSION = "Starling needs python-socketio 5.10 or a later 5.x"
 _LINKER = "starling_worker._linker"
+_WAITING = "starling_worker._waiting"
+# Stands for the Socket.IO application of a server that may get one later.
+_LATER = object()
 
 
 def failure_of(error: Exception) -> str:
@@ -42,11 +46,13 @@ class Front(NamedTuple):
     server: object
     application: object
     obstacle: str | None = None
+    can_wait: bool = True
 
 
 class _Taken(NamedTuple):
     front: Front
     target: Any
+    """The linker's `Target`, or a `WaitingServer`."""
     addresses: list[Address]
     reservations: Sequence[Reservation]
 
@@ -54,10 +60,13 @@ class _Taken(NamedTuple):
 class Placement:
     def __init__(self) -> None:
         self._taken: _Taken | None = None
+        self._waiting: _Taken | None = None
+        self._is_late = False
+        self._has_siblings = False
         self._stock_reason: str | None = None
         self._shares_private_port = False
         # A forked child of Gunicorn inherits this.
-        self._is_whole_command = "STARLING_RUN_CLUSTER" in os.environ and _is_child_of_supervisor()
+        self._is_whole_command = "STARLING_RUN_CLUSTER" in os.environ and processes.is_child_of_supervisor()
 
     def take(self, front: Front, addresses: list[Address]) -> socket.socket | None:
         """Returns the private socket for a server, or None if that must bind the addresses itself."""
@@ -74,7 +83,7 @@ class Placement:
         """Binds the sockets of a server. Returns whether the node has their addresses."""
         addresses = [each.address for each in reservations]
         self._shares_private_port |= listeners.is_private(reservations[0].listener)
-        target = self._choose(front, addresses)
+        target = self._choose(front, addresses, reservations[0].has_other_port())
         if target is not None and self._move(front, target, reservations, addresses):
             return True
         for each in reservations:
@@ -84,6 +93,7 @@ class Placement:
     def settle_in_child(self, front: Front, reservations: Sequence[Reservation]) -> bool:
         """As `settle`, but an error also ends the parent process, whose `bind` would have failed."""
         control.note_respawning_parent()
+        self._has_siblings = True
         try:
             return self.settle(front, reservations)
         except OSError as error:
@@ -108,6 +118,8 @@ class Placement:
         After a failure the server's sockets have their own addresses. Without `rebinds`, the caller opens those.
         """
         if (taken := self._taken) is None:
+            if waiting := self._waiting:
+                waiting.target.start(lambda: self._link_late(waiting))
             return None
         reservations = taken.reservations if rebinds else []
 
@@ -116,9 +128,35 @@ class Placement:
                 await linking
 
         with self._falling_back(reservations):
-            if linking := sys.modules[_LINKER].link(taken.target):
+            late_port = listeners.private_address().port if self._is_late else None
+            if linking := sys.modules[_LINKER].link(taken.target, late_port):
                 return finish(linking)
         return None
+
+    def _link_late(self, waiting: _Taken) -> Coroutine[Any, Any, None] | None:
+        with self._falling_back([]):
+            target = waiting.target.find() or UNKNOWN_SERVER
+            if isinstance(target, str):
+                raise ObstacleError(target)
+            listeners.set_private_port(waiting.target.port)
+            self._is_late, self._taken, self._waiting = True, waiting._replace(target=target), None
+            records.front[:] = [waiting.front.server, *target.route]
+            return self.link()
+        return None
+
+    def note_mount(self) -> None:
+        if waiting := self._waiting:
+            waiting.target.note_mount()
+
+    def admits_stock_client(self, eio: object) -> bool:
+        """False for a server that is about to get a worker. A client of any other makes this process a stock server."""
+        waiting, taken = self._waiting, self._taken
+        target = taken.target if taken and self._is_late else waiting and waiting.target.find()
+        if isinstance(target, str) or not target or target.server.eio is not eio:
+            self.decline(target if isinstance(target, str) else UNKNOWN_SERVER)
+            return True
+        self.note_mount()
+        return False
 
     @contextlib.contextmanager
     def _falling_back(self, reservations: Sequence[Reservation]) -> Iterator[None]:
@@ -140,26 +178,50 @@ class Placement:
 
     def has(self, server: object) -> bool:
         """Whether the node serves this HTTP server."""
-        return self._taken is not None and server is self._taken.front.server
+        return any(each and server is each.front.server for each in (self._taken, self._waiting))
 
     def decline(self, reason: str) -> None:
         """Makes this process a stock server, unless the node serves it."""
         if self._taken is None:
             self._become_stock(reason)
 
-    def _choose(self, front: Front, addresses: list[Address]) -> Any:
-        """The Socket.IO application to link for this HTTP server, or None."""
+    def _choose(self, front: Front, addresses: list[Address], is_private: bool = False) -> Any:
+        """The Socket.IO application to link for this HTTP server, `_LATER`, or None."""
         if self._taken and not listeners.is_private_port_taken():
             # The application has closed its first server.
             self._taken = None
         try:
             target = self._inspect(front, addresses)
+            if (waiting := self._waiting) and (target or self.has(front.server) or not waiting.target.is_open()):
+                waiting.target.give_back()
+            if target is None and self._may_wait(front, addresses, is_private):
+                return _LATER
         except Exception as error:  # noqa: BLE001
             self._become_stock(failure_of(error))
             return None
         if target is None and self._is_main() and any(address.is_held_by_node() for address in addresses):
             control.report_stock(self._stock_reason or "its HTTP server leads to no Socket.IO server")
         return target
+
+    def _may_wait(self, front: Front, addresses: list[Address], is_private: bool) -> bool:
+        """Whether this is evidently the main server of an instance in a cluster, and not one for health or metrics."""
+        is_in_cluster = "STARLING_RUN_CLUSTER" in os.environ and control.has("needs_worker")
+        if not (is_in_cluster and front.can_wait and addresses) or front.obstacle or self._stock_reason:
+            return False
+        named = listeners.held_ports() or {os.environ.get("PORT", "")} - {""}
+        ports = {str(address.port) for address in addresses}
+        is_evident = bool(named & ports) if named else front.name in ("Uvicorn", "Gunicorn", "Werkzeug")
+        # Eventlet has a second object for the main thread.
+        is_evident &= import_module("threading").current_thread().name == "MainThread"
+        if not is_evident or "0" in ports or self._waiting or not self._is_main():
+            return False
+        # A sibling that has bound the socket has decided for all. An existing mount is probably for another server.
+        if not is_private and (records.paths or not processes.is_only_program(self._has_siblings)):
+            return False
+        # Without a supported python-socketio, the process never gets a worker.
+        with contextlib.suppress(ImportError, AttributeError):
+            return bool(import_module(_LINKER).can_wait(front.name))
+        return False
 
     def _inspect(self, front: Front, addresses: list[Address]) -> Any:
         if not records.servers or self._stock_reason:
@@ -190,9 +252,14 @@ class Placement:
             if is_evident and _is_main_thread():
                 raise ObstacleError(UNKNOWN_SERVER)
             if probed:
-                import_module("starling_worker._first_client").send_soon(probed[0], path)
+                first_client.send_soon(probed[0], path)
 
     def _move(self, front: Front, target: Any, reservations: Sequence[Reservation], addresses: list[Address]) -> bool:
+        if target is _LATER:
+            return self._wait(front, reservations, addresses)
+        if reservations[0].has_other_port() and not listeners.is_private_port_taken():
+            # A sibling has started without Socket.IO.
+            listeners.set_private_port(reservations[0].port())
         # The sockets of further addresses only have to exist.
         ports = [0 if self._taken else listeners.private_address().port] + [0] * len(reservations)
         if not all(map(Reservation.bind_private, reservations, ports)):
@@ -210,6 +277,18 @@ class Placement:
         self._taken.addresses.extend(addresses)
         records.front[:] = [self._taken.front.server, *target.route]
         return True
+
+    def _wait(self, front: Front, reservations: Sequence[Reservation], addresses: list[Address]) -> bool:
+        if not all(each.bind_private(0) for each in reservations):
+            return False
+        listeners.give_to_node(addresses, is_first=True)
+        private = listeners.note_waiting_port(reservations[0].port())
+        server = import_module(_WAITING).WaitingServer(front, addresses, private, self._end_wait)
+        self._waiting = _Taken(front, server, addresses, [])
+        return True
+
+    def _end_wait(self) -> None:
+        self._waiting = None
 
     def _is_main(self) -> bool:
         """False if the node serves another HTTP server of this command, whose addresses it must keep."""
@@ -232,18 +311,12 @@ class Placement:
 
     def forget(self) -> None:
         """A forked child serves nothing until it starts a server."""
-        self._taken = None
+        self._taken = self._waiting = None
 
 
 def _is_main_thread() -> bool:
     threading = import_module("threading")
     return threading.current_thread() is threading.main_thread()
-
-
-def _is_child_of_supervisor() -> bool:
-    with contextlib.suppress(OSError):
-        return os.getpgid(os.getppid()) != os.getpgrp()
-    return False
 
 
 placement = Placement()

@@ -1,6 +1,7 @@
 """Makes the port that the node holds from an earlier process look free, until this command's server has started.
 
 Launchers such as that of Reflex test their port first, and would exit or choose another one.
+The patch of the module `socket` also installs the hook of `unsupported`.
 """
 
 import errno
@@ -11,7 +12,7 @@ import traceback
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from . import control, listeners
+from . import control, listeners, unsupported
 from .listeners import Address, Reservation
 from .placement import UNKNOWN_SERVER
 from .wrapping import around
@@ -23,6 +24,10 @@ _probes: WeakKeyDictionary[socket.socket, int] = WeakKeyDictionary()
 
 
 def patch(module: Any) -> None:
+    if "STARLING_RUN_CLUSTER" in os.environ:
+        unsupported.patch(module)
+    if not listeners.held_ports():
+        return
     around(module.socket, "bind")(_bind)
     around(module.socket, "getsockname")(_name)
     around(module.socket, "listen")(_listen)
@@ -31,8 +36,7 @@ def patch(module: Any) -> None:
 
 def _is_kept_for_this_command(stream: socket.socket, address: Any) -> bool:
     is_tcp = stream.family in (socket.AF_INET, socket.AF_INET6) and stream.type == socket.SOCK_STREAM
-    held = map(os.environ.get, ("STARLING_RUN_OWN_PORT", "STARLING_RUN_NODE_PORT"))
-    return is_tcp and str(address[1]) in held and not listeners.is_private_port_taken()
+    return is_tcp and str(address[1]) in listeners.held_ports() and not listeners.is_private_port_taken()
 
 
 def _bind(original: Any, stream: socket.socket, address: Any) -> None:

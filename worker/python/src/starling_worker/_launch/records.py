@@ -6,5 +6,8 @@ from weakref import WeakSet
 servers: WeakSet[Any] = WeakSet()
 """The Socket.IO servers."""
 
+paths: set[str] = set()
+"""The paths at which the application has mounted them."""
+
 front: list[object] = []
 """The HTTP server whose address the node has, and the objects that lead from it to Socket.IO."""

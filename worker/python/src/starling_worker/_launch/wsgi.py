@@ -3,6 +3,7 @@
 import inspect
 import os
 import socket
+import traceback
 from typing import Any
 
 from . import gunicorn, listeners
@@ -65,7 +66,10 @@ def _werkzeug_front(server: Any) -> Front:
     obstacle = obstacle or overridden(server.RequestHandlerClass, ("setup", "handle", "run_wsgi"), libraries)
     if server.multiprocess:
         obstacle = "Werkzeug forks for each request"
-    return Front("Werkzeug", server, given["app"], TLS if given.get("ssl_context") else obstacle)
+    # A server of `make_server` often runs in a thread, and the child of a reloader would not know its private port.
+    callers = (frame for frame, _ in traceback.walk_stack(inspect.currentframe()))
+    can_wait = any(each.f_code.co_name == "run_simple" and not each.f_locals.get("use_reloader") for each in callers)
+    return Front("Werkzeug", server, given["app"], TLS if given.get("ssl_context") else obstacle, can_wait)
 
 
 def patch_gevent(pywsgi: Any) -> None:

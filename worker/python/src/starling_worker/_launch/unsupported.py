@@ -1,0 +1,47 @@
+"""Examines each socket on which a process of a cluster listens without one of the supported HTTP servers.
+
+Invariant: only a listener on `PORT`, or one of a known HTTP library, gets a request. Another may be a debugger's.
+"""
+
+import inspect
+import os
+import socket
+import traceback
+from typing import Any
+
+from . import first_client, records
+from .listeners import Address
+from .placement import UNKNOWN_SERVER, Front, placement
+from .wrapping import around
+
+_LIBRARIES = ("cheroot", "daphne", "hypercorn", "waitress", "wsgiref")
+_SUPPORTED = {f"{__package__}.{name}" for name in ("gunicorn", "listeners", "loops", "wsgi")}
+
+
+def patch(module: Any) -> None:
+    around(module.socket, "listen")(_listen)
+
+
+def _listen(original: Any, listener: socket.socket, *backlog: int) -> None:
+    address = None
+    if listener.family in (socket.AF_INET, socket.AF_INET6) and not records.front:
+        address = Address(*listener.getsockname()[:2])
+    paths = _examine(address.port) if address else []
+    original(listener, *backlog)
+    if address:
+        for path in paths:
+            first_client.send_soon(address, path)
+
+
+def _examine(port: int) -> list[str]:
+    """Refuses a server that visibly leads to Socket.IO. Returns the paths at which to test any other."""
+    named_port = os.environ.get("PORT")
+    callers = {frame: str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(inspect.currentframe())}
+    if (named_port and named_port != str(port)) or _SUPPORTED.intersection(callers.values()):
+        return []
+    variables = [[*frame.f_locals.values()] for frame, name in callers.items() if name.startswith(_LIBRARIES)]
+    if variables:
+        placement.note_unsupported(Front("unsupported", None, variables, UNKNOWN_SERVER))
+    if variables and named_port:
+        return [*records.paths] or [first_client.DEFAULT_PATH]
+    return [*records.paths] if variables or named_port else []
