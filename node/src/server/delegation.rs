@@ -46,6 +46,7 @@ impl Delegation {
             _ if has_only_pages(node) => None,
             Some(sid) if is_outside && !is_own(sid) => None,
             Some(_) => Some(Delegation { cors, ..Delegation::default() }),
+            None if node.application.awaits_handshake() => None,
             // Each kind of server has its own refusal of such a method.
             None if config.is_start() && !matches!(request.method().as_str(), "GET" | "POST" | "OPTIONS") => None,
             None => {
@@ -70,5 +71,7 @@ fn all_workers_replay(node: &NodeState) -> bool {
 
 /// Such an application may create its Socket.IO server for the first request, or pass requests on to another process.
 fn has_only_pages(node: &NodeState) -> bool {
-    !node.application.has_had_worker() && node.application.early_pages().is_some() && node.workers.links().is_empty()
+    !node.application.has_had_worker()
+        && node.application.early_pages().is_some()
+        && node.workers.links().iter().all(|link| link.only_broadcasts())
 }

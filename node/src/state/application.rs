@@ -37,6 +37,7 @@ pub(crate) struct Application {
 pub(crate) struct EarlyPages {
     pub(crate) address: SocketAddr,
     pub(crate) token: PeerToken,
+    pub(crate) takes_handshakes: bool,
 }
 
 impl Application {
@@ -50,6 +51,11 @@ impl Application {
     /// The oldest such server, so that one process gets all steps of a setup.
     pub(crate) fn early_pages(&self) -> Option<Arc<EarlyPages>> {
         self.early_pages.lock().unwrap_or_else(PoisonError::into_inner).iter().find_map(Weak::upgrade)
+    }
+
+    /// Whether a handshake is a page, because the application may create its Socket.IO server only for that request.
+    pub(crate) fn awaits_handshake(&self) -> bool {
+        self.early_pages().is_some_and(|pages| pages.takes_handshakes) && self.workers().is_empty()
     }
 
     pub(crate) fn add_worker(&self, id: &str) {

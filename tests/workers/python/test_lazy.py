@@ -27,6 +27,8 @@ async def first_member(clients, site, build_at):
     if build_at == "task":
         (site.folder / "build").touch()
         await site.prints("found python-socketio")
+    elif build_at == "user=ann":
+        assert (await handshake(site.url, "polling", build_at))[0] == 400
     assert await page(f"{site.url}/attach") == (200, VISITOR)
     member = await visit(clients, site.url, "user=ann")
     await member.call("shout", "joined", timeout=TIMEOUT)
@@ -37,7 +39,7 @@ async def first_member(clients, site, build_at):
     return member
 
 
-@pytest.mark.parametrize("build_at", ["/socket.io/", "/attach", "task"])
+@pytest.mark.parametrize("build_at", ["/socket.io/", "/attach", "user=ann", "task"])
 async def test_wsgi_and_asgi_instances_share_a_room(clients, tmp_path, build_at):
     one, two = cluster(), cluster()
     both = f"{one['STARLING_CLUSTER']},{two['STARLING_CLUSTER']}"

@@ -78,3 +78,20 @@ test("at server.listen, an application is ready before a request attaches Socket
   assert.equal(await page(app.port, { path: "/attach" }), "page");
   assert.equal(await greeting(app), "late as a worker");
 });
+
+test("at server.listen, a handshake can attach Socket.IO although another instance's worker has linked", async (t) => {
+  const [app, peer] = [await Application.create(t), await Application.create(t)];
+  const { STARLING_CLUSTER, STARLING_SECRET } = clusterOf(app);
+  const shared = { STARLING_CLUSTER: `${STARLING_CLUSTER},${clusterOf(peer).STARLING_CLUSTER}`, STARLING_SECRET };
+  edit(peer, SERVER);
+  edit(app, `
+    const server = require("http").createServer(({ url }, response) => {
+      if (url.startsWith("/socket.io")) greet(require("socket.io")(server), "late");
+      response.end("page");
+    }).listen(PORT);`);
+  for (const each of [app, peer]) run(each, "PORT=$OWN exec node server.js", { ...atNode(each), ...shared, STARLING_LOG__FILTER: "info" });
+  await app.until(() => app.output.includes("worker linked"));
+  await app.until(async () => (await page(app.port)) === "page");
+  assert.equal(await page(app.port, { path: "/socket.io/?EIO=4&transport=polling" }), "page");
+  assert.equal(await greeting(app), "late as a worker");
+});

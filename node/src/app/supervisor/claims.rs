@@ -1,7 +1,8 @@
 //! Decides which of the Node.js processes of one execution are the application. The preload runs in all of them.
 //!
 //! A process sends a [`Request`] on a control connection of its own, and again whenever that changes. The supervisor
-//! replies `granted` or `taken`. A claim lasts until its connection ends.
+//! replies `granted` or `taken`. A claim lasts until its connection ends. A Python process makes one only while it
+//! has no Socket.IO server.
 //!
 //! Invariant: all processes that serve belong to one `cluster`, and have requested the same port.
 
@@ -29,6 +30,9 @@ pub(super) struct Request {
     own: Option<Requested>,
     /// Its HTTP server, while that has no Socket.IO server.
     pages: Option<(SocketAddr, PeerToken)>,
+    /// Whether that server gets handshakes even if the node could keep them waiting for a worker.
+    #[serde(default)]
+    takes_handshakes: bool,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -105,7 +109,7 @@ impl Claims {
         request: Request,
         has_workers: bool,
     ) -> Option<Arc<Grant>> {
-        let Request { claim, own, pages, .. } = request;
+        let Request { claim, own, pages, takes_handshakes, .. } = request;
         let is_python = has_workers && self.held().is_empty();
         drop(previous);
         let held = self.held();
@@ -120,7 +124,7 @@ impl Claims {
                 port = address.port(),
                 "forwarding pages to an HTTP server that has no Socket.IO server yet"
             );
-            Arc::new(EarlyPages { address, token })
+            Arc::new(EarlyPages { address, token, takes_handshakes })
         });
         pages.iter().for_each(|pages| node.application.add_early_pages(pages));
         let grant = Arc::new(Grant { claim, pages });

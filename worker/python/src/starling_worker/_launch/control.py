@@ -37,7 +37,8 @@ class Claim:
         with contextlib.suppress(ConnectionError):
             self._stream = self._stream or _connect()
             # Without `is_worker`, the supervisor refuses a process whose sibling has linked.
-            return _exchange(self._stream, {"claim": claim, "is_worker": True, "pages": pages}) != "taken"
+            fields = {"claim": claim, "is_worker": True, "pages": pages, "takes_handshakes": True}
+            return _exchange(self._stream, fields) != "taken"
         return True
 
     def end(self) -> None:
