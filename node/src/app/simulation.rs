@@ -91,25 +91,28 @@ const RARE: &[(Scenario, u64)] = &[
     (Scenario::Streams, 51),
     // All instances start at once, and each worker links while its node queries the peers.
     (Scenario::Drains, 1492),
+    // Two links replace their predecessors at once, in the same order in the replay.
+    (Scenario::Partitions, 682),
 ];
 
-fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<u64, String> {
+fn run_seed(scenario: Scenario, seed: u64, lines: usize) -> Result<String, String> {
     // A thread of its own confines the simulated clock, and a panic, to one seed.
     let result = thread::spawn(move || World::new(Plan::new(scenario, seed)).run(lines)).join();
     result.unwrap_or_else(|_| Err("FAILED: a panic".to_owned()))
+}
+
+fn compare(trace: &str, replay: &str) -> Result<(), String> {
+    let difference = trace.split('\n').zip(replay.split('\n')).find(|(first, second)| first != second);
+    difference.map_or(Ok(()), |(first, second)| Err(format!("FAILED: a replay has {second:?} instead of {first:?}")))
 }
 
 /// Runs the seeds, prints each failure with the last `lines` of its trace, and returns the number of failures.
 fn run(scenario: Scenario, seeds: impl Iterator<Item = u64>, lines: usize) -> usize {
     let fails = |&seed: &u64| {
         let runs_once = SEEDS.contains(&seed) || !seed.is_multiple_of(REPLAY_EVERY);
-        let failure = match run_seed(scenario, seed, lines) {
-            Ok(digest) if runs_once || run_seed(scenario, seed, lines) == Ok(digest) => {
-                return false;
-            }
-            Ok(_) => "FAILED: a replay has another trace".to_owned(),
-            Err(failure) => failure,
-        };
+        let replay =
+            |trace: String| if runs_once { Ok(()) } else { compare(&trace, &run_seed(scenario, seed, lines)?) };
+        let Err(failure) = run_seed(scenario, seed, lines).and_then(replay) else { return false };
         println!("{failure}\n  cargo xtask sim workers --run {} --first {seed} --seeds 1", scenario.name());
         true
     };

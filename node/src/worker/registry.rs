@@ -42,6 +42,8 @@ const UNLISTED_REVISION: u16 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     links: watch::Sender<Vec<Arc<Link>>>,
+    /// Unlike `links`, this wakes its waiters in a fixed order, which lets the simulation repeat a run.
+    removed: Notify,
     next_id: AtomicU64,
     tasks: TaskTracker,
     closing: CancellationToken,
@@ -76,11 +78,11 @@ impl Registry {
 
     /// Ends a worker's link, if it has one, and completes when that has been removed.
     pub(crate) async fn end_link_of(&self, worker: &str) {
-        let mut changes = self.subscribe();
-        while let Some(earlier) = self.links().into_iter().find(|link| link.hello().id == worker) {
+        loop {
+            let removed = self.removed.notified();
+            let Some(earlier) = self.links().into_iter().find(|link| link.hello().id == worker) else { return };
             earlier.end(WorkerLinkEnd::Replaced, "a newer link of this worker replaced this one");
-            // The sender is a field of `self`, so the wait cannot fail.
-            let _ = changes.changed().await;
+            removed.await;
         }
     }
 
@@ -162,6 +164,7 @@ impl Registry {
 
     pub(crate) fn remove(&self, id: LinkId) {
         self.links.send_modify(|links| links.retain(|link| link.id() != id));
+        self.removed.notify_waiters();
     }
 
     /// The current links, oldest first.

@@ -2,11 +2,9 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    hash::BuildHasher as _,
     sync::Arc,
 };
 
-use foldhash::fast::FixedState;
 use mesh::Table;
 
 use super::{
@@ -112,11 +110,6 @@ impl Ledger {
     pub(super) fn trace(&self, lines: usize) -> String {
         let last = &self.trace[self.trace.len().saturating_sub(lines)..];
         last.iter().map(|(at, line)| format!("{at:>6} {line}\n")).collect()
-    }
-
-    /// A hash of the trace.
-    pub(super) fn digest(&self) -> u64 {
-        FixedState::default().hash_one(&self.trace)
     }
 
     /// Returns the number of a new event.

@@ -60,9 +60,9 @@ impl World {
         }
     }
 
-    /// Returns a hash of the trace. Fails with the last `lines` of the trace, and the check that did not hold.
-    pub(super) fn run(mut self, lines: usize) -> Result<u64, String> {
-        self.run_phases().map(|()| self.ledger.digest()).map_err(|why| {
+    /// Returns the trace. Fails with the last `lines` of the trace, and the check that did not hold.
+    pub(super) fn run(mut self, lines: usize) -> Result<String, String> {
+        self.run_phases().map(|()| self.ledger.trace(usize::MAX)).map_err(|why| {
             format!("{}{:>6} FAILED: {why}; {:?}", self.ledger.trace(lines), self.ledger.now, self.plan.features)
         })
     }
