@@ -107,6 +107,8 @@ fn add_python(root: &Path) -> Result<PathBuf> {
     let path = interpreter.with_file_name("python");
     archive::copy(interpreter, root, &path.to_string_lossy())?;
     programs.iter().try_for_each(|program| Libraries::of(program)?.copy_to(root))?;
+    // A Rust program for glibc also needs libgcc, which the official Python images have.
+    Libraries::of(&std::env::current_exe()?)?.copy_to(root)?;
     let mut modules = run::list(library)?;
     modules.retain(|module| !module.ends_with("test") && !module.ends_with("site-packages"));
     run::check(run::command("cp").args(["--parents", "-RL", "--target-directory"]).arg(root).args(modules))?;
