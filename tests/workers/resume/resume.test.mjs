@@ -82,6 +82,8 @@ describe("resume", () => {
     for (const each of [ann, team]) {
       const socket = await socketAt(old, each);
       socket.join([7, "", "a"]);
+      // Socket.IO reads the clock for each of these, whereas a move derives `time` from `issued`.
+      Object.assign(socket.handshake, { issued: 5000, time: String(new Date(5000)) });
       socket.data = { at: new Date(5), tags: new Set([each.nsp]), bytes: Buffer.from([1]), big: 1n };
       before.push(view(socket));
     }
