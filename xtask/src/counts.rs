@@ -89,7 +89,8 @@ pub(crate) fn libtest(output: &str) -> Result<Count> {
 pub(crate) fn node(output: &str) -> Result<Count> {
     let value = |name: &str| -> Result<u64> {
         let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-        let found = output.lines().rev().map(words).find(|words| words.len() == 3 && words[1] == name);
+        let summary = output.lines().rev().filter(|line| line.contains(['ℹ', '#']));
+        let found = summary.map(words).find(|words| words.len() == 3 && words[1] == name);
         number(&found.with_context(|| format!("node printed no `{name}` count"))?[2])
     };
     let failed = value("fail")? + value("cancelled")?;
@@ -180,7 +181,7 @@ mod tests {
 
     #[test]
     fn node_counts_are_read_in_both_formats() {
-        let spec = "✔ a thing (3ms)\nℹ tests 4\nℹ pass 3\nℹ fail 1\nℹ cancelled 0\n";
+        let spec = "✔ a thing (3ms)\nℹ tests 4\nℹ pass 3\nℹ fail 1\nℹ cancelled 0\n  at fail (a.js:1)\n";
         assert_eq!(node(spec).unwrap(), Count::of(3, 1));
         assert_eq!(node(&spec.replace('ℹ', "#")).unwrap(), Count::of(3, 1));
         assert_eq!(node(&spec.replace("cancelled 0", "cancelled 2")).unwrap(), Count::of(3, 3));
