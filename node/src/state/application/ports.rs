@@ -9,14 +9,21 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::{Mutex, watch},
+    time::sleep,
+};
 
 use crate::net::dual_stack::{self, Binding};
 
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
-pub(crate) struct OwnPorts(watch::Sender<Vec<OwnPort>>);
+pub(crate) struct OwnPorts {
+    open: watch::Sender<Vec<OwnPort>>,
+    /// Locked while the shards may still listen at an address that has left `open`.
+    closing: Mutex<()>,
+}
 
 /// One such address. A shard keeps its copy of `listener` for as long as it accepts there.
 #[derive(Clone)]
@@ -29,26 +36,28 @@ impl OwnPorts {
     /// Listens at `address` instead of all others. If that fails, the shards call [`OwnPorts::retry`].
     pub(crate) fn replace(&self, address: Option<SocketAddr>) {
         if self.addresses() != address.as_slice() {
-            self.0.send_replace(address.map(|address| OwnPort::bind(address.into())).into_iter().collect());
+            self.open.send_replace(address.map(|address| OwnPort::bind(address.into())).into_iter().collect());
         }
     }
 
     /// Also listens at `binding`, unless the node does so already.
     pub(crate) fn add(&self, binding: Binding) -> io::Result<()> {
-        if self.0.borrow().iter().all(|own| own.binding != binding) {
+        if self.open.borrow().iter().all(|own| own.binding != binding) {
             let listener = Ok(Arc::new(dual_stack::bind(binding)?));
-            self.0.send_modify(|all| all.push(OwnPort { binding, listener }));
+            self.open.send_modify(|all| all.push(OwnPort { binding, listener }));
         }
         Ok(())
     }
 
-    /// Closes the addresses that match, and completes when they are free.
+    /// Closes the addresses that match, and completes when they and those of earlier calls are free.
     pub(crate) async fn close(&self, matches: impl Fn(&Binding) -> bool) {
         let mut closed = Vec::new();
-        self.0.send_if_modified(|all| {
+        self.open.send_if_modified(|all| {
             closed.extend(all.extract_if(.., |own| matches(&own.binding)));
             !closed.is_empty()
         });
+        // The wait follows the choice, or `matches` could be outdated and close a newer address.
+        let _closing = self.closing.lock().await;
         while closed.iter().flat_map(|own| &own.listener).any(|listener| Arc::strong_count(listener) > 1) {
             sleep(CLOSE_POLL_INTERVAL).await;
         }
@@ -56,7 +65,7 @@ impl OwnPorts {
 
     /// Tries again to listen on a port that was taken.
     pub(crate) fn retry(&self) {
-        self.0.send_if_modified(|all| {
+        self.open.send_if_modified(|all| {
             let Some(own) = all.iter_mut().find(|own| own.listener.is_err()) else { return false };
             *own = OwnPort::bind(own.binding);
             own.listener.is_ok()
@@ -65,16 +74,36 @@ impl OwnPorts {
 
     /// The addresses, oldest first.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        self.0.borrow().iter().map(|own| own.binding.address).collect()
+        self.open.borrow().iter().map(|own| own.binding.address).collect()
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<OwnPort>> {
-        self.0.subscribe()
+        self.open.subscribe()
     }
 }
 
 impl OwnPort {
     fn bind(binding: Binding) -> OwnPort {
         OwnPort { binding, listener: dual_stack::bind(binding).map(Arc::new).map_err(|error| error.kind()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_second_close_waits_until_the_first_has_freed_the_port() {
+        let ports = OwnPorts::default();
+        ports.add(SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        let at_shard = ports.subscribe().borrow().clone();
+        let (mut first, mut second) = (pin!(ports.close(|_| true)), pin!(ports.close(|_| true)));
+        assert_eq!((first.as_mut().now_or_never(), second.as_mut().now_or_never()), (None, None));
+        drop(at_shard);
+        tokio::join!(first, second);
     }
 }
