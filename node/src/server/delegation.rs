@@ -3,11 +3,18 @@
 //! Invariant: a decision is left to the application only under `starling run`, and only while every worker that serves
 //! clients passes handshakes through its HTTP server.
 
+use std::sync::Arc;
+
 use http::{Method, Request};
 use protocol::sid::Sid;
 
 use super::site;
-use crate::{net::query::Query, state::NodeState, worker::profile::Profile};
+use crate::{
+    net::query::Query,
+    runtime::clock,
+    state::{NodeState, application::early_pages::EarlyPages},
+    worker::profile::Profile,
+};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Delegation {
@@ -42,11 +49,11 @@ impl Delegation {
             return None;
         }
         let is_own = |sid| node.sid_keys.find(|key| Sid::parse(sid, key).ok()).is_some();
+        let has_only_pages = pages_without_worker(node).is_some_and(|pages| pages.takes_handshakes(clock::now()));
         match query.session() {
-            _ if has_only_pages(node) => None,
-            Some(sid) if is_outside && !is_own(sid) => None,
+            Some(sid) if (is_outside || has_only_pages) && !is_own(sid) => None,
             Some(_) => Some(Delegation { cors, ..Delegation::default() }),
-            None if node.application.awaits_handshake() => None,
+            None if has_only_pages => None,
             // Each kind of server has its own refusal of such a method.
             None if config.is_start() && !matches!(request.method().as_str(), "GET" | "POST" | "OPTIONS") => None,
             None => {
@@ -69,9 +76,8 @@ fn all_workers_replay(node: &NodeState) -> bool {
     serving.all(|link| link.read_profile(Profile::replays) == Some(true))
 }
 
-/// Such an application may create its Socket.IO server for the first request, or pass requests on to another process.
-fn has_only_pages(node: &NodeState) -> bool {
-    !node.application.has_had_worker()
-        && node.application.early_pages().is_some()
-        && node.workers.links().iter().all(|link| link.only_broadcasts())
+/// The application's server without Socket.IO, unless a worker can take this node's clients or is about to link.
+pub(super) fn pages_without_worker(node: &NodeState) -> Option<Arc<EarlyPages>> {
+    let is_linked = || node.workers.links().iter().any(|link| link.is_serving() && !link.is_foreign());
+    node.application.early_pages().filter(|_| !node.application.has_worker() && !is_linked())
 }

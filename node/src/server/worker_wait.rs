@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::{timeout, timeout_at};
 
+use super::delegation::pages_without_worker;
 use crate::{
     logging::log_limit::warn_limited,
     runtime::clock,
@@ -100,8 +101,7 @@ pub(super) async fn until_offered<T>(
             tried_at = now;
         }
         drop(turn);
-        let is_bypassed = node.application.bypasses_node(&node.settings().config);
-        if is_last || is_bypassed || waiting.is_excess() || !node.shutdown.is_accepting() {
+        if is_last || retry_reaches_application(node, now) || waiting.is_excess() || !node.shutdown.is_accepting() {
             return Err(WaitError::NoWorker);
         }
         retries.advance(now);
@@ -110,6 +110,12 @@ pub(super) async fn until_offered<T>(
         let changed = shard.with(|gateway| gateway.handshakes().workers_changed());
         let _ = timeout_at(wake.into(), changed.notified()).await;
     }
+}
+
+/// Whether no worker is expected, and the application's own HTTP server would get the client's next handshake.
+fn retry_reaches_application(node: &NodeState, now: Instant) -> bool {
+    node.application.bypasses_node(&node.settings().config)
+        || pages_without_worker(node).is_some_and(|pages| pages.is_overdue(now))
 }
 
 /// Waits in the queue of `workers.connect_rate`, if that is set.

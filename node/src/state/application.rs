@@ -1,21 +1,23 @@
 //! What the rest of the node needs to know about the application that it supervises.
 
 pub(crate) mod certificates;
+pub(crate) mod early_pages;
 pub(crate) mod ports;
 pub(crate) mod repeats;
 pub(crate) mod sharing;
 
 use std::{
     collections::BTreeSet,
-    net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
 
-use self::{certificates::OwnCertificates, ports::OwnPorts, repeats::Repeats, sharing::Sharing};
-use crate::{config::NodeConfig, worker::profile::PeerToken};
+use self::{
+    certificates::OwnCertificates, early_pages::EarlyPages, ports::OwnPorts, repeats::Repeats, sharing::Sharing,
+};
+use crate::config::NodeConfig;
 
 #[derive(Default)]
 pub(crate) struct Application {
@@ -33,13 +35,6 @@ pub(crate) struct Application {
     wants_admin_port: AtomicBool,
 }
 
-/// An HTTP server of the application that has no Socket.IO server yet, such as that of a setup page.
-pub(crate) struct EarlyPages {
-    pub(crate) address: SocketAddr,
-    pub(crate) token: PeerToken,
-    pub(crate) takes_handshakes: bool,
-}
-
 impl Application {
     /// The server gets requests for as long as the caller keeps it.
     pub(crate) fn add_early_pages(&self, pages: &Arc<EarlyPages>) {
@@ -53,9 +48,8 @@ impl Application {
         self.early_pages.lock().unwrap_or_else(PoisonError::into_inner).iter().find_map(Weak::upgrade)
     }
 
-    /// Whether a handshake is a page, because the application may create its Socket.IO server only for that request.
-    pub(crate) fn awaits_handshake(&self) -> bool {
-        self.early_pages().is_some_and(|pages| pages.takes_handshakes) && self.workers().is_empty()
+    pub(crate) fn has_worker(&self) -> bool {
+        !self.workers().is_empty()
     }
 
     pub(crate) fn add_worker(&self, id: &str) {

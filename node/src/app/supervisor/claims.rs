@@ -15,7 +15,8 @@ use serde::Deserialize;
 
 use super::{adoption::Requested, site::Site};
 use crate::{
-    state::{NodeState, application::EarlyPages},
+    runtime::clock,
+    state::{NodeState, application::early_pages::EarlyPages},
     worker::profile::PeerToken,
 };
 
@@ -30,9 +31,6 @@ pub(super) struct Request {
     own: Option<Requested>,
     /// Its HTTP server, while that has no Socket.IO server.
     pages: Option<(SocketAddr, PeerToken)>,
-    /// Whether that server gets handshakes even if the node could keep them waiting for a worker.
-    #[serde(default)]
-    takes_handshakes: bool,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -109,7 +107,7 @@ impl Claims {
         request: Request,
         has_workers: bool,
     ) -> Option<Arc<Grant>> {
-        let Request { claim, own, pages, takes_handshakes, .. } = request;
+        let Request { claim, own, pages, .. } = request;
         let is_python = has_workers && self.held().is_empty();
         drop(previous);
         let held = self.held();
@@ -124,7 +122,8 @@ impl Claims {
                 port = address.port(),
                 "forwarding pages to an HTTP server that has no Socket.IO server yet"
             );
-            Arc::new(EarlyPages { address, token, takes_handshakes })
+            let expects_worker = node.application.has_had_worker() && site.stock_because().is_none();
+            Arc::new(EarlyPages::new(address, token, expects_worker, clock::now()))
         });
         pages.iter().for_each(|pages| node.application.add_early_pages(pages));
         let grant = Arc::new(Grant { claim, pages });

@@ -27,6 +27,7 @@ use super::{
 use crate::{
     shard::context::Context,
     state::{
+        application::early_pages::ATTACH_TIME,
         reloads::{ReloadOptions, Strategy},
         shutdown::Urgency,
     },
@@ -34,8 +35,6 @@ use crate::{
 
 /// Many applications fail just after they listen, at their first connection to a database.
 const PROBATION: Duration = Duration::from_secs(1);
-/// The same for a process that serves only pages, because its Socket.IO server usually follows.
-const PAGES_PROBATION: Duration = Duration::from_secs(5);
 /// A lock counts if it is held in so many samples. That of a database's transaction is not.
 const SAMPLES: usize = 8;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(125);
@@ -224,7 +223,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
             };
             let now = Instant::now();
             pages_since = (accepts_pages && new.workers.serves_only_pages()).then(|| pages_since.unwrap_or(now));
-            if pages_since.is_some_and(|since| now >= deadline.min(since + PAGES_PROBATION)) {
+            if pages_since.is_some_and(|since| now >= deadline.min(since + ATTACH_TIME)) {
                 self.warn("the new process serves pages, but has no Socket.IO server yet");
                 return Ok(());
             }

@@ -174,7 +174,7 @@ impl Target {
         }
         let (address, token, link) = match self.choose_worker(node, connections, unreachable) {
             Some((address, link)) => (address, link.read_profile(Profile::peer_token).flatten(), Some(link)),
-            None => node.application.early_pages().map(|pages| (pages.address, Some(pages.token), None))?,
+            None => node.application.early_pages().map(|pages| (pages.address(), Some(pages.token()), None))?,
         };
         Some(Choice { to: Destination::Address(address), link, token })
     }

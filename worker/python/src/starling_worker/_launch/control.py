@@ -37,7 +37,7 @@ class Claim:
         with contextlib.suppress(ConnectionError):
             self._stream = self._stream or _connect()
             # Without `is_worker`, the supervisor refuses a process whose sibling has linked.
-            fields = {"claim": claim, "is_worker": True, "pages": pages, "takes_handshakes": True}
+            fields = {"claim": claim, "is_worker": True, "pages": pages}
             return _exchange(self._stream, fields) != "taken"
         return True
 

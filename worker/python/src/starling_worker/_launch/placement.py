@@ -52,15 +52,22 @@ class Front(NamedTuple):
 class _Taken(NamedTuple):
     front: Front
     target: Any
-    """The linker's `Target`, or a `WaitingServer`."""
+    """The linker's `Target`."""
     addresses: list[Address]
     reservations: Sequence[Reservation]
+
+
+class _Waiting(NamedTuple):
+    front: Front
+    server: Any
+    """A `WaitingServer`."""
+    addresses: list[Address]
 
 
 class Placement:
     def __init__(self) -> None:
         self._taken: _Taken | None = None
-        self._waiting: _Taken | None = None
+        self._waiting: _Waiting | None = None
         self._is_late = False
         self._has_siblings = False
         self._stock_reason: str | None = None
@@ -119,7 +126,7 @@ class Placement:
         """
         if (taken := self._taken) is None:
             if waiting := self._waiting:
-                waiting.target.start(lambda: self._link_late(waiting))
+                waiting.server.start(lambda: self._link_late(waiting))
             return None
         reservations = taken.reservations if rebinds else []
 
@@ -133,25 +140,25 @@ class Placement:
                 return finish(linking)
         return None
 
-    def _link_late(self, waiting: _Taken) -> Coroutine[Any, Any, None] | None:
+    def _link_late(self, waiting: _Waiting) -> Coroutine[Any, Any, None] | None:
         with self._falling_back([]):
-            target = waiting.target.find() or UNKNOWN_SERVER
+            target = waiting.server.find() or UNKNOWN_SERVER
             if isinstance(target, str):
                 raise ObstacleError(target)
-            listeners.set_private_port(waiting.target.port)
-            self._is_late, self._taken, self._waiting = True, waiting._replace(target=target), None
+            listeners.set_private_port(waiting.server.port)
+            self._is_late, self._taken, self._waiting = True, _Taken(waiting.front, target, waiting.addresses, []), None
             records.front[:] = [waiting.front.server, *target.route]
             return self.link()
         return None
 
     def note_mount(self) -> None:
         if waiting := self._waiting:
-            waiting.target.note_mount()
+            waiting.server.note_mount()
 
     def admits_stock_client(self, eio: object) -> bool:
         """False for a server that is about to get a worker. A client of any other makes this process a stock server."""
         waiting, taken = self._waiting, self._taken
-        target = taken.target if taken and self._is_late else waiting and waiting.target.find()
+        target = taken.target if taken and self._is_late else waiting and waiting.server.find()
         if isinstance(target, str) or not target or target.server.eio is not eio:
             self.decline(target if isinstance(target, str) else UNKNOWN_SERVER)
             return True
@@ -192,8 +199,8 @@ class Placement:
             self._taken = None
         try:
             target = self._inspect(front, addresses)
-            if (waiting := self._waiting) and (target or self.has(front.server) or not waiting.target.is_open()):
-                waiting.target.give_back()
+            if (waiting := self._waiting) and (target or self.has(front.server) or not waiting.server.is_open()):
+                waiting.server.give_back()
             if target is None and self._may_wait(front, addresses, is_private):
                 return _LATER
         except Exception as error:  # noqa: BLE001
@@ -284,7 +291,7 @@ class Placement:
         listeners.give_to_node(addresses, is_first=True)
         private = listeners.note_waiting_port(reservations[0].port())
         server = import_module(_WAITING).WaitingServer(front, addresses, private, self._end_wait)
-        self._waiting = _Taken(front, server, addresses, [])
+        self._waiting = _Waiting(front, server, addresses)
         return True
 
     def _end_wait(self) -> None:
