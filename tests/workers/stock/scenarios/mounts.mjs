@@ -10,7 +10,16 @@ export const REDIS = `const publisher = await require("redis").createClient({ ur
   await subscriber.ping();`;
 const CLUSTER_ADAPTER = 'io.adapter(require("@socket.io/cluster-adapter").createAdapter());';
 const PRIMARY_ADAPTER = 'require("@socket.io/cluster-adapter").setupPrimary();';
-const STICKY_PRIMARY = `const server = http.createServer();
+/** Node.js reads a socket until the child confirms it, and discards that input. On a busy machine, that can be a client's CONNECT. */
+const STOP_READING = `cluster.on("fork", (child) => {
+  const send = child.send.bind(child);
+  child.send = (message, socket, ...rest) => {
+    socket?._handle?.readStop();
+    return send(message, socket, ...rest);
+  };
+});`;
+const STICKY_PRIMARY = `${STOP_READING}
+  const server = http.createServer();
   require("@socket.io/sticky").setupMaster(server, { loadBalancingMethod: "round-robin" });
   server.listen(PORT, HOST);`;
 const STICKY_WORKER = 'require("@socket.io/sticky").setupWorker(io);';
