@@ -183,6 +183,31 @@ async def test_only_a_worker_serves_at_the_port_of_the_node(clients, tmp_path):
         assert await (await clients.connect(f"http://127.0.0.1:{port}")).call("pid", timeout=TIMEOUT)
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "python -m wrapped hidden",
+        "python -m gunicorn --reuse-port -b 127.0.0.1:$PORT wsgiref.simple_server:demo_app",
+        "python -m http.server -b 127.0.0.1 $PORT",
+    ],
+    ids=["uvicorn", "gunicorn", "unknown"],
+)
+async def test_stock_server_does_not_share_the_port_of_the_node(tmp_path, command):
+    (port,) = free_ports(1)
+    with instance(tmp_path, command, PORT=str(port), STARLING_SERVER__LISTEN=f"[::]:{port}") as service:
+        await service.prints("remove server.listen")
+        await until(service.process.poll)
+
+
+async def test_probe_may_listen_at_the_port_of_the_node(clients, tmp_path):
+    (port,) = free_ports(1)
+    probe = f"import socket, time; socket.create_server(('127.0.0.1', {port})); time.sleep(1.5)"
+    command = f'python -c "{probe}" && python -m wrapped plain'
+    with instance(tmp_path, command, PORT=str(port), STARLING_SERVER__LISTEN=f"[::]:{port}") as service:
+        await service.prints("found python-socketio")
+        assert await (await clients.connect(f"http://127.0.0.1:{port}")).call("pid", timeout=TIMEOUT)
+
+
 async def test_read_of_the_local_rooms_is_reported(clients, tmp_path):
     with instance(tmp_path, "python -m wrapped plain", **cluster()) as service:
         await service.links()

@@ -70,10 +70,11 @@ async def test_other_forms_become_workers(clients, tmp_path, command, build_at):
         await first_member(clients, site, build_at)
 
 
-async def test_instance_at_the_port_of_the_node_restarts(clients, tmp_path):
+@pytest.mark.parametrize("build_at", ["/attach", "user=ann"])
+async def test_instance_at_the_port_of_the_node_restarts(clients, tmp_path, build_at):
     (port,) = free_ports(1)
     named = {"PORT": str(port), "STARLING_SERVER__LISTEN": f"127.0.0.1:{port}", "STARLING_SERVER__HEALTH_PATH": "/up"}
-    with instance(tmp_path, UVICORN, BUILD_AT="/attach", **named, **cluster()) as site:
+    with instance(tmp_path, UVICORN, BUILD_AT=build_at, **named, **cluster()) as site:
         site.port, site.url = port, f"http://127.0.0.1:{port}"
         await site.prints(FORWARDS)
 
@@ -81,9 +82,9 @@ async def test_instance_at_the_port_of_the_node_restarts(clients, tmp_path):
             return (await get(f"{site.url}/up"))[0] == 200
 
         await until(is_ready)
-        await (await first_member(clients, site, "/attach")).disconnect()
+        await (await first_member(clients, site, build_at)).disconnect()
         await site.command("restart")
-        await first_member(clients, site, "/attach")
+        await first_member(clients, site, build_at)
 
 
 async def test_single_instance_stays_a_stock_server(clients, tmp_path):

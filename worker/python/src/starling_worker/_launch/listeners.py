@@ -72,6 +72,17 @@ class Address(NamedTuple):
     def is_held_by_node(self) -> bool:
         return str(self.port) == os.environ.get("STARLING_RUN_NODE_PORT") or control.port_state(self.port) != "free"
 
+    def is_kept_by_node(self) -> bool:
+        """Whether this is the address in `server.listen`, which the node never gives up."""
+        return str(self.port) == os.environ.get("STARLING_RUN_NODE_PORT") and not self.is_free()
+
+    def reclaim(self) -> None:
+        """Makes the node give up the address for a stock server. Ends the process if the node keeps it."""
+        control.release(self.port)
+        # With SO_REUSEPORT the server could bind, but the node would still get a share of its connections.
+        if self.is_kept_by_node():
+            control.refuse(f"a stock server cannot listen on port {self.port} beside the node: remove server.listen")
+
     def is_free(self) -> bool:
         with contextlib.suppress(OSError), self.bound_socket():
             return True
@@ -108,7 +119,7 @@ class Reservation(NamedTuple):
         return port in (0, self.port())
 
     def bind_requested(self) -> None:
-        control.release(self.address.port)
+        self.address.reclaim()
         if self.spare is None and not self.has_other_port():
             self.listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, self.address.reuse_port)
             self._listen(self.address.host, self.address.port)

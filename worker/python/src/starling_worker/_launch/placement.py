@@ -83,7 +83,7 @@ class Placement:
                 if self._move(front, target, [Reservation(listener, addresses[0])], addresses):
                     cleanup.pop_all()
                     return listener
-        control.release(addresses[0].port)
+        addresses[0].reclaim()
         return None
 
     def settle(self, front: Front, reservations: Sequence[Reservation]) -> bool:

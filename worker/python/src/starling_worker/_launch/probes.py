@@ -8,9 +8,10 @@ import errno
 import inspect
 import os
 import socket
+import threading
 import traceback
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from . import control, listeners, unsupported
 from .listeners import Address, Reservation
@@ -18,6 +19,8 @@ from .placement import UNKNOWN_SERVER
 from .wrapping import around
 
 _LOCAL_HOSTS = ("", "0.0.0.0", "::", "localhost", "127.0.0.1", "::1")
+# A socket that listens for longer is no probe.
+_PROBE_SECONDS = 1
 
 # The port that each probe has requested. It is bound to another one.
 _probes: WeakKeyDictionary[socket.socket, int] = WeakKeyDictionary()
@@ -62,8 +65,26 @@ def _listen(original: Any, stream: socket.socket, *backlog: int) -> None:
     if port := _probes.pop(stream, None):
         # This is a server without hooks, which needs the port itself.
         control.report_stock(UNKNOWN_SERVER)
-        Reservation(stream, Address(stream.getsockname()[0], port)).bind_requested()
+        address = Address(stream.getsockname()[0], port)
+        if address.is_kept_by_node():
+            _reclaim_unless_closed(stream, address)
+        else:
+            Reservation(stream, address).bind_requested()
     original(stream, *backlog)
+
+
+def _reclaim_unless_closed(stream: socket.socket, address: Address) -> None:
+    """A probe may listen too, and must not end the process."""
+    # The application may leave it to the garbage collector to close a probe.
+    reference = ref(stream)
+
+    def check() -> None:
+        if (listener := reference()) and listener.fileno() >= 0:
+            address.reclaim()
+
+    timer = threading.Timer(_PROBE_SECONDS, check)
+    timer.daemon = True
+    timer.start()
 
 
 def _connect(original: Any, stream: socket.socket, address: Any) -> object:
