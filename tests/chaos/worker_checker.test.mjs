@@ -225,6 +225,9 @@ finds("exit", "a crash during an upgrade", mixed, (s) => s.record.failures.push(
 
 finds("not-recovered", "a released worker's session lost in an upgrade", released, (s) => (s.record.releasedRecovery = true), startAgain);
 allows("a new session where the released worker had no recovery", released, startAgain);
+const fromOldest = (s) => (s.record.releasedRecovery = s.record.steps[0].mixed = true);
+allows("a new session for a client of the oldest workers that has no offset", released, fromOldest, startAgain);
+finds("not-recovered", "a session of the oldest workers lost despite an offset", released, fromOldest, (s) => s.receive(s.emit(2000)), startAgain);
 
 test("coverage requires edits, refusals and upgraded sessions where the trial is about them", () => {
   const s = scene();

@@ -11,8 +11,11 @@ const SECOND_LOSS_MS = 10_000;
 
 /** A session that began beside released workers without recovery never gains it. */
 function isRecoverable(record, client, id) {
-  const { at } = client.connections.find((connection) => connection.id === id);
-  return record.stepAt(at).released ? record.releasedRecovery : record.recovery;
+  const session = client.connections.filter((connection) => connection.id === id);
+  if (!record.stepAt(session[0].at).released) return record.recovery;
+  // The oldest workers hold their sessions themselves. As on a stock server, a client then needs the offset of an event.
+  const lacksOffset = record.steps[0].mixed && session.every(({ received }) => received.length === 0);
+  return record.releasedRecovery && !lacksOffset;
 }
 
 /** Whether the connection's node was killed together with its worker, and no other node had a usable report of the session. */
