@@ -118,8 +118,13 @@ impl ScaleTest {
 
     /// Connects another client, which joins this room.
     fn enter(&self, room: usize) -> Arc<Client> {
+        self.connect(&["40", &format!(r#"420["room:join",{{"room":"r{room}"}}]"#)])
+    }
+
+    /// Connects another client, which sends these packets.
+    fn connect(&self, packets: &[&str]) -> Arc<Client> {
         let client = Arc::new(Client { counters: self.counters.clone(), unread: Mutex::default() });
-        client.send(&frames(&["40", &format!(r#"420["room:join",{{"room":"r{room}"}}]"#)]));
+        client.send(&frames(packets));
         let now = clock::now();
         let new_session = self.shard.context().admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
         self.shard.with(|gateway| {
@@ -207,5 +212,29 @@ fn a_delivery_allocates_nothing_and_wakes_no_task() {
         let (bytes, reads) = costs[1..].iter().min().unwrap();
         println!("bytes allocated and reads for {MEMBERS} deliveries: {costs:?}");
         assert!(*bytes < 2 * MEMBERS && *reads <= 2, "{costs:?}");
+    });
+}
+
+#[test]
+fn with_workers_a_second_read_follows_a_short_one_only_soon_after_an_unfinished_turn() {
+    tokio::task::LocalSet::new().block_on(&runtime::single_threaded().unwrap(), async {
+        let (context, slots, _inbox) = parts_alone("workers.enabled = true", NoHandler).unwrap();
+        let crowd =
+            ScaleTest { shard: Shard::new(0, context, slots, CancellationToken::new()), counters: Arc::default() };
+        let (client, mut readers, now) = (crowd.connect(&[]), Readers::new().unwrap(), clock::now());
+        for task in crowd.shard.turn(now) {
+            start(&crowd.shard, &mut readers, task);
+        }
+        let reads_of_a_message = |readers: &mut Readers, at| {
+            client.send(PONG);
+            while readers.has_ready() {
+                readers.serve(&crowd.shard, at);
+            }
+            crowd.counters.reads.swap(0, Ordering::Relaxed)
+        };
+        assert_eq!(reads_of_a_message(&mut readers, now), 1);
+        readers.note_unfinished_turn(now);
+        assert_eq!(reads_of_a_message(&mut readers, now), 2);
+        assert_eq!(reads_of_a_message(&mut readers, now + Duration::from_secs(2)), 1);
     });
 }
