@@ -166,6 +166,15 @@ async def test_health_server_gets_its_port_back_before_its_loop_runs(clients, tm
         assert await page(site.url) == (200, VISITOR)
 
 
+async def test_health_server_does_not_share_the_port_of_the_node(tmp_path):
+    port, health = free_ports(2)
+    (script := tmp_path / "health.py").write_text(TORNADO.format(port=port))
+    named = {"PORT": str(health), "STARLING_SERVER__LISTEN": f"[::]:{health}"}
+    with instance(tmp_path, f"python {script}", **named, **cluster()) as site:
+        await site.prints("remove server.listen")
+        await until(site.process.poll)
+
+
 CHEROOT = """
 import cheroot.wsgi, sites
 server = cheroot.wsgi.Server(address, sites.wsgi())

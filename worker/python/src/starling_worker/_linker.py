@@ -127,6 +127,7 @@ def _obstacle_in_version(server: Any) -> str | None:
 
 def listen(server: HttpServer, address: Address, loop: asyncio.AbstractEventLoop | None) -> None:
     """The HTTP server already runs on its private port, so a thread passes it the connections of its own address."""
+    address.reclaim()
     listener = address.bound_socket(address.reuse_port)
     listener.listen(socket.SOMAXCONN)
 
