@@ -33,7 +33,7 @@ export const roll = {
 export const upgrade = {
   name: "upgrade",
   summary: "a rolling update from the image and the manifests of 0.1.0",
-  // 0.1.0 drops messages when it copies more history between two old nodes: see docs/how-to/upgrade.md.
+  // 0.1.0 drops messages when it copies more history between two old nodes: see CHANGELOG.md.
   install: { released: true, historyMax: 20 },
   run: (installation) => rollOut(installation, { released: false }),
 };
