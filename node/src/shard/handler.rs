@@ -1,7 +1,7 @@
 //! The API for application logic that runs inside a node and handles its clients' events.
 //!
 //! Implement [`Handler`]. Its methods get a [`Socket`], the starting point for every operation. [`Broadcast`] addresses
-//! many sockets, and [`PendingRequest`] delivers the outcome of an operation. From other threads, [`Node`] reaches a
+//! many sockets, and [`Pending`] delivers the outcome of an operation. From other threads, [`Node`] reaches a
 //! socket and [`Emitter`] broadcasts without one. The built-in events are written on this same API.
 //!
 //! Invariants:
