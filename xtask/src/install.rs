@@ -49,7 +49,6 @@ pub(crate) fn everything(with_long_part: bool) -> Result<()> {
         redis(),
         postgres(),
         prometheus().map(drop),
-        languages(),
         python().map(drop),
         chromium().map(drop),
         kubectl().map(drop),
@@ -254,11 +253,6 @@ pub(crate) fn prometheus() -> Result<PathBuf> {
 pub(crate) fn library(package: &str) -> Result<()> {
     let there = run::command("dpkg").args(["-s", package]).stdout(Stdio::null()).stderr(Stdio::null()).status();
     if there.is_ok_and(|there| there.success()) { Ok(()) } else { apt(&[package]) }
-}
-
-/// Installs Ruby and PHP, which the documentation's backend examples need.
-pub(crate) fn languages() -> Result<()> {
-    programs(&[("ruby", "ruby"), ("php", "php-cli")])
 }
 
 /// Creates a Python virtual environment with the packages of `tests/requirements.txt`, and returns its interpreter.

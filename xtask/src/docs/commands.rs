@@ -43,7 +43,6 @@ fn folder() -> PathBuf {
 fn prepare() -> Result<Command> {
     install::npm()?;
     install::redis()?;
-    install::languages()?;
     install::openssl()?;
     install::worker_js()?;
     binaries::build()?;
