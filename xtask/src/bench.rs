@@ -86,7 +86,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let earlier_build = options.before.as_deref().map(|folder| before::prepare(folder, &peers)).transpose()?;
     let earlier: Vec<(&str, String)> = peers.iter().map(|peer| (peer.name, before::name(peer))).collect();
     let pairs = || suite.ratios.iter().copied().chain(earlier.iter().map(|(now, before)| (*now, before.as_str())));
-    let origin = report::origin()?;
+    let origin = report::origin(suite)?;
     let (mut comparisons, mut failures) = (Vec::new(), Vec::new());
     for scenario in scenarios {
         let mut peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();

@@ -13,10 +13,18 @@ use std::fmt::Write;
 /// Ends the generated text that follows `<!-- table: NAME -->` or `<!-- chart: NAME -->`.
 const END: &str = "<!-- end -->";
 
-/// The date, the commit and the machine of a run.
-pub(super) fn origin() -> Result<String> {
+/// Precedes the machine that a page names once, for all its results.
+const USUAL_MACHINE: &str = "Unless a result names another machine, it is from this one: ";
+
+/// The date and the commit of a run, and its machine unless that is the usual one of the suite's page.
+pub(super) fn origin(suite: &Suite) -> Result<String> {
     let today = run::output(run::command("date").args(["-u", "+%Y-%m-%d"]))?;
-    Ok(format!("on {} at commit {}; {}", today.trim(), run::commit()?, run::machine()?))
+    let page = std::fs::read_to_string(run::root().join(suite.file))?;
+    Ok(format!("on {} at commit {}{}", today.trim(), run::commit()?, other_machine(&page, &run::machine()?)))
+}
+
+fn other_machine(page: &str, machine: &str) -> String {
+    if page.contains(&format!("{USUAL_MACHINE}{machine}.")) { String::new() } else { format!("; {machine}") }
 }
 
 /// Replaces a scenario's table in a page, and its chart if the page has one.
@@ -107,9 +115,16 @@ mod tests {
     }
 
     #[test]
+    fn only_the_usual_machine_of_a_page_is_omitted() {
+        let page = format!("{USUAL_MACHINE}A (2 cores).\n<sub>3 rounds today; B (4 cores).</sub>");
+        assert_eq!(["A (2 cores)", "B (4 cores)"].map(|machine| other_machine(&page, machine)), ["", "; B (4 cores)"]);
+    }
+
+    #[test]
     fn each_page_has_exactly_the_tables_of_its_suite() {
         for suite in [&SUITE, &applications::SUITE] {
             let page = std::fs::read_to_string(run::root().join(suite.file)).unwrap();
+            assert!(page.contains(USUAL_MACHINE), "{}", suite.file);
             let marked = page.lines().filter_map(|line| line.strip_prefix("<!-- table: ")?.strip_suffix(" -->"));
             assert_eq!(marked.collect::<Vec<_>>(), suite.scenarios.iter().map(|it| it.name).collect::<Vec<_>>());
             assert_eq!(page.matches(END).count(), suite.scenarios.len() + page.matches("<!-- chart: ").count());
