@@ -85,6 +85,9 @@ const START = [
   },
 ];
 
+/** The rows that each command's page lists. That of `run` refers to the other for the rows that they share. */
+export const LISTED = { start: START, run: RUN.filter((entry) => !START.includes(entry)) };
+
 export const ALLOWED = { start: START, run: RUN };
 
 /** @param {Allowed} entry @param {import("./compare.mjs").Difference} difference */

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { ALLOWED } from "./allowed.mjs";
+import { ALLOWED, LISTED } from "./allowed.mjs";
 import { compareAll } from "./compare.mjs";
 import { nodeOptions, pythonOptions } from "./declared.mjs";
 import guards from "./scenarios/guards.mjs";
@@ -31,7 +31,7 @@ test("the allowed differences are those of the manual, and each has a scenario",
     const page = readFileSync(new URL(`../../../docs/reference/${pages[command]}`, import.meta.url), "utf8");
     const section = page.split(/^## /m).find((text) => text.startsWith("Differences from a stock server"));
     const rows = section.match(/(?<=^\| ).*?(?= \|)/gm).filter((name) => name !== "Subject");
-    assert.deepEqual(rows, allowed.map(({ name }) => name));
+    assert.deepEqual(rows, LISTED[command].map(({ name }) => name));
     assert.deepEqual(allowed.filter(({ shownBy }) => !all.some(({ name }) => name === shownBy)), []);
   }
 });
