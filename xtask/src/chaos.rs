@@ -36,6 +36,10 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     if let Some(("workers", arguments)) = options.chaos.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         return workers::command(options, arguments);
     }
+    if has(&options.chaos, "--help") || has(&options.chaos, "-h") {
+        // The help needs no server, whose optimized build takes many minutes.
+        return Ok(run::command(build(true)?).args(&options.chaos).status().context("cannot start chaos")?.success());
+    }
     if options.binary.is_some() {
         build(options.debug)?;
     } else if options.debug {
@@ -67,8 +71,12 @@ pub(crate) fn build(debug: bool) -> Result<PathBuf> {
 
 /// Whether these arguments run an upgrade and name no binary to start from.
 fn needs_released(arguments: &[String]) -> bool {
-    let has = |option: &str| arguments.iter().any(|argument| argument.split('=').next() == Some(option));
-    arguments.first().is_some_and(|trial| trial == "upgrade") && !["--from", "--help", "-h"].into_iter().any(has)
+    arguments.first().is_some_and(|trial| trial == "upgrade") && !has(arguments, "--from")
+}
+
+/// Whether this word is among the arguments, also on one side of an `=`.
+fn has(arguments: &[String], word: &str) -> bool {
+    arguments.iter().any(|argument| argument.split('=').any(|part| part == word))
 }
 
 /// Builds the released version from the git history in a directory of its own; returns its binary.
@@ -149,7 +157,7 @@ mod tests {
     fn the_released_version_is_built_only_for_an_upgrade_without_from() {
         let needs = |line: &str| needs_released(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
         assert!(needs("upgrade --history 2MB"));
-        for line in ["upgrade --from old", "upgrade --from=old", "upgrade --help", "operations"] {
+        for line in ["upgrade --from old", "upgrade --from=old", "operations"] {
             assert!(!needs(line), "{line}");
         }
     }

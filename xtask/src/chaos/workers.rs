@@ -3,7 +3,7 @@
 //!
 //! Invariant: a program that an option or an environment variable names is used as it is, and not built.
 
-use super::{Options, count_rounds};
+use super::{Options, count_rounds, has};
 use crate::{binaries, counts::Count, install, released, run};
 use anyhow::Result;
 use std::process::Command;
@@ -22,10 +22,6 @@ pub(super) fn command(options: &Options, arguments: &[String]) -> Result<bool> {
         passed &= run_trial(options, &[arguments, &["--from".to_owned(), release.to_owned()]].concat())?;
     }
     Ok(passed)
-}
-
-fn has(arguments: &[String], word: &str) -> bool {
-    arguments.iter().any(|argument| argument.split('=').any(|part| part == word))
 }
 
 fn is_unset(variable: &str) -> bool {
