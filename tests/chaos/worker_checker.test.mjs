@@ -265,6 +265,18 @@ finds("needless-event", "an event long after a crash", killWorker, stored([30_00
 allows("a repeated online after a crash", killWorker, stored([12_000, true]));
 allows("offline and online for a long absence", recover, stored([15_000, false], [15_100, true]));
 
+/** The node stops at 10.9 s, and the client notices that at this time. It is back a second later. */
+const noticesStopAt = (at) => (s) => {
+  s.reconnect(true, ["stop", "gw-0"]);
+  s.first.endedAt = at;
+  s.client.connections[1].at = at + 1000;
+  s.resume({ at: at + 990 });
+};
+const lagsUntil = (to) => (s) => s.record.lags.push({ from: 11_000, to });
+allows("an absence whose start the clients' process has missed", noticesStopAt(14_000), lagsUntil(14_000), stored([15_000, false]));
+finds("needless-event", "an offline for a client that a stop has closed late", noticesStopAt(14_000), stored([15_000, false]));
+finds("needless-event", "an offline after a short absence despite a lag", noticesStopAt(12_000), lagsUntil(12_000), stored([15_000, false]));
+
 test("a plan depends only on its seed, and has every kind of step", () => {
   const names = (seed) => randomPlan(seed, undefined, new Options(["--setup", "separate"]).setup()).map(({ name }) => name);
   assert.deepEqual(names(1), names(1));

@@ -4,16 +4,25 @@
 //                  is like a client, one for each tab. It is absent if the trial has no presence
 
 import { LINK_ENDS, indexBy } from "./record.mjs";
+import { hasLagged } from "./requests.mjs";
 
 /** How long after a crash or a freeze the nodes may still repeat events. */
 const REPEATS_MS = 15_000;
 
+/** When a connection ended. If the clients' process was too slow to notice that in time, it is the start of the fault that ended it. */
+function endOf(record, tab, connection) {
+  if (connection.endedAt === undefined) return Infinity;
+  const cause = hasLagged(record, connection) ? record.causeOfEnd(tab, connection) : undefined;
+  return cause?.from ?? connection.endedAt;
+}
+
 /** The periods in which none of a user's tabs was connected. */
-function* absences(tabs) {
+function* absences(record, tabs) {
+  const periods = tabs.flatMap((tab) => tab.connections.map((connection) => ({ at: connection.at, end: endOf(record, tab, connection) })));
   let from = -Infinity;
-  for (const { at, endedAt = Infinity } of tabs.flatMap(({ connections }) => connections).sort((a, b) => a.at - b.at)) {
+  for (const { at, end } of periods.sort((a, b) => a.at - b.at)) {
     if (at > from) yield { from, to: at };
-    from = Math.max(from, endedAt);
+    from = Math.max(from, end);
   }
   if (from < Infinity) yield { from, to: Infinity };
 }
@@ -40,7 +49,7 @@ export function* presence(record) {
     if (tabsOf(user).length === 0 || isAfterFailure(record, at)) continue;
     const since = comparisons.findLast((comparison) => comparison.at <= at)?.at ?? -Infinity;
     const explains = ({ from, to }) => to - from >= offlineAfter - record.inFlight && from <= at && to + record.inFlight >= since;
-    if (![...absences(tabsOf(user))].some(explains)) yield { kind: "needless-event", at, text: `${user}, who had not left: ${textOf(record, event)}` };
+    if (![...absences(record, tabsOf(user))].some(explains)) yield { kind: "needless-event", at, text: `${user}, who had not left: ${textOf(record, event)}` };
   }
 }
 
