@@ -36,7 +36,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     if let Some(("workers", arguments)) = options.chaos.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         return workers::command(options, arguments);
     }
-    if has(&options.chaos, "--help") || has(&options.chaos, "-h") {
+    if requests_help(&options.chaos) {
         // The help needs no server, whose optimized build takes many minutes.
         return Ok(run::command(build(true)?).args(&options.chaos).status().context("cannot start chaos")?.success());
     }
@@ -67,6 +67,10 @@ pub(crate) fn build(debug: bool) -> Result<PathBuf> {
     let (profile, output) = if debug { ("dev", "debug") } else { ("dist", "dist") };
     run::check(&mut run::cargo(&["build", "--profile", profile, "--locked", "--workspace", "--bin", "chaos"]))?;
     Ok(run::target().join(output).join("chaos"))
+}
+
+fn requests_help(arguments: &[String]) -> bool {
+    has(arguments, "--help") || has(arguments, "-h")
 }
 
 /// Whether these arguments run an upgrade and name no binary to start from.
@@ -160,6 +164,14 @@ mod tests {
         for line in ["upgrade --from old", "upgrade --from=old", "operations"] {
             assert!(!needs(line), "{line}");
         }
+    }
+
+    #[test]
+    fn both_flags_for_help_are_recognized() {
+        let requests = |line: &str| requests_help(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert!(requests("upgrade --help"));
+        assert!(requests("kill -h"));
+        assert!(!requests("upgrade --history 2MB"));
     }
 
     #[test]
