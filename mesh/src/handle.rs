@@ -197,6 +197,7 @@ impl Mesh {
         let (link, counters) = (self.shared.links.load().get(&to).cloned(), self.shared.counters.clone());
         async move {
             let link = link.ok_or(PipeError::NoLink)?;
+            link.windows.reserve_for_pipes(link.pipes.further());
             pipe::open(&link.connection, &link.pipes, counters, purpose, head).await
         }
     }
@@ -211,7 +212,7 @@ impl Mesh {
         let link = self.shared.links.load().get(&to).cloned();
         async move {
             let link = link.ok_or(PipeError::NoLink)?;
-            link.streams.open(&link.connection, &head).await
+            link.streams.open(&link.connection, &link.windows, &head).await
         }
     }
 

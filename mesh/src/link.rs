@@ -26,6 +26,7 @@ use crate::{
     priority,
     request::{PendingRequest, ReplyReceiver, RequestQueue},
     stream::Streams,
+    windows::Windows,
     wire::{
         control::MAX_HELLO,
         header::{Kind, frame},
@@ -47,6 +48,7 @@ pub(crate) struct Link {
     requests: RequestQueue,
     pub(crate) pipes: Pipes,
     pub(crate) streams: Streams,
+    pub(crate) windows: Windows,
     ended: CancellationToken,
     up: AtomicBool,
     /// Read-locked during a delivery, which may run on any thread, so that `end` can wait for it.
@@ -61,14 +63,19 @@ pub(crate) struct Link {
 
 impl Link {
     /// Creates a link over an authenticated connection, and the receiver of its queued requests.
-    pub(crate) fn new(peer: Identity, connection: Connection) -> (Arc<Link>, mpsc::UnboundedReceiver<PendingRequest>) {
+    pub(crate) fn new(
+        peer: Identity,
+        connection: Connection,
+        pipes: Pipes,
+    ) -> (Arc<Link>, mpsc::UnboundedReceiver<PendingRequest>) {
         let (requests, waiting) = RequestQueue::new();
         let link = Link {
             peer,
+            windows: Windows::new(connection.clone()),
             connection,
             lanes: Default::default(),
             requests,
-            pipes: Pipes::default(),
+            pipes,
             streams: Streams::default(),
             ended: CancellationToken::new(),
             up: AtomicBool::new(true),

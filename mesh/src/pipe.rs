@@ -37,7 +37,7 @@ const PIECE: usize = 16 << 10;
 const WINDOW: usize = 32 << 10;
 /// The unacknowledged bytes that a pipe may have without using the shared budget. The receiver also sends no
 /// acknowledgement for fewer bytes, so a short request and its reply need none.
-const FREE: usize = 1 << 10;
+pub(crate) const FREE: usize = 1 << 10;
 /// The QUIC error code of a reset pipe. Its value has no meaning.
 const RESET_CODE: VarInt = VarInt::from_u32(0);
 
@@ -90,6 +90,8 @@ pub struct Pipe {
     counters: Arc<Counters>,
     /// Counts against the limit of open pipes, if this node opened the pipe.
     _permit: Option<OwnedSemaphorePermit>,
+    /// Counts a lasting pipe, whichever node opened it.
+    _count: Option<Arc<()>>,
 }
 
 #[derive(Debug)]
@@ -162,6 +164,7 @@ impl Pipe {
             unacked: Mutex::default(),
             counters,
             _permit: permit,
+            _count: pipes.count(purpose),
         }
     }
 

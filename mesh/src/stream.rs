@@ -10,7 +10,7 @@ use std::{
     io,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -24,7 +24,7 @@ use crate::{
     MAX_HEAD, PipeError,
     inline::DeferredWaker,
     priority,
-    windows::{self, STREAMS},
+    windows::{STREAMS, Windows},
     wire::header::{Kind, frame},
 };
 
@@ -33,40 +33,50 @@ use crate::{
 pub(crate) struct Streams {
     opened: Arc<Semaphore>,
     accepted: Arc<Semaphore>,
-    /// The number of streams for which the link's windows have room.
-    reserved: Mutex<usize>,
 }
 
 impl Default for Streams {
     fn default() -> Streams {
         let permits = || Arc::new(Semaphore::new(STREAMS));
-        Streams { opened: permits(), accepted: permits(), reserved: Mutex::default() }
+        Streams { opened: permits(), accepted: permits() }
     }
 }
 
 impl Streams {
-    pub(crate) async fn open(&self, connection: &Connection, head: &[u8]) -> Result<Stream, PipeError> {
+    pub(crate) async fn open(
+        &self,
+        connection: &Connection,
+        windows: &Windows,
+        head: &[u8],
+    ) -> Result<Stream, PipeError> {
         if head.len() > MAX_HEAD {
             return Err(PipeError::TooLarge);
         }
         let permit = self.opened.clone().try_acquire_owned().map_err(|_| PipeError::Full)?;
-        let mut stream = self.add(connection, connection.open_bi().await.map_err(|_| PipeError::Lost)?, permit);
+        let halves = connection.open_bi().await.map_err(|_| PipeError::Lost)?;
+        let mut stream = self.add(connection, windows, halves, permit);
         stream.send.write_chunk(frame(Kind::Stream, head)).await.map_err(|_| PipeError::Lost)?;
         Ok(stream)
     }
 
     /// Takes a stream that the peer has opened, unless the peer has too many.
-    pub(crate) fn accept(&self, connection: &Connection, halves: (SendStream, RecvStream)) -> Option<Stream> {
-        Some(self.add(connection, halves, self.accepted.clone().try_acquire_owned().ok()?))
+    pub(crate) fn accept(
+        &self,
+        connection: &Connection,
+        windows: &Windows,
+        halves: (SendStream, RecvStream),
+    ) -> Option<Stream> {
+        Some(self.add(connection, windows, halves, self.accepted.clone().try_acquire_owned().ok()?))
     }
 
-    fn add(&self, connection: &Connection, halves: (SendStream, RecvStream), permit: OwnedSemaphorePermit) -> Stream {
-        let open = 2 * STREAMS - self.opened.available_permits() - self.accepted.available_permits();
-        let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
-        if open > *reserved {
-            *reserved = open;
-            windows::reserve_for_streams(connection, open);
-        }
+    fn add(
+        &self,
+        connection: &Connection,
+        windows: &Windows,
+        halves: (SendStream, RecvStream),
+        permit: OwnedSemaphorePermit,
+    ) -> Stream {
+        windows.reserve_for_streams(2 * STREAMS - self.opened.available_permits() - self.accepted.available_permits());
         let (send, recv) = halves;
         // This fails only on a closed stream, which the next write reports.
         let _ = send.set_priority(priority::BULK);

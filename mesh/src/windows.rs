@@ -3,6 +3,8 @@
 //! The four lanes can fill [`LANE_WINDOWS`]: at the receiver when no lane is ready, and at the sender when the path is
 //! slow. [`CONNECTION_WINDOW`] and [`SEND_WINDOW`] are both larger, so a request always has room.
 
+use std::sync::{Mutex, PoisonError};
+
 use quinn::{Connection, VarInt};
 
 use crate::{LANES, pipe};
@@ -11,8 +13,8 @@ use crate::{LANES, pipe};
 pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
 /// The bytes that all lanes together may have in flight.
 const LANE_WINDOWS: u32 = STREAM_WINDOW * LANES as u32;
-/// The most bytes that pipes (application byte streams) can have in flight. It is added to the connection and send
-/// windows, so that pipes never reduce the lanes' share.
+/// The most bytes that the usual number of pipes (application byte streams) can have in flight. It is added to the
+/// connection and send windows, so that pipes never reduce the lanes' share.
 #[expect(clippy::cast_possible_truncation, reason = "a few megabytes")]
 const PIPE_WINDOWS: u32 = pipe::WORST as u32;
 /// The receive window of a connection. The lanes can fill only half of the part that is not reserved for pipes.
@@ -28,9 +30,46 @@ const _: () = assert!(
         && SEND_WINDOW >= LANE_WINDOWS as u64 + PIPE_WINDOWS as u64 + (1 << 20)
 );
 
-/// Enlarges the windows of a connection by what this many [`crate::Stream`]s can have in flight.
-pub(crate) fn reserve_for_streams(connection: &Connection, streams: usize) {
-    let more = u64::from(STREAM_WINDOW) * streams as u64;
-    connection.set_receive_window(VarInt::from_u64(u64::from(CONNECTION_WINDOW) + more).unwrap_or(VarInt::MAX));
-    connection.set_send_window(SEND_WINDOW + more);
+/// Enlarges the windows of one link as it opens streams and further pipes. They never shrink.
+#[derive(Debug)]
+pub(crate) struct Windows {
+    connection: Connection,
+    reserved: Mutex<Reserved>,
+}
+
+/// What the windows have room for.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Reserved {
+    streams: usize,
+    further_pipes: usize,
+}
+
+impl Windows {
+    pub(crate) fn new(connection: Connection) -> Windows {
+        Windows { connection, reserved: Mutex::default() }
+    }
+
+    /// Makes room for what this many [`crate::Stream`]s can have in flight.
+    pub(crate) fn reserve_for_streams(&self, streams: usize) {
+        self.reserve(Reserved { streams, further_pipes: 0 });
+    }
+
+    /// Makes room for this many pipes beyond the usual number.
+    pub(crate) fn reserve_for_pipes(&self, further_pipes: usize) {
+        self.reserve(Reserved { streams: 0, further_pipes });
+    }
+
+    fn reserve(&self, wanted: Reserved) {
+        let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+        let needed = Reserved {
+            streams: reserved.streams.max(wanted.streams),
+            further_pipes: reserved.further_pipes.max(wanted.further_pipes),
+        };
+        if std::mem::replace(&mut *reserved, needed) != needed {
+            let more = u64::from(STREAM_WINDOW) * needed.streams as u64 + (pipe::FREE * needed.further_pipes) as u64;
+            let receive = VarInt::from_u64(u64::from(CONNECTION_WINDOW) + more).unwrap_or(VarInt::MAX);
+            self.connection.set_receive_window(receive);
+            self.connection.set_send_window(SEND_WINDOW + more);
+        }
+    }
 }

@@ -152,7 +152,9 @@ async fn serve_request<H: Handler>(
     let mut decoder = Decoder::new(request::MAX_FIRST);
     let reply = match request::receive(&mut recv, &mut decoder).await {
         Some((Kind::Pipe, body)) => {
-            limit.allow_pipes();
+            let further = link.pipes.further();
+            link.windows.reserve_for_pipes(further);
+            limit.allow_pipes(further);
             let counters = context.shared.counters.clone();
             match pipe::accept(&link.pipes, counters, (send, recv), decoder, &body) {
                 Some((head, pipe)) if link.is_up() => {
@@ -164,7 +166,7 @@ async fn serve_request<H: Handler>(
             return;
         }
         Some((Kind::Stream, head)) if head.len() <= MAX_HEAD && decoder.is_empty() => {
-            match link.streams.accept(&link.connection, (send, recv)) {
+            match link.streams.accept(&link.connection, &link.windows, (send, recv)) {
                 Some(stream) => context.handler.stream(link.peer.node, head, stream),
                 None => context.shared.counters.refusals.count(RefusalReason::Question),
             }

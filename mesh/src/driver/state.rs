@@ -23,6 +23,7 @@ use crate::{
     link::Link,
     membership::{Membership, Output},
     peers::{Verdict, decide},
+    pipe::Pipes,
     rng::SplitMix,
     stats::count,
 };
@@ -277,6 +278,7 @@ impl<H: Handler> State<H> {
     /// Makes the connection the link to its node.
     fn link(&mut self, authenticated: Authenticated, now: Instant) {
         let Authenticated { connection, hello, control } = authenticated;
+        let pipes = Pipes::new(hello.accepts_many_pipes());
         let (observed, mut peer) = (hello.observed, hello.identity);
         let remote = connection.remote_address().ip().to_canonical();
         if peer.addr.ip().is_loopback() && !remote.is_loopback() {
@@ -287,7 +289,7 @@ impl<H: Handler> State<H> {
         self.learn_address(observed, now);
         self.dialler.peers.handle_member(peer.node, peer.generation, peer.addr, true, now);
         self.dialler.peers.handle_link_up(peer.node);
-        let (link, waiting) = Link::new(peer.clone(), connection);
+        let (link, waiting) = Link::new(peer.clone(), connection, pipes);
         self.dialler.handle_reached([link.remote()]);
         self.links.insert(&link);
         link_tasks::start(&self.context, &link, control, lower, waiting);

@@ -9,15 +9,17 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{FREE, PipeUse, WINDOW};
 
-/// The maximum number of open pipes from this node to one peer, for each [`PipeUse`]. Most brief pipes carry waiting
-/// long-polls.
+/// The maximum number of open brief pipes from this node to one peer. Most of them carry waiting long-polls.
 const BRIEF: usize = 2_048;
+/// The lasting pipes for which every link has room, and the maximum to a peer whose stream limit is fixed.
 const LASTING: usize = 1_024;
-/// Pipes a peer may have open.
+/// The maximum to any other peer. The application's memory limits them earlier.
+const LASTING_MAX: usize = 1 << 18;
+/// The usual number of pipes: those for which every link has room.
 pub(crate) const PIPES: usize = BRIEF + LASTING;
 /// The unacknowledged bytes that all pipes of one [`PipeUse`] may have together, in addition to [`FREE`] bytes each.
 const BUDGET: usize = 1 << 20;
-/// The most bytes that pipes can have in flight in one direction of a link.
+/// The most bytes that those pipes can have in flight in one direction of a link.
 pub(crate) const WORST: usize = 2 * BUDGET + PIPES * FREE;
 
 const _: () = assert!(BUDGET >= 16 * WINDOW, "one pipe is a small part of the budget");
@@ -27,16 +29,29 @@ const _: () = assert!(BUDGET >= 16 * WINDOW, "one pipe is a small part of the bu
 pub(crate) struct Pipes {
     open: [Arc<Semaphore>; 2],
     budgets: [Arc<Semaphore>; 2],
-}
-
-impl Default for Pipes {
-    fn default() -> Pipes {
-        let semaphore = |permits| Arc::new(Semaphore::new(permits));
-        Pipes { open: [BRIEF, LASTING].map(semaphore), budgets: [BUDGET; 2].map(semaphore) }
-    }
+    /// Each lasting pipe of the link holds a clone.
+    lasting: Arc<()>,
 }
 
 impl Pipes {
+    /// More pipes to a peer without `accepts_many` would take the streams that requests need.
+    pub(crate) fn new(accepts_many: bool) -> Pipes {
+        let semaphore = |permits| Arc::new(Semaphore::new(permits));
+        let open = [BRIEF, if accepts_many { LASTING_MAX } else { LASTING }].map(semaphore);
+        Pipes { open, budgets: [BUDGET; 2].map(semaphore), lasting: Arc::default() }
+    }
+
+    /// The pipes beyond [`PIPES`] for which the link needs room. It stays at least `LASTING / 2` ahead of the open ones.
+    pub(crate) fn further(&self) -> usize {
+        let open = (Arc::strong_count(&self.lasting) - 1).min(2 * LASTING_MAX);
+        (open + LASTING / 2).next_multiple_of(LASTING) - LASTING
+    }
+
+    /// Counts a lasting pipe until the result is dropped.
+    pub(super) fn count(&self, purpose: PipeUse) -> Option<Arc<()>> {
+        (purpose == PipeUse::Lasting).then(|| self.lasting.clone())
+    }
+
     /// A permit to open one more pipe; `None` at the limit.
     pub(super) fn permit(&self, purpose: PipeUse) -> Option<OwnedSemaphorePermit> {
         self.open[purpose as usize].clone().try_acquire_owned().ok()
@@ -136,6 +151,15 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn only_a_peer_that_accepts_many_pipes_gets_more_than_the_usual_number() {
+        let permits = |accepts_many| {
+            let pipes = Pipes::new(accepts_many);
+            (0..5_000).filter_map(|_| pipes.permit(PipeUse::Lasting)).collect::<Vec<_>>().len()
+        };
+        assert_eq!((permits(false), permits(true)), (1_024, 5_000));
+    }
 
     fn took(bytes: usize) -> [u8; 4] {
         u32::try_from(bytes).unwrap().to_be_bytes()

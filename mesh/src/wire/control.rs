@@ -25,7 +25,9 @@ use crate::{LANES, NodeId, SLOTS, config::MAX_NAME, identity::Identity, wire::he
 /// The oldest link protocol version that this build supports.
 pub(crate) const PROTOCOL_OLDEST: u16 = 1;
 /// The newest link protocol version that this build supports. Two nodes use the newest common version.
-pub(crate) const PROTOCOL_NEWEST: u16 = 1;
+pub(crate) const PROTOCOL_NEWEST: u16 = 2;
+/// The version from which a node grants streams for any number of lasting pipes. It has the encodings of version 1.
+const PROTOCOL_MANY_PIPES: u16 = 2;
 /// The maximum size of an encoded hello.
 pub(crate) const MAX_HELLO: usize = 1024;
 /// The maximum size of an encoded roster; a thousand members need a tenth of it.
@@ -103,6 +105,11 @@ impl Hello {
         }
         (self.slots != SLOTS || self.lanes != LANES)
             .then(|| format!("has {} slots and {} lanes, we {SLOTS} and {LANES}", self.slots, self.lanes))
+    }
+
+    /// Whether the sender raises its stream limit with the number of lasting pipes.
+    pub(crate) fn accepts_many_pipes(&self) -> bool {
+        self.protocol.1 >= PROTOCOL_MANY_PIPES
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -280,7 +287,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_hello_never_change() {
-        let hello = Hello::new(identity(), "[::1]:9".parse().unwrap());
+        let hello = Hello { protocol: (1, 1), ..Hello::new(identity(), "[::1]:9".parse().unwrap()) };
         let golden = b"\0\x01\0\x01\x10\0\x04\
             \x06\0\x09\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\
             \0\x03\0\0\0\0\x01\x02\x03\x04\0\x02\x01\x04\x1f\x0a\x0a\x01\x02\x03\x04gw-3";
@@ -330,6 +337,13 @@ mod tests {
         assert!(Hello { slots: 1, ..hello.clone() }.incompatibility().is_some());
         assert!(Hello { lanes: 1, ..hello.clone() }.incompatibility().is_some());
         assert!(Hello { protocol: (9, 10), ..hello }.incompatibility().is_some());
+    }
+
+    #[test]
+    fn a_peer_of_version_1_is_compatible_but_has_a_fixed_number_of_pipes() {
+        let hello = Hello::new(identity(), "[::1]:9".parse().unwrap());
+        let old = Hello { protocol: (1, 1), ..hello.clone() };
+        assert_eq!((old.incompatibility(), old.accepts_many_pipes(), hello.accepts_many_pipes()), (None, false, true));
     }
 
     proptest! {

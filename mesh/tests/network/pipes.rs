@@ -103,7 +103,7 @@ fn opening_fails_immediately_without_a_link_or_capacity() {
     assert_eq!(open(7, 0).unwrap_err(), PipeError::NoLink);
     assert_eq!(open(1, MAX_HEAD + 1).unwrap_err(), PipeError::TooLarge);
     assert!(open(1, MAX_HEAD).is_ok());
-    let open = async || nodes[0].mesh.open_pipe(NodeId(1), PipeUse::Lasting, Bytes::new()).await;
+    let open = async || nodes[0].mesh.open_pipe(NodeId(1), PipeUse::Brief, Bytes::new()).await;
     let mut held = Vec::new();
     let refusal = block(async {
         loop {
@@ -113,10 +113,31 @@ fn opening_fails_immediately_without_a_link_or_capacity() {
             }
         }
     });
-    assert_eq!((refusal, held.len()), (PipeError::Full, 1_024));
+    assert_eq!((refusal, held.len()), (PipeError::Full, 2_048));
     assert!(nodes[0].request(1, "echo", Duration::from_secs(10)).is_ok(), "a request still gets a stream");
     held.pop();
     assert!(block(open()).is_ok());
+}
+
+#[test]
+fn a_link_grows_with_its_lasting_pipes() {
+    const PIPES: usize = 12_000;
+    let nodes = two();
+    // Together, the unread bytes exceed the windows of a new link.
+    let open = async || {
+        let pipe = nodes[0].mesh.open_pipe(NodeId(1), PipeUse::Lasting, Bytes::new()).await.unwrap();
+        pipe.send(vec![0; 1_024].into()).await.unwrap();
+        pipe
+    };
+    let held = block(async {
+        let mut held = Vec::new();
+        for _ in 0..PIPES {
+            held.push(open().await);
+        }
+        held
+    });
+    assert!(nodes[0].request(1, "echo", Duration::from_secs(10)).is_ok(), "a request still gets through");
+    drop(held);
 }
 
 #[test]
