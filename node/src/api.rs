@@ -28,6 +28,7 @@ mod permits;
 mod publish;
 mod rebalance;
 mod refusal;
+pub(crate) mod relays;
 mod reload;
 mod response;
 mod rights;

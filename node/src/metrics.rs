@@ -44,7 +44,7 @@ pub use label::{
 
 pub(crate) use histogram::Durations;
 pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
-pub(crate) use label::CauseClass;
+pub(crate) use label::{CauseClass, RelayCause};
 
 /// A gauge of seconds.
 pub type SecondsGauge = Gauge<f64, AtomicU64>;
@@ -76,6 +76,27 @@ fn is_measured(name: &str) -> bool {
     name != "mesh_udp_drops" || crate::platform::COUNTS_UDP_DROPS
 }
 
+/// The results of the upgrades that have reached this node for a session of another.
+#[derive(Default)]
+pub(crate) struct SessionMoves {
+    pub(crate) moved: Counter,
+    pub(crate) relayed: By<RelayCause, Counter>,
+    pub(crate) open_relays: By<RelayCause, Gauge>,
+}
+
+impl SessionMoves {
+    fn register(registry: &mut Registry) -> SessionMoves {
+        let metrics = SessionMoves::default();
+        let help = "Sessions that moved to this node, because it received their WebSocket";
+        registry.register("sessions_moved", help, metrics.moved.clone());
+        let help = "WebSockets relayed to another node, by why their session did not move";
+        registry.register("upgrades_relayed", help, metrics.relayed.clone());
+        let help = "Open WebSockets that are relayed to another node, by why their session did not move";
+        registry.register("relayed_websockets", help, metrics.open_relays.clone());
+        metrics
+    }
+}
+
 macro_rules! metrics {
     ($($field:ident: $kind:ty = $help:literal;)*) => {
         /// Handles to all metrics. Each gauge is updated by the component that it measures; counters only increase.
@@ -91,6 +112,7 @@ macro_rules! metrics {
             pub(crate) events: Arc<events::EventNames>,
             pub(crate) recent: recent::Recent,
             pub(crate) disconnects: By<CauseClass, Counter>,
+            pub(crate) session_moves: SessionMoves,
             /// Filled before each scrape, so that it has only the linked workers.
             pub(crate) worker_blocked_seconds: ByWorker,
             /// The blocked time of all workers, including former ones. It is not exported.
@@ -127,8 +149,10 @@ macro_rules! metrics {
                 starling.register("worker_blocked_seconds", help, worker_blocked_seconds.clone());
                 let disconnects = By::<CauseClass, Counter>::default();
                 starling.register("disconnects", "Connections closed, by the cause in the trace", disconnects.clone());
+                let session_moves = SessionMoves::register(starling);
                 Metrics {
                     registry,
+                    session_moves,
                     disconnects,
                     events,
                     recent: recent::Recent::default(),

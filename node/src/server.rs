@@ -4,7 +4,8 @@
 //! `site` serves the health check and the `assets`, and `upstream` forwards unknown paths to the application.
 //!
 //! `delegation` selects the requests for `engine_io`. `own_port` is a second listener under `starling run`, and
-//! `packing` chooses the shard of a connection there.
+//! `packing` chooses the shard of a connection there. `session_move` brings a new session to the node that has
+//! received its WebSocket, and `forward` serves the sessions that stay on another node.
 //!
 //! Invariants:
 //! - Every response of the node's own carries the CORS headers that apply to the request's origin.
@@ -30,6 +31,7 @@ mod refusals;
 mod remote_addr;
 mod replies;
 mod reserve;
+pub(crate) mod session_move;
 mod site;
 pub(crate) mod tls;
 pub(crate) mod transport;

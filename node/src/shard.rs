@@ -17,6 +17,7 @@
 //! - Shared by the folders: `env`, `audience`, `socket_ref`, `disconnect`, `emit_error` and `counters`.
 //! - Between threads and nodes: `context`, `message`, `commands`, `cluster_commands`, `room_users`, `export`,
 //!   `survey`, `stored_history` and `deletion`.
+//! - `session_moves` has the new sessions that may still move to another node.
 //! - `recovery_task` drives a recovery in `gateway` or `workers` through the [`Shard`].
 //!
 //! Invariants:
@@ -44,6 +45,7 @@ pub(crate) mod recovery;
 pub(crate) mod recovery_task;
 pub(crate) mod room;
 pub(crate) mod room_users;
+pub(crate) mod session_moves;
 pub(crate) mod socket_ref;
 pub(crate) mod stored_history;
 pub(crate) mod survey;

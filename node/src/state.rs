@@ -1,7 +1,8 @@
 //! State that all threads of a node share. [`NodeState`] holds one of each part, and none of them knows about shards.
 //!
 //! - Configuration in force: `settings`, `client_limits`.
-//! - Admission of clients: `admission` and `ip_limits` (connection limits), `http_connections` (shedding).
+//! - Admission of clients: `admission` and `ip_limits` (connection limits), `http_connections` (shedding),
+//!   `move_policy` (sessions that follow their WebSocket).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling run`: `application`.
 //! - Other nodes: `view`, `peers`, `peer_call`, `absences`, `exits`, `heartbeats`, `distance`, `old_peers`.
@@ -23,6 +24,7 @@ pub(crate) mod heartbeats;
 pub(crate) mod http_connections;
 pub(crate) mod ip_limits;
 pub(crate) mod memory;
+pub(crate) mod move_policy;
 pub(crate) mod node;
 pub(crate) mod old_peers;
 pub(crate) mod peer_call;

@@ -68,6 +68,35 @@ impl<'a> CompressedUpgrade<'a> {
     }
 }
 
+/// The head of a pipe on which the node that has received an upgrade requests the session itself. The application
+/// defines what follows. A node that does not know this head resets the pipe.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MoveRequest<'a> {
+    /// The client's Engine.IO session id, which is a secret.
+    pub sid: &'a str,
+}
+
+impl<'a> MoveRequest<'a> {
+    /// The first byte of the head. No [`What`] may be encoded as it.
+    const TAG: u8 = 0x41;
+
+    /// The request for the session with this id.
+    pub fn new(sid: &'a str) -> MoveRequest<'a> {
+        MoveRequest { sid }
+    }
+
+    /// Encodes the head.
+    pub fn encode(&self) -> Bytes {
+        bincode::encode_to_vec((Self::TAG, self.sid), config()).unwrap_or_default().into()
+    }
+
+    /// Decodes a head. Returns `None` if it is of another kind, or malformed.
+    pub fn decode(bytes: &'a [u8]) -> Option<MoveRequest<'a>> {
+        decode_whole(bytes.strip_prefix(&[Self::TAG])?).ok().map(MoveRequest::new)
+    }
+}
+
 /// A reply from the node that has the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Word {
@@ -157,6 +186,14 @@ mod tests {
         assert_eq!(head.encode()[..], bytes[..]);
         assert!(CompressedUpgrade::decode(bytes) == Some(head) && Errand::decode(bytes).is_err());
         assert!(CompressedUpgrade::decode(b"\x02\x03abc").is_none());
+    }
+
+    #[test]
+    fn the_encoding_of_a_move_request_is_stable_and_is_no_other_head() {
+        let (head, bytes) = (MoveRequest::new("abc"), b"\x41\x03abc");
+        assert_eq!(head.encode()[..], bytes[..]);
+        assert!(MoveRequest::decode(bytes) == Some(head));
+        assert!(Errand::decode(bytes).is_err() && CompressedUpgrade::decode(bytes).is_none());
     }
 
     #[test]

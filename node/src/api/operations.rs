@@ -7,6 +7,7 @@ use super::{
     ClusterReport, Condition, DrainOrder, DrainReport, RebalanceReport, RebalanceRequest,
     access::Caller,
     refusal::ApiError,
+    relays::RelayReport,
     zones::{Survey, ZoneReport},
 };
 
@@ -23,12 +24,16 @@ pub(crate) struct ClusterStatus {
     pub(crate) report: ClusterReport,
     #[serde(flatten)]
     pub(crate) zones: ZoneReport,
+    #[serde(default)]
+    pub(crate) relays: RelayReport,
 }
 
 /// `GET /api/cluster`
 pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterStatus, ApiError> {
-    let (report, survey) = tokio::join!(caller.state.cluster.cluster(), Survey::take(caller.state.node.context()));
-    Ok(ClusterStatus { zones: survey.report(&report), report })
+    let node = caller.state.node.context();
+    let (report, survey, relays) =
+        tokio::join!(caller.state.cluster.cluster(), Survey::take(node), RelayReport::of_cluster(node));
+    Ok(ClusterStatus { zones: survey.report(&report), report, relays })
 }
 
 /// The response of `POST /api/cluster/bootstrap`.

@@ -16,7 +16,7 @@ use mesh::{
     wire::{
         address::{Address, Purpose},
         direct::Direct,
-        forward::{CompressedUpgrade, Errand, What},
+        forward::{CompressedUpgrade, Errand, MoveRequest, What},
         request::Request,
         survey::{self, Said},
     },
@@ -24,7 +24,7 @@ use mesh::{
 use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
-    api::{trace, usage, zones},
+    api::{relays, trace, usage, zones},
     auth::Revoked,
     cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
@@ -41,7 +41,10 @@ use crate::{
             broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
         },
         room_users,
-        transport::{deflate::Window, forwarded::Forwarded},
+        transport::{
+            deflate::Window,
+            forwarded::{Forwarded, Intent},
+        },
         workers::{audit, journals, reporting},
     },
     state::{
@@ -171,6 +174,7 @@ impl Peers {
                     reporting::KIND => reporting::reply(&self.context, update),
                     baseline::KIND => baseline::reply(&self.context),
                     distance::KIND => distance::reply(&self.context),
+                    relays::KIND => Some(relays::reply(&self.context)),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     crate::state::old_peers::KIND => {
@@ -220,22 +224,23 @@ impl Peers {
     /// Routes a client request that another node forwarded. If the session is not on this node, or the request is for
     /// compression and that is off, dropping the pipe refuses it.
     fn pipe(&self, from: mesh::NodeId, head: &[u8], pipe: Box<Pipe>) {
-        let (forwarded_request, window) = match (Errand::decode(head), CompressedUpgrade::decode(head)) {
-            (Ok(forwarded_request), _) => (forwarded_request, None),
-            (Err(_), Some(CompressedUpgrade { window_bits, sid })) => match Window::at_most(window_bits) {
+        let (intent, sid) = match (Errand::decode(head), CompressedUpgrade::decode(head), MoveRequest::decode(head)) {
+            (Ok(Errand { what, sid }), ..) => (Intent::Serve(what, None), sid),
+            (_, Some(CompressedUpgrade { window_bits, sid }), _) => match Window::at_most(window_bits) {
                 Some(window) if self.context.settings().config.compression.enabled => {
-                    (Errand { what: What::Upgrade, sid }, Some(window))
+                    (Intent::Serve(What::Upgrade, Some(window)), sid)
                 }
                 Some(_) | None => return,
             },
-            (Err(error), None) => {
+            (.., Some(request)) => (Intent::Move, request.sid),
+            (Err(error), None, None) => {
                 return tracing::debug!(%from, %error, "refused an undecodable forwarded request from a peer");
             }
         };
-        let sid = self.context.sid_keys.find(|key| Sid::parse(forwarded_request.sid, key).ok());
+        let sid = self.context.sid_keys.find(|key| Sid::parse(sid, key).ok());
         let shard = sid.and_then(|sid| Some((sid, self.context.shard_of(&sid)?)));
         if let Some((sid, shard)) = shard {
-            let forwarded = Forwarded { what: forwarded_request.what, sid, window, pipe };
+            let forwarded = Forwarded { intent, sid, pipe };
             self.context.shards[usize::from(shard)].send(Message::Peer(PeerMessage::Forwarded(forwarded)));
         }
     }

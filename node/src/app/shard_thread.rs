@@ -35,7 +35,7 @@ use crate::{
         self, clock, mailbox,
         time::{IDLE_TICK, until_tick},
     },
-    server::{self, ClientPort, forward, transport::readers::Readers},
+    server::{self, ClientPort, forward, session_move, transport::readers::Readers},
     shard::{
         Shard, cluster_commands,
         commands::Command,
@@ -44,6 +44,7 @@ use crate::{
         gateway::{Awaited, CommandTask, ReplyTo, Task},
         message::Message,
         recovery_task,
+        transport::forwarded::{Forwarded, Intent},
     },
     state::health::Condition,
 };
@@ -164,7 +165,12 @@ fn start(shard: &Rc<Shard>, readers: &mut Readers, task: Task) {
         Task::Await(awaited) => shard.spawn(resume(shard.clone(), awaited)),
         Task::ReadWebSocket { key, handle, rest } => readers.start(shard, key, handle, &rest),
         Task::DisconnectForwarded(sid) => shard.spawn(forward::edge::request_disconnect(shard.clone(), sid)),
-        Task::Serve(forwarded) => shard.spawn(forward::owner::serve(shard.clone(), forwarded)),
+        Task::Serve(Forwarded { intent: Intent::Serve(what, window), sid, pipe }) => {
+            shard.spawn(forward::owner::serve(shard.clone(), what, sid, window, pipe));
+        }
+        Task::Serve(Forwarded { intent: Intent::Move, sid, pipe }) => {
+            shard.spawn(session_move::give(shard.clone(), sid, pipe));
+        }
         Task::Execute(carry) => shard.spawn(execute_command(shard.clone(), carry)),
         Task::Evict { node, command } => shard.spawn(evict(shard.clone(), node, command)),
         Task::Recover(claimant) => shard.spawn(recovery_task::run(shard.clone(), claimant)),

@@ -32,6 +32,9 @@ pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
         if let Some(workers) = workers {
             print_line(format_args!("{}\n", workers.lines().join("\n")));
         }
+        if let relays @ [_, ..] = &status.relays.lines()[..] {
+            print_line(format_args!("{}\n", relays.join("\n")));
+        }
         print_line(table(&status.report, &status.zones, &complaints).trim_end());
     }
     Ok(if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy })

@@ -211,6 +211,8 @@ keys! {
              presence.";
         cluster.minority: "How the minority side of a partition handles publishes: \"serve\" accepts them, and the histories are \
              merged\nafterwards; \"read_only\" refuses them with `no_quorum`. Use the same value on all nodes.";
+        cluster.move_sessions in move_sessions: "Whether a new session moves to the node that receives its WebSocket, which runs the application's\n\
+            guards a second time: \"auto\", \"always\" (also with `allowRequest` or a possible one-time ticket) or \"never\".";
 
         store.kind: "Where recent history is stored: \"sled\" (on disk) or \"memory\" (lost on restart).";
         store.dir: "Directory of the embedded store.";

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{
-    Config, Launch, Loaded, Origin, Problem, Replay, Size, Sources, TlsFiles, Url, advertise::Advertise,
+    Config, Launch, Loaded, MoveSessions, Origin, Problem, Replay, Size, Sources, TlsFiles, Url, advertise::Advertise,
     workers::Workers,
 };
 
@@ -49,6 +49,7 @@ pub struct NodeConfig {
     pub(crate) worker_listen: Option<SocketAddr>,
     /// This node's failure zone; empty for none.
     pub(crate) zone: String,
+    pub(crate) move_sessions: MoveSessions,
     /// `cluster.advertise` as it was written.
     pub(crate) advertise: Option<Advertise>,
     /// The patterns of the namespaces whose publishes are acknowledged only when they are on disk.
@@ -99,6 +100,7 @@ impl NodeConfig {
             expected_nodes: 0,
             worker_listen: None,
             zone: String::new(),
+            move_sessions: MoveSessions::Auto,
             advertise: None,
             sync_namespaces: Vec::new(),
             recovery_ignored_cookies: IGNORED_COOKIES.split_whitespace().map(str::to_owned).collect(),

@@ -43,12 +43,14 @@ macro_rules! label {
 mod causes;
 mod cluster;
 mod memory;
+mod relays;
 mod upstream;
 mod workers;
 
 pub(crate) use causes::CauseClass;
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
 pub use memory::Evicted;
+pub(crate) use relays::RelayCause;
 pub use upstream::UpstreamResult;
 pub use workers::{
     ReplayResult, StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport,

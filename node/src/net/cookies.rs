@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use http::{HeaderMap, Request, header};
+use http::{HeaderMap, HeaderValue, Request, header};
 
 /// The `name=value` pairs of a request.
 pub(crate) fn sent<T>(request: &Request<T>) -> impl Iterator<Item = &[u8]> {
@@ -13,7 +13,7 @@ pub(crate) fn sent<T>(request: &Request<T>) -> impl Iterator<Item = &[u8]> {
 pub(crate) fn after<'a, T>(request: &'a Request<T>, response: &'a HeaderMap, now: SystemTime) -> Vec<&'a [u8]> {
     let mut pairs: Vec<&[u8]> = sent(request).collect();
     for line in response.get_all(header::SET_COOKIE) {
-        let pair = parts(line.as_bytes()).next().unwrap_or_default();
+        let pair = set_by(line);
         let attribute = |wanted: &str| {
             let attributes = parts(line.as_bytes()).skip(1).filter_map(|it| str::from_utf8(it).ok()?.split_once('='));
             attributes.filter(|(name, _)| name.trim().eq_ignore_ascii_case(wanted)).last().map(|(_, it)| it.trim())
@@ -30,6 +30,11 @@ pub(crate) fn after<'a, T>(request: &'a Request<T>, response: &'a HeaderMap, now
         }
     }
     pairs
+}
+
+/// The `name=value` pair of a `Set-Cookie` header.
+pub(crate) fn set_by(line: &HeaderValue) -> &[u8] {
+    parts(line.as_bytes()).next().unwrap_or_default()
 }
 
 /// The name in a `name=value` pair.

@@ -31,20 +31,21 @@ use super::{
     malformed, plain, refusals,
     remote_addr::{ClientInfo, RemoteAddr},
     replies,
-    transport::Body,
+    session_move::{self, first_request::FirstRequest},
+    transport::{Body, polling},
     websocket::{self, Invalid, is_upgrade},
     worker_handshake::{self, Outcome},
 };
 use crate::{
-    metrics::{HandshakeError, RejectReason},
+    metrics::{HandshakeError, RejectReason, RelayCause},
     net::query::Query,
     runtime::clock,
     shard::{
         Shard,
-        message::{HttpMessage, Message},
+        session_moves::{Arrival, Destination},
         transport::poll_reply::PollReply,
     },
-    state::admission::{AdmissionError, NewSession},
+    state::admission::AdmissionError,
     trace::Subject,
 };
 
@@ -84,11 +85,12 @@ pub(super) async fn handle(
             Ok(Route::Upgrade(home, sid)) => upgrade(shard, &client, delegation, &mut request, Some((home, sid))).await,
             Ok(Route::Open { callback }) => {
                 let original = delegation.other_path.then(|| request.headers().clone());
+                let first = FirstRequest::capture(shard.context(), remote, &request);
                 forwarding_headers::rewrite(request.headers_mut(), &client, &settings.config);
                 let response = if is_upgrade(request.headers()) {
                     upgrade(shard, &client, delegation, &mut request, None).await
                 } else {
-                    open_polling(shard, &client, delegation, &request, callback.as_deref()).await
+                    open_polling(shard, &client, delegation, &request, first, callback.as_deref()).await
                 };
                 if response.status() == StatusCode::OK {
                     grants.record(origin.as_ref(), delegation.cors.then(|| response.headers()));
@@ -191,7 +193,7 @@ async fn route(
     };
     let upgrade = is_upgrade(request.headers());
     if let Some(sid) = query.session() {
-        let (home, sid) = find(shard, sid).await.ok_or(Refusal::UNKNOWN_SID)?;
+        let (home, sid) = find(shard, sid, upgrade).await.ok_or(Refusal::UNKNOWN_SID)?;
         // The version must match the session's. A poll may omit it; an upgrade without it means the oldest version.
         if (query.eio.is_some() || upgrade) && query.revision() != Some(sid.revision()) {
             return Err(Refusal::UNSUPPORTED_PROTOCOL_VERSION);
@@ -218,16 +220,18 @@ async fn route(
 
 /// Parses a session id and locates the session. Only the node named in the id knows whether the session exists, but the
 /// id is authenticated before anything is forwarded to that node.
-async fn find(shard: &Rc<Shard>, sid: &str) -> Option<(SessionLocation, Sid)> {
+async fn find(shard: &Rc<Shard>, sid: &str, is_upgrade: bool) -> Option<(SessionLocation, Sid)> {
     let context = shard.context();
     let sid = context.sid_keys.find(|key| Sid::parse(sid, key).ok())?;
     if sid.node() != context.node.0 {
         return Some((SessionLocation::Remote, sid));
     }
     let at = context.shard_of(&sid)?;
-    let (reply, found) = oneshot::channel();
-    shard.send_to_shard(at, Message::Http(HttpMessage::Find { sid, reply }));
-    found.await.ok()?.then_some((SessionLocation::Shard(at), sid))
+    match polling::find(shard, at, sid, Arrival { is_upgrade, is_forwarded: false }).await {
+        Destination::Here => Some((SessionLocation::Shard(at), sid)),
+        Destination::Moved(to) => Some((SessionLocation::Remote, to)),
+        Destination::Unknown => None,
+    }
 }
 
 async fn open_polling(
@@ -235,32 +239,35 @@ async fn open_polling(
     client: &ClientInfo,
     delegation: Delegation,
     request: &Request<Incoming>,
+    first: Option<FirstRequest>,
     callback: Option<&str>,
 ) -> Response<Body> {
-    let mut new_session = match admit(shard, client, request) {
+    let mut new_session = match client.admit(shard.context(), request) {
         Ok(new_session) => new_session,
         Err(why) => return refusal_response(shard, refusals::subject(client), why),
     };
-    let (offer, headers) = match worker_handshake::offer(shard, client, delegation, request, &mut new_session).await {
+    let offered = worker_handshake::offer(shard, client, delegation, request, &mut new_session, first.is_some());
+    let (offer, acceptance) = match offered.await {
         Ok(accepted) => accepted.unzip(),
         Err(response) => return *response,
     };
+    let movable = first.map(|first| first.into_movable(shard.context(), request, &new_session, acceptance.as_ref()));
     let (reply, opened) = oneshot::channel();
-    shard.with(|gateway| gateway.open_polling(new_session, reply, clock::now()));
+    shard.with(|gateway| {
+        let sid = gateway.open_polling(new_session, reply, clock::now());
+        if let Some(movable) = movable.filter(|_| gateway.is_idle_session(&sid)) {
+            gateway.session_moves_mut().insert(sid, movable, clock::now());
+        }
+    });
     let reply = opened.await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into());
     let mut response = finish(shard, reply.for_callback(callback));
-    worker_handshake::add_headers(&mut response, headers.unwrap_or_default());
+    worker_handshake::add_headers(&mut response, acceptance.map(|it| it.headers).unwrap_or_default());
     if delegation.cors
         && let Some(key) = offer.and_then(|offer| offer.connection())
     {
         refusals::check_cors(shard, key, client, request, &response);
     }
     response
-}
-
-fn admit(shard: &Shard, client: &ClientInfo, request: &Request<Incoming>) -> Result<NewSession, AdmissionError> {
-    let new_session = shard.context().admit(client.address, request, clock::now())?;
-    Ok(NewSession { forwarded_for: refusals::subject(client).forwarded_for, ..new_session })
 }
 
 pub(super) fn refusal_response(shard: &Rc<Shard>, client: Subject<'static>, why: AdmissionError) -> Response<Body> {
@@ -276,7 +283,8 @@ pub(super) fn refusal_response(shard: &Rc<Shard>, client: Subject<'static>, why:
     response
 }
 
-/// Responds with 101, then hands the socket to the session's shard or relays its bytes to the session's node.
+/// Responds with 101, then hands the socket to the session's shard. If the session is on another node and cannot move
+/// here, relays the socket's bytes to that node.
 async fn upgrade(
     shard: &Rc<Shard>,
     client: &ClientInfo,
@@ -297,23 +305,26 @@ async fn upgrade(
     let mut deflate = compresses.then(|| Offer::select(request.headers())).flatten();
     let mut target = match session {
         Some((SessionLocation::Shard(at), sid)) => UpgradeTarget::Local(LocalSession::Existing(at, sid)),
-        Some((SessionLocation::Remote, sid)) => match edge::upgrade(shard, sid, deflate.map(Offer::window)).await {
-            Ok((pipe, compresses)) => {
-                deflate = deflate.filter(|_| compresses);
-                UpgradeTarget::Forwarded(pipe, sid)
-            }
-            Err(reply) => return finish(shard, reply.into_plain_text()),
+        Some((SessionLocation::Remote, sid)) => match Box::pin(session_move::take(shard, sid)).await {
+            Ok(moved) => UpgradeTarget::Local(LocalSession::Existing(shard.number(), moved)),
+            Err(cause) => match edge::upgrade(shard, sid, deflate.map(Offer::window)).await {
+                Ok((pipe, compresses)) => {
+                    deflate = deflate.filter(|_| compresses);
+                    UpgradeTarget::Forwarded(pipe, (sid, cause))
+                }
+                Err(reply) => return finish(shard, reply.into_plain_text()),
+            },
         },
-        None => match admit(shard, client, request) {
+        None => match client.admit(shard.context(), request) {
             Ok(new_session) => UpgradeTarget::Local(LocalSession::New(new_session)),
             Err(why) => return refusal_response(shard, refusals::subject(client), why),
         },
     };
     let mut offer = None;
     if let UpgradeTarget::Local(LocalSession::New(new_session)) = &mut target {
-        match worker_handshake::offer(shard, client, delegation, request, new_session).await {
-            Ok(Some((accepted, headers))) => {
-                worker_handshake::add_headers(&mut response, headers);
+        match worker_handshake::offer(shard, client, delegation, request, new_session, false).await {
+            Ok(Some((accepted, acceptance))) => {
+                worker_handshake::add_headers(&mut response, acceptance.headers);
                 offer = Some(accepted);
             }
             Ok(None) => {}
@@ -331,7 +342,9 @@ async fn upgrade(
         let Ok(upgraded) = upgraded.await else { return };
         match target {
             UpgradeTarget::Local(whose) => hand_over(&to, upgraded, whose, deflate.map(Offer::window)),
-            UpgradeTarget::Forwarded(pipe, sid) => edge::relay_websocket(to, sid, pipe, TokioIo::new(upgraded)).await,
+            UpgradeTarget::Forwarded(pipe, session) => {
+                edge::relay_websocket(to, session, pipe, TokioIo::new(upgraded)).await
+            }
         }
     });
     response
@@ -340,8 +353,8 @@ async fn upgrade(
 enum UpgradeTarget {
     /// A shard of this node.
     Local(LocalSession),
-    /// Another node, reached through this pipe.
-    Forwarded(Box<Pipe>, Sid),
+    /// Another node, reached through this pipe, with the session and why it stays there.
+    Forwarded(Box<Pipe>, (Sid, RelayCause)),
 }
 
 fn finish(shard: &Rc<Shard>, reply: PollReply) -> Response<Body> {

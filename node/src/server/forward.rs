@@ -2,7 +2,7 @@
 //!
 //! The *edge* is the node that received the request, and the *owner* is the node that has the session. The session id
 //! names the owner, so no lookup is needed. Each polling request uses one pipe, and a WebSocket uses one for as long as
-//! it is open.
+//! it is open. A WebSocket is relayed only if `session_move` has not brought its session to the edge.
 //!
 //! Invariants:
 //! - The edge validates the request (id, origin, headers, body size and rate), and the owner validates the session's
@@ -19,4 +19,4 @@ use std::time::Duration;
 
 /// The timeout for a forwarding step that the other node should perform immediately. It ends the wait for a dead node
 /// whose failure has not been detected yet.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);

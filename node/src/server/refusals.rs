@@ -31,8 +31,7 @@ const FIRST_POLL_WAIT: Duration = Duration::from_secs(5);
 
 /// The client, as the trace names it.
 pub(super) fn subject(client: &ClientInfo) -> Subject<'static> {
-    let forwarded_for = client.forwarded_for.filter(|visitor| *visitor != client.address);
-    Subject { forwarded_for, ..client.address.into() }
+    Subject { forwarded_for: client.other_visitor(), ..client.address.into() }
 }
 
 /// Counts and records a refusal for one of the node's limits.

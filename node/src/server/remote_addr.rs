@@ -8,9 +8,16 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::{HeaderMap, HeaderName, header};
+use http::{HeaderMap, HeaderName, Request, header};
 
-use crate::config::Networks;
+use crate::{
+    config::Networks,
+    runtime::clock,
+    state::{
+        NodeState,
+        admission::{AdmissionError, NewSession},
+    },
+};
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -81,6 +88,17 @@ impl ClientInfo {
             caller: remote.address,
             ends: None,
         }
+    }
+
+    /// Admits a new session of this client.
+    pub(super) fn admit<B>(&self, node: &NodeState, request: &Request<B>) -> Result<NewSession, AdmissionError> {
+        let new_session = node.admit(self.address, request, clock::now())?;
+        Ok(NewSession { forwarded_for: self.other_visitor(), ..new_session })
+    }
+
+    /// The visitor according to the headers, if that is not the client's address.
+    pub(super) fn other_visitor(&self) -> Option<IpAddr> {
+        self.forwarded_for.filter(|visitor| *visitor != self.address)
     }
 
     /// The address that the application gets as the request's peer. A proxy on loopback stays the peer, because an

@@ -16,18 +16,22 @@ use super::{
     remote_addr::ClientInfo,
     transport::Body,
     websocket::is_upgrade,
-    worker_wait::{WaitError, until_offered},
+    worker_wait::{WaitError, is_ready, until_offered},
 };
 use crate::{
     config::NodeConfig,
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
-    metrics::{Label as _, WorkerHandshake},
+    metrics::{Label as _, RelayCause, WorkerHandshake},
     runtime::clock,
-    shard::{Shard, workers::host::Host as _},
+    shard::{Shard, gateway::Gateway, workers::host::Host as _},
     state::admission::NewSession,
     trace::{Actor, Cause},
-    worker::{ConnId, command::Verdict, route::RouteKey},
+    worker::{
+        ConnId,
+        command::{Acceptance, Verdict},
+        route::RouteKey,
+    },
 };
 
 /// A handshake that has outlived this many workers may be what ends them.
@@ -65,6 +69,12 @@ pub(super) struct Offer {
 }
 
 impl Offer {
+    /// Gives a session to the worker that has accepted its handshake.
+    fn assign<B>(&self, new_session: &mut NewSession, request: &Request<B>, acceptance: &Acceptance) {
+        new_session.permit.note_response(request, &acceptance.headers);
+        new_session.worker = Some(self.conn);
+    }
+
     /// The connection, once its session has been opened.
     pub(super) fn connection(&self) -> Option<ConnKey> {
         self.shard.with(|gateway| gateway.workers().connections.key_of(self.conn))
@@ -77,7 +87,8 @@ impl Drop for Offer {
     }
 }
 
-/// In worker mode, offers a handshake to a worker and waits for the decision. Returns the headers for the response.
+/// In worker mode, offers a handshake to a worker and waits for the decision. An acceptance has findings only if the
+/// session `may_move`.
 ///
 /// # Errors
 /// The response for a client that gets no session.
@@ -87,7 +98,8 @@ pub(super) async fn offer<B>(
     delegation: Delegation,
     request: &Request<B>,
     new_session: &mut NewSession,
-) -> Result<Option<(Offer, HeaderMap)>, Box<Response<Body>>> {
+    may_move: bool,
+) -> Result<Option<(Offer, Acceptance)>, Box<Response<Body>>> {
     let settings = shard.context().settings().clone();
     if !settings.config.workers.enabled {
         return Ok(None);
@@ -99,16 +111,20 @@ pub(super) async fn offer<B>(
     };
     let give_up =
         |result: WorkerHandshake| refuse(result, Cause::new(Actor::Node, result.as_str(), result.description()));
-    if !is_upgrade(request.headers())
-        && let Some(until) = shard.context().workers.reconnects().delayed_until(client.address, clock::now())
-    {
-        sleep_until(until.into()).await;
+    if !is_upgrade(request.headers()) {
+        await_old_connection(shard, client).await;
     }
-    let route = settings.config.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request));
+    let route = route_key(&settings.config, request);
     let is_old = new_session.legacy_query.is_some();
     let mut deadline = clock::now() + settings.config.socketio.connect_timeout;
     for _ in 0..OFFERS_MAX {
-        let description = || describe(&settings.config, client, delegation, request, is_old);
+        let description = || {
+            let mut description = describe(&settings.config, client, delegation, request, is_old);
+            if may_move {
+                description["compare"] = true.into();
+            }
+            description
+        };
         let begin =
             |is_overdue| shard.with(|gateway| gateway.handshakes().begin(description, route, is_overdue, clock::now()));
         let (conn, verdict) = until_offered(shard, &mut deadline, begin).await.map_err(|error| {
@@ -124,11 +140,10 @@ pub(super) async fn offer<B>(
             Ok(Ok(Verdict::Refuse { status: StatusCode::MISDIRECTED_REQUEST, .. })) if delegation.other_path => {
                 return Err(undecided());
             }
-            Ok(Ok(Verdict::Accept(headers))) => {
+            Ok(Ok(Verdict::Accept(acceptance))) => {
                 count(WorkerHandshake::Accepted);
-                new_session.permit.note_response(request, &headers);
-                new_session.worker = Some(offer.conn);
-                return Ok(Some((offer, headers)));
+                offer.assign(new_session, request, &acceptance);
+                return Ok(Some((offer, acceptance)));
             }
             Ok(Ok(Verdict::Refuse { status, headers, body })) => {
                 let sent = Some(status).filter(|status| *status != NO_RESPONSE);
@@ -146,6 +161,51 @@ pub(super) async fn offer<B>(
     give_up(WorkerHandshake::Unanswered);
     warn_limited!("refusing a client with 503: its worker did not reply to the handshake");
     Err(unavailable("the worker did not reply\n"))
+}
+
+/// Offers a handshake that another node has accepted. That node has paced and counted it, and serves the client if
+/// this fails, so it neither waits for a worker nor counts as a refusal.
+pub(super) async fn repeat<B>(
+    shard: &Rc<Shard>,
+    client: &ClientInfo,
+    delegation: Delegation,
+    request: &Request<B>,
+    new_session: &mut NewSession,
+) -> Result<(Offer, Acceptance), RelayCause> {
+    await_old_connection(shard, client).await;
+    let (settings, now) = (shard.context().settings().clone(), clock::now());
+    let description = || {
+        let mut description = describe(&settings.config, client, delegation, request, false);
+        (description["compare"], description["repeated"]) = (true.into(), true.into());
+        description
+    };
+    let begin = |gateway: &mut Gateway| {
+        let begun = gateway.handshakes().begin(description, route_key(&settings.config, request), false, now);
+        begun.inspect(|(conn, _)| gateway.handshakes().mark_repeated(*conn))
+    };
+    let begun = is_ready(shard.context(), now).then(|| shard.with(begin));
+    let (conn, verdict) = begun.flatten().ok_or(RelayCause::Unavailable)?;
+    let offer = Offer { shard: shard.clone(), conn };
+    match verdict.await {
+        Ok(_) if !delegation.still_holds(shard.context()) => Err(RelayCause::Version),
+        Ok(Verdict::Accept(acceptance)) => {
+            offer.assign(new_session, request, &acceptance);
+            Ok((offer, acceptance))
+        }
+        Ok(Verdict::Refuse { status: StatusCode::SERVICE_UNAVAILABLE, .. }) | Err(_) => Err(RelayCause::Unavailable),
+        Ok(Verdict::Refuse { .. }) => Err(RelayCause::Identity),
+    }
+}
+
+/// Lets a polling client's previous connection end first, if that still receives its last POST.
+async fn await_old_connection(shard: &Shard, client: &ClientInfo) {
+    if let Some(until) = shard.context().workers.reconnects().delayed_until(client.address, clock::now()) {
+        sleep_until(until.into()).await;
+    }
+}
+
+fn route_key<B>(config: &NodeConfig, request: &Request<B>) -> Option<RouteKey> {
+    config.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request))
 }
 
 fn note_deferred(shard: &Shard, client: &ClientInfo) {

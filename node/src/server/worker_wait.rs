@@ -112,6 +112,11 @@ pub(super) async fn until_offered<T>(
     }
 }
 
+/// Whether a handshake that cannot wait may be offered now.
+pub(super) fn is_ready(node: &NodeState, now: Instant) -> bool {
+    node.workers.is_complete() && !awaits_processes(node, now)
+}
+
 /// Whether no worker is expected, and the application's own HTTP server would get the client's next handshake.
 fn retry_reaches_application(node: &NodeState, now: Instant) -> bool {
     node.application.bypasses_node(&node.settings().config)

@@ -73,6 +73,7 @@ use crate::{
         online::{self, Online},
         recovery::RecordSchedule,
         room::Rooms,
+        session_moves::SessionMoves,
         trace::Tracer,
         transport::deflate::Deflater,
         workers::{continuity, driver::Driver, state::Workers},
@@ -121,6 +122,7 @@ const ROUNDS_MAX: usize = 8;
 pub(crate) struct Gateway {
     env: Env,
     clients: Clients,
+    session_moves: SessionMoves,
     rooms: Rooms,
     slots: SlotDriver,
     pending: PendingRequests,
@@ -148,6 +150,7 @@ impl Gateway {
         rooms.deflater().set_threshold(env.compression_threshold());
         Gateway {
             clients: Clients::default(),
+            session_moves: SessionMoves::default(),
             rooms,
             slots: SlotDriver::new(&env, slots),
             pending: PendingRequests::new(shard),
@@ -226,6 +229,7 @@ impl Gateway {
             self.commands.poll_timeout(),
             self.schedule.poll_timeout(),
             self.clients.poll_timeout(),
+            self.session_moves.poll_timeout(),
             self.workers.poll_timeout(),
             self.online.poll_timeout(),
             self.tally.by_name.poll_timeout(),
@@ -252,6 +256,7 @@ impl Gateway {
     fn handle_timeouts(&mut self, now: Instant) {
         self.slots.handle_timeout(now);
         self.rooms.release_notices(now);
+        self.session_moves.handle_timeout(&self.env.context.move_policy, now);
         self.tally.by_name.handle_timeout(now);
         if self.workers.begin_tick(&self.clients, &self.rooms, now) {
             Driver::new(self, now).handle_tick();
@@ -380,6 +385,10 @@ impl Gateway {
 
     pub(crate) fn clients_mut(&mut self) -> &mut Clients {
         &mut self.clients
+    }
+
+    pub(crate) fn session_moves_mut(&mut self) -> &mut SessionMoves {
+        &mut self.session_moves
     }
 
     pub(crate) fn deflater(&self) -> &Deflater {

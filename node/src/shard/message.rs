@@ -30,6 +30,7 @@ use crate::{
     shard::{
         commands::Command,
         handler::{Ack, host::SocketTask},
+        session_moves::{Arrival, Destination},
         socket_ref::Requester,
         survey::Survey,
         transport::{deflate::Window, forwarded::Forwarded, poll_reply::PollReply, tcp::Tcp},
@@ -69,8 +70,8 @@ pub(crate) enum HttpMessage {
     PostProgress { sid: Sid },
     /// The body of the POST never arrived or was too large.
     PostAborted { sid: Sid, why: Option<Cause> },
-    /// Checks whether the session exists on this shard.
-    Find { sid: Sid, reply: oneshot::Sender<bool> },
+    /// Locates the session for a request. The reply waits while the session may move to another node.
+    Find { sid: Sid, arrival: Arrival, reply: oneshot::Sender<Destination> },
     /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.
     WebSocket { sid: Sid, tcp: Tcp, window: Option<Window>, rest: Bytes },
 }

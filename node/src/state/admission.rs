@@ -65,6 +65,8 @@ pub(crate) struct NewSession {
     pub(crate) is_okhttp: bool,
     /// In worker mode, the handshake that a worker has accepted.
     pub(crate) worker: Option<ConnId>,
+    /// Whether the session replaces one on another node, which has already counted the client.
+    pub(crate) is_moved: bool,
 }
 
 /// The permit of an HTTP connection, held until it closes or is upgraded to a WebSocket.
@@ -210,6 +212,7 @@ impl Permits {
         let long_responses = accepts_long_responses(query);
         Ok(NewSession {
             worker: None,
+            is_moved: false,
             forwarded_for: None,
             long_responses,
             is_python: is_python(query, request.headers()),

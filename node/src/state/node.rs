@@ -25,6 +25,7 @@ use super::{
     health::Health,
     heartbeats::Heartbeats,
     http_connections::Reach,
+    move_policy::MovePolicy,
     old_peers::OldPeers,
     peer_call::PeerCall,
     reloads::Reloads,
@@ -60,6 +61,7 @@ pub(crate) struct NodeState {
     // Admission of clients.
     pub(crate) authenticator: Authenticator,
     pub(crate) permits: Arc<Permits>,
+    pub(crate) move_policy: MovePolicy,
     pub(crate) pressure: Pressure,
     pub(crate) shutdown: Shutdown,
 
@@ -152,6 +154,11 @@ impl NodeState {
             return Err(AdmissionError::Descriptors);
         }
         self.permits.admit(address, request, now)
+    }
+
+    /// Whether the node has the memory and the descriptors to relay another WebSocket.
+    pub(crate) fn has_room_to_relay(&self, now: Instant) -> bool {
+        self.pressure.level() < Level::Newcomers && !self.permits.has_scarce_descriptors(now)
     }
 
     /// Makes room, because a socket has got one of the last descriptors.

@@ -16,8 +16,8 @@ use serde::Deserialize;
 use super::{
     ProtocolError, VacateId,
     command::{
-        Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Handled, HandoverReply, Hello, Publish,
-        Query, QueryKind, Target, Verdict,
+        Acceptance, Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Findings, Handled,
+        HandoverReply, Hello, Publish, Query, QueryKind, Target, Verdict,
     },
     envelope::Envelope,
     fields::{FieldError, Fields},
@@ -55,6 +55,7 @@ struct Response {
     status: Option<u16>,
     headers: Vec<(String, String)>,
     body: Option<String>,
+    findings: Option<Findings>,
 }
 
 /// Removes the first frame from a contiguous `buffer`, and returns it with its length. `None` while it is incomplete.
@@ -255,7 +256,7 @@ fn verdict(accept: bool, response: Response) -> Result<Verdict, FieldError> {
         }
     }
     if accept {
-        return Ok(Verdict::Accept(headers));
+        return Ok(Verdict::Accept(Acceptance { headers, findings: response.findings }));
     }
     let status = response.status.and_then(|status| StatusCode::from_u16(status).ok());
     let status = status.filter(|status| !status.is_informational()).unwrap_or(StatusCode::FORBIDDEN);

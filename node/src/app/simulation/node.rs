@@ -205,7 +205,7 @@ async fn handshake(shard: Rc<Shard>, route: Option<RouteKey>, mut to: oneshot::S
             let admitted = shard.context().admit([127, 0, 0, 1].into(), &admission::handshake(), clock::now());
             let mut session = admitted.ok().unwrap();
             session.worker = Some(conn);
-            return shard.with(|gateway| gateway.open_polling(session, to, clock::now()));
+            return shard.with(|gateway| _ = gateway.open_polling(session, to, clock::now()));
         }
         shard.with(|gateway| gateway.handshakes().withdraw(conn));
     }

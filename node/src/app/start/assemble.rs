@@ -135,6 +135,7 @@ pub(super) fn assemble(
         heartbeats: Default::default(),
         trace: Arc::default(),
         old_peers: Default::default(),
+        move_policy: Default::default(),
         workers,
         metrics,
         health,

@@ -23,7 +23,9 @@ use tokio::{
 
 use super::{PATIENCE, relay};
 use crate::{
-    metrics::{ForwardKind, ForwardResult},
+    logging::log_limit::warn_limited,
+    metrics::{ForwardKind, ForwardResult, RelayCause},
+    runtime::clock,
     server::transport::polling::{BodyError, BodySource, LimitedBody},
     shard::{
         Shard,
@@ -47,10 +49,10 @@ const POLL_HOLD_MIN: Duration = Duration::from_secs(1);
 
 /// Why a forwarded request got no reply from the session's node.
 #[derive(Debug)]
-enum ForwardError {
+pub(in crate::server) enum ForwardError {
     /// The node is unreachable or has restarted.
     Gone,
-    /// Too many requests are already being forwarded to the node.
+    /// Too many requests are already being forwarded to the node, or one of the two nodes has no room for a relay.
     Busy,
     TimedOut,
     /// The link failed, or the reply was malformed.
@@ -163,6 +165,9 @@ pub(crate) async fn upgrade(
         receive_reply(context, &pipe, Some(first), PATIENCE).await.map(Err)
     };
     let opened = async {
+        if !context.has_room_to_relay(clock::now()) {
+            return Err(ForwardError::Busy);
+        }
         if let Some(window) = window {
             let head = CompressedUpgrade { window_bits: window.bits(), sid: &sid.to_string() }.encode();
             match finish(open_pipe(context, sid, PipeUse::Lasting, head).await?, true).await {
@@ -173,21 +178,37 @@ pub(crate) async fn upgrade(
         }
         finish(open(context, What::Upgrade, sid).await?, false).await
     };
-    counted(shard, ForwardKind::Upgrade, opened).await?
+    let opened = counted(shard, ForwardKind::Upgrade, opened).await.flatten();
+    if opened.as_ref().is_err_and(PollReply::is_busy) {
+        warn_limited!(
+            "a client stays on polling: there is no room to relay its WebSocket to the node of its session; \
+             `starling status` shows why sessions do not move, and sticky sessions need no relay"
+        );
+    }
+    opened
 }
 
-/// Relays the bytes of a WebSocket until it closes.
-pub(crate) async fn relay_websocket(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>, client: impl AsyncRead + AsyncWrite) {
-    struct Open<'a>(&'a Rc<Shard>, usize);
+/// Relays the bytes of a WebSocket until it closes. Its session has not moved for this `cause`.
+pub(crate) async fn relay_websocket(
+    shard: Rc<Shard>,
+    (sid, cause): (Sid, RelayCause),
+    pipe: Box<Pipe>,
+    client: impl AsyncRead + AsyncWrite,
+) {
+    struct Open<'a>(&'a Rc<Shard>, usize, RelayCause);
     impl Drop for Open<'_> {
         fn drop(&mut self) {
             self.0.with(|gateway| gateway.overload_mut().remove_forwarded(self.1));
             self.0.context().metrics.forwarded_upgrades.dec();
+            self.0.context().metrics.session_moves.open_relays.of(self.2).dec();
         }
     }
-    shard.context().metrics.forwarded_upgrades.inc();
+    let metrics = &shard.context().metrics;
+    metrics.forwarded_upgrades.inc();
+    metrics.session_moves.relayed.of(cause).inc();
+    metrics.session_moves.open_relays.of(cause).inc();
     let _carrying = shard.context().shutdown.carried().websocket();
-    let _open = Open(&shard, shard.with(|gateway| gateway.overload_mut().add_forwarded(sid)));
+    let _open = Open(&shard, shard.with(|gateway| gateway.overload_mut().add_forwarded(sid)), cause);
     relay::run(&pipe, client).await;
 }
 
@@ -205,7 +226,7 @@ pub(crate) async fn request_disconnect(shard: Rc<Shard>, sid: Sid) {
 }
 
 /// Opens a pipe for a request to the session's node.
-async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, ForwardError> {
+pub(super) async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, ForwardError> {
     let lasts = match what {
         What::Poll | What::Post | What::Leave => PipeUse::Brief,
         What::Upgrade => PipeUse::Lasting,
@@ -213,7 +234,12 @@ async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, ForwardEr
     open_pipe(context, sid, lasts, Errand { what, sid: &sid.to_string() }.encode()).await
 }
 
-async fn open_pipe(context: &Context, sid: Sid, lasts: PipeUse, head: Bytes) -> Result<Pipe, ForwardError> {
+pub(in crate::server) async fn open_pipe(
+    context: &Context,
+    sid: Sid,
+    lasts: PipeUse,
+    head: Bytes,
+) -> Result<Pipe, ForwardError> {
     let mesh = context.mesh.as_ref().ok_or(ForwardError::Gone)?;
     let node = NodeId(sid.node());
     if mesh.generation(node).map(low_generation) != Some(sid.generation()) {

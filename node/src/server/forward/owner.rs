@@ -13,18 +13,23 @@ use mesh::{
 };
 use protocol::{engine::session::Refusal, sid::Sid};
 use tokio::{
-    sync::{Notify, oneshot},
+    sync::Notify,
     time::{sleep, timeout},
 };
 
-use super::{PATIENCE, relay};
+use super::{
+    PATIENCE,
+    edge::{self, ForwardError},
+    relay,
+};
 use crate::{
     runtime::clock,
     server::transport::polling::{self, BodyError, BodySource, OpenPoll},
     shard::{
         Shard,
         message::{HttpMessage, Message},
-        transport::{deflate::Window, forwarded::Forwarded, poll_reply::PollReply, tcp::Tcp},
+        session_moves::{Arrival, Destination},
+        transport::{deflate::Window, poll_reply::PollReply, tcp::Tcp},
     },
 };
 
@@ -32,12 +37,27 @@ use crate::{
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(1);
 
 /// Serves a request that another node forwarded for a session of this shard.
-pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, window, pipe }: Forwarded) {
-    match what {
-        What::Poll => poll(&shard, sid, &pipe).await,
-        What::Post => post(&shard, sid, &pipe).await,
-        What::Upgrade => upgrade(&shard, sid, window, &pipe).await,
-        What::Leave => shard.with(|gateway| gateway.shed_forwarded(&sid, clock::now())),
+pub(crate) async fn serve(shard: Rc<Shard>, what: What, sid: Sid, window: Option<Window>, pipe: Box<Pipe>) {
+    let arrival = Arrival { is_upgrade: what == What::Upgrade, is_forwarded: true };
+    match (what, polling::find(&shard, shard.number(), sid, arrival).await) {
+        (What::Poll | What::Post, Destination::Moved(to)) => pass_on(&shard, what, to, &pipe).await,
+        (What::Poll, Destination::Here | Destination::Unknown) => poll(&shard, sid, &pipe).await,
+        (What::Post, Destination::Here | Destination::Unknown) => post(&shard, sid, &pipe).await,
+        (What::Upgrade, Destination::Here) => upgrade(&shard, sid, window, &pipe).await,
+        // A session that has moved has had its upgrade.
+        (What::Upgrade, Destination::Moved(_) | Destination::Unknown) => {
+            _ = send_reply(&pipe, Refusal::UNKNOWN_SID.into()).await
+        }
+        (What::Leave, _) => shard.with(|gateway| gateway.shed_forwarded(&sid, clock::now())),
+    }
+}
+
+/// Passes a request to the node to which its session has moved.
+async fn pass_on(shard: &Shard, what: What, to: Sid, pipe: &Pipe) {
+    let _carrying = shard.context().shutdown.carried().request();
+    match edge::open(shard.context(), what, to).await {
+        Ok(onward) => relay::splice(pipe, &onward).await,
+        Err(error) => _ = send_reply(pipe, error.into()).await,
     }
 }
 
@@ -100,11 +120,9 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
 }
 
 async fn upgrade(shard: &Rc<Shard>, sid: Sid, window: Option<Window>, pipe: &Pipe) {
-    let (reply, found) = oneshot::channel();
-    shard.send_to_shard(shard.number(), Message::Http(HttpMessage::Find { sid, reply }));
-    let ends = if found.await.unwrap_or(false) { Tcp::pair() } else { Err(std::io::ErrorKind::NotFound.into()) };
-    let Ok((ours, theirs)) = ends else {
-        let _ = send_reply(pipe, Refusal::UNKNOWN_SID.into()).await;
+    let ends = shard.context().has_room_to_relay(clock::now()).then(Tcp::pair);
+    let Some(Ok((ours, theirs))) = ends else {
+        let _ = send_reply(pipe, ForwardError::Busy.into()).await;
         return;
     };
     if pipe.send(Word::Heard.encode()).await.is_ok() {

@@ -1,4 +1,5 @@
-//! Copies a WebSocket's bytes unchanged between a socket and a mesh pipe. The edge and the owner both use it.
+//! Copies bytes unchanged: a WebSocket's between a socket and a mesh pipe, on the edge and on the owner, and a polling
+//! request's between two pipes.
 //!
 //! Invariants:
 //! - At most one pipe window is buffered for a slow socket, because bytes are acknowledged only after they are written
@@ -6,15 +7,17 @@
 //! - Each direction ends in the same way as it ended on the other side.
 //! - After one direction ends, the other has at most [`HALF_CLOSE_TIMEOUT`] to finish.
 
-use std::{io, time::Duration};
+use std::{io, pin::pin, time::Duration};
 
 use bytes::BytesMut;
 use mesh::{Pipe, PipeError};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::{Notify, mpsc},
-    time::sleep,
+    time::{sleep, timeout},
 };
+
+use super::PATIENCE;
 
 /// How long one direction of a relay may outlive the other. It is longer than a session waits for a client to close its
 /// side.
@@ -29,6 +32,39 @@ enum RelayError {
     Socket(#[from] io::Error),
     #[error(transparent)]
     Pipe(#[from] PipeError),
+}
+
+/// Joins the pipe of a poll or a POST to one that leads to its session. Each frame and each end passes unchanged, so
+/// the edge and the session's node confirm and cancel a request as if they were linked directly.
+pub(super) async fn splice(edge: &Pipe, owner: &Pipe) {
+    let mut reply = pin!(copy(owner, edge));
+    let mut request = pin!(copy(edge, owner));
+    tokio::select! {
+        ended = &mut reply => {
+            if ended.is_ok() {
+                let _ = timeout(PATIENCE, request).await;
+            }
+        }
+        ended = &mut request => {
+            if ended.is_ok() {
+                let _ = reply.await;
+            }
+        }
+    }
+}
+
+/// Fails if `from` is reset or `to` stalls. A node that stops reading has replied already, which is no failure.
+async fn copy(from: &Pipe, to: &Pipe) -> Result<(), PipeError> {
+    while let Some(chunk) = from.recv().await? {
+        let bytes = chunk.len();
+        if timeout(PATIENCE, to.send(chunk)).await.map_err(|_| PipeError::Lost)?.is_err() {
+            return Ok(());
+        }
+        // If this fails, the next read reports it.
+        let _ = from.took(bytes).await;
+    }
+    to.finish().await;
+    Ok(())
 }
 
 /// Relays bytes until both directions have ended or either fails.

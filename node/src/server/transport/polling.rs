@@ -24,6 +24,7 @@ use crate::{
         Shard,
         context::Context,
         message::{HttpMessage, Message},
+        session_moves::{Arrival, Destination},
         trace::causes,
         transport::poll_reply::PollReply,
     },
@@ -33,6 +34,13 @@ use crate::{
 
 /// The shortest interval at which a session is notified of a body's progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
+
+/// Locates the session `sid` of the local shard `at`. Waits while the session may move to another node.
+pub(crate) async fn find(shard: &Shard, at: u8, sid: Sid, arrival: Arrival) -> Destination {
+    let (reply, found) = oneshot::channel();
+    shard.send_to_shard(at, Message::Http(HttpMessage::Find { sid, arrival, reply }));
+    found.await.unwrap_or(Destination::Unknown)
+}
 
 /// Serves a POST to the session `sid` on the local shard `at`. The body comes from the client or from a forwarding
 /// node.

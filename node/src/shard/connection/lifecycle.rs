@@ -54,7 +54,9 @@ pub(crate) fn open(
         session.allow_long_responses();
     }
     context.metrics.connections.of(transport.into()).inc();
-    context.metrics.connections_opened.of(transport.into()).inc();
+    if !new_session.is_moved {
+        context.metrics.connections_opened.of(transport.into()).inc();
+    }
     if revision == Revision::V3 {
         context.metrics.old_connections.inc();
     }

@@ -75,7 +75,10 @@ impl Gateway {
                 }
                 self.with_session(&sid, now, |session| session.handle_post_aborted(now));
             }
-            HttpMessage::Find { sid, reply: to } => reply(to, self.clients.find_session(&sid).is_some()),
+            HttpMessage::Find { sid, arrival, reply } => {
+                let exists = self.clients.find_session(&sid).is_some();
+                self.session_moves.find((sid, exists), arrival, reply, &self.env.context.move_policy, now);
+            }
             HttpMessage::WebSocket { sid, tcp, window, rest } => self.adopt_websocket(&sid, tcp, window, rest, now),
         }
     }

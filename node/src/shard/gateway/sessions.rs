@@ -41,8 +41,13 @@ use crate::{
 };
 
 impl Gateway {
-    /// Opens a session for a polling handshake; `to` receives the open packet.
-    pub(crate) fn open_polling(&mut self, new_session: NewSession, to: oneshot::Sender<PollReply>, now: Instant) {
+    /// Opens a session for a polling handshake, and returns its id; `to` receives the open packet.
+    pub(crate) fn open_polling(
+        &mut self,
+        new_session: NewSession,
+        to: oneshot::Sender<PollReply>,
+        now: Instant,
+    ) -> Sid {
         let worker = new_session.worker;
         let (opened, implied) = lifecycle::open(&self.env, Transport::Polling, new_session, None, now);
         let (sid, key) = (opened.sid, self.clients.insert(opened));
@@ -50,6 +55,7 @@ impl Gateway {
         self.begin_connection(key, worker, implied, now);
         self.handle_get(&sid, to, now);
         self.clients.arm_timer(&self.env, key);
+        sid
     }
 
     /// Opens a session on a new WebSocket, which compresses if it has a `window`.
@@ -211,7 +217,12 @@ impl Gateway {
     pub(super) fn drive(&mut self, key: ConnKey, now: Instant) {
         let (mut wrote, mut upgraded) = (false, false);
         while let Some(connection) = self.clients.get_mut(key) {
-            let Some(output) = connection.session.poll_output() else { break };
+            let Some(output) = connection.session.poll_output() else {
+                if connection.session.buffered_bytes() > 0 {
+                    self.session_moves.note_output(connection.sid, now);
+                }
+                break;
+            };
             match output {
                 Output::Message(message) => self.handle_message(key, message, now),
                 Output::PollAnswer(body) => {

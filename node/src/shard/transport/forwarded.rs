@@ -8,10 +8,16 @@ use super::deflate::Window;
 /// A client request that arrived at another node, and was forwarded to this node because it holds the session.
 #[derive(Debug)]
 pub(crate) struct Forwarded {
-    pub(crate) what: What,
+    pub(crate) intent: Intent,
     /// The id of a session of this node's current incarnation.
     pub(crate) sid: Sid,
-    /// For an upgrade, the compression window that the client has negotiated.
-    pub(crate) window: Option<Window>,
     pub(crate) pipe: Box<Pipe>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Intent {
+    /// A request to serve. An upgrade has the compression window that the client has negotiated.
+    Serve(What, Option<Window>),
+    /// The other node has received the client's upgrade, and requests the session.
+    Move,
 }

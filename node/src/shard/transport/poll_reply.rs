@@ -75,6 +75,10 @@ impl PollReply {
         PollReply { status, content_type, body: Pieces::new(why.into()), code: None }
     }
 
+    pub(crate) fn is_busy(&self) -> bool {
+        self.status == StatusCode::SERVICE_UNAVAILABLE
+    }
+
     /// Rebuilds a reply received from another node. `None` if the status is invalid.
     pub(crate) fn from_peer(status: u16, content: Content, code: Option<u8>, body: Pieces) -> Option<PollReply> {
         let status = StatusCode::from_u16(status).ok().filter(|status| status.as_u16() >= 200)?;

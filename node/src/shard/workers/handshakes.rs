@@ -29,6 +29,8 @@ struct Handshake {
     verdict: Option<oneshot::Sender<Verdict>>,
     /// The worker has already closed the connection.
     closed: bool,
+    /// Another node has accepted the client, so a refusal does not affect it.
+    is_repeated: bool,
     saved: Option<Box<Saved>>,
     route: Option<RouteKey>,
 }
@@ -90,8 +92,14 @@ impl<'a> Handshaker<'a> {
             }
             None => link.queue(Event::Open(id, &request)),
         }
-        self.state.offered.insert(id, Handshake { link, verdict: Some(verdict), closed: false, saved, route });
+        let handshake = Handshake { link, verdict: Some(verdict), closed: false, is_repeated: false, saved, route };
+        self.state.offered.insert(id, handshake);
         Some((id, decided))
+    }
+
+    /// Keeps the refusal of a handshake out of its worker's record, because another node has accepted the client.
+    pub(crate) fn mark_repeated(&mut self, id: ConnId) {
+        self.state.offered.get_mut(&id).into_iter().for_each(|handshake| handshake.is_repeated = true);
     }
 
     fn choose(&self, route: Option<RouteKey>, is_overdue: bool) -> Option<&'a Arc<Link>> {
@@ -157,7 +165,7 @@ impl<'a> Handshaker<'a> {
         let counts = handshake.link.is_open() && handshake.link.is_serving();
         if let Verdict::Refuse { status, .. } = verdict {
             // With this status, the handshake was for another server of the application.
-            if status != http::StatusCode::MISDIRECTED_REQUEST {
+            if status != http::StatusCode::MISDIRECTED_REQUEST && !handshake.is_repeated {
                 handshake.link.admissions().note_refused(self.env.context.workers.admissions(), handshake.route, now);
             }
             handshake.link.remove_connection();

@@ -57,6 +57,8 @@ export class Connection extends CompactEmitter {
   released = false;
   /** Whether another worker has the client, and only this one's middleware is tried. */
   readonly isTrial: boolean;
+  /** Whether another node has accepted the client, and offers its session to this one. */
+  readonly isRepeated: boolean;
   readonly work: Work;
   readonly #scope: AsyncResource;
   readonly #head: RequestHead;
@@ -82,6 +84,7 @@ export class Connection extends CompactEmitter {
     this.#head = new RequestHead(handshake);
     this.#scope = scope;
     this.isTrial = Boolean(handshake.trial);
+    this.isRepeated = Boolean(handshake.repeated && !handshake.resumed);
     this.transport = handshake.transport === "websocket" ? WEBSOCKET : POLLING;
   }
 

@@ -9,10 +9,11 @@ import { takeRandom } from "../random.js";
 import type { Scopes } from "../scopes.js";
 import { soon } from "../timers.js";
 import type { ConnectionError, Handshake } from "../wire/inbound.js";
-import { frames } from "../wire/outbound.js";
+import { type Findings, frames } from "../wire/outbound.js";
 import { hasHeader } from "../wire/packet.js";
 import { Connection } from "./connection.js";
-import { acceptsUnseen, decide, forNode, type Verdict } from "./handshake.js";
+import { findingsOf, UNGUARDED } from "./findings.js";
+import { acceptsUnseen, decide, forNode, hasGuards, rulesFor, type Verdict } from "./handshake.js";
 import { RequestHead } from "./request.js";
 import { AFTER_END } from "./work.js";
 
@@ -175,14 +176,21 @@ export class Engine extends EventEmitter {
 
   #decide(connection: Connection): Verdict | Promise<Verdict> {
     const isUnseen = this.generateId === randomId && acceptsUnseen(this, connection.transport.name);
-    return isUnseen ? { accepted: true, id: randomId(), headers: [] } : decide(this, connection.request);
+    if (isUnseen) return { accepted: true, id: randomId(), headers: [] };
+    return decide(rulesFor(this, connection), connection.request);
+  }
+
+  #findings(connection: Connection, hasPassedServer: boolean): Findings {
+    const isGuarded = hasPassedServer || this.generateId !== randomId || hasGuards(this);
+    return isGuarded ? findingsOf(connection.request, Boolean(this.opts.allowRequest)) : UNGUARDED;
   }
 
   async #handshake(connection: Connection, handshake: Handshake): Promise<void> {
     const { link, conn } = connection;
     if (this.#held) await new Promise<void>((resume) => this.#held!.push(resume));
     if (connection.readyState !== "opening") return;
-    const pending = this.#guards?.run(connection, handshake) ?? this.#decide(connection);
+    const ofServer = this.#guards?.run(connection, handshake);
+    const pending = ofServer ?? this.#decide(connection);
     const decided = "accepted" in pending ? pending : await pending;
     if (connection.readyState !== "opening") return;
     const verdict = this.#guards?.review(decided, handshake) ?? decided;
@@ -192,7 +200,8 @@ export class Engine extends EventEmitter {
       else link.send(frames.refuse(conn, verdict.status, headers, verdict.body));
       return this.remove(connection, "forced close");
     }
-    link.send(frames.accept(conn, headers));
+    const isCompared = handshake.compare && !handshake.resumed;
+    link.send(frames.accept(conn, headers, isCompared ? this.#findings(connection, Boolean(ofServer)) : undefined));
     connection.id = verdict.id;
     connection.readyState = "open";
     if (connection.isTrial) return this.#events.trial(connection);

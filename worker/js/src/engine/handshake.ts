@@ -3,7 +3,7 @@
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import type { ServerOptions } from "socket.io";
-import { type Middleware, QUERY } from "../hosts/socket_io.js";
+import { isCors, type Middleware, QUERY } from "../hosts/socket_io.js";
 import type { Headers } from "../wire/outbound.js";
 import { cookieFor } from "./cookie.js";
 import { createResponse, type EngineRequest } from "./request.js";
@@ -45,9 +45,27 @@ const CORS = /^(access-control-.*|vary)$/i;
 
 /** Whether a handshake over this transport is accepted without any code of the application seeing it. */
 export function acceptsUnseen(rules: HandshakeRules, transport: string): boolean {
+  return !hasGuards(rules) && rules.middlewares.length === 0 && !rules.opts.cookie && allows(rules.opts, transport);
+}
+
+/** Whether the engine passes a handshake to code of the application. The option `cors` does not count. */
+export function hasGuards(rules: HandshakeRules): boolean {
   const listeners = rules.listenerCount("initial_headers") + rules.listenerCount("headers");
-  const { allowRequest, cookie } = rules.opts;
-  return rules.middlewares.length + listeners === 0 && !allowRequest && !cookie && allows(rules.opts, transport);
+  const { allowRequest, cors } = rules.opts;
+  const isOwn = (middleware: Middleware, index: number) => index > 0 || !cors || !isCors(middleware);
+  return listeners > 0 || Boolean(allowRequest) || rules.middlewares.some(isOwn);
+}
+
+/** The rules for a connection. The refusal of a repeated handshake is no `connection_error`: its client connects. */
+export function rulesFor(rules: HandshakeRules, { isRepeated }: { isRepeated: boolean }): HandshakeRules {
+  if (!isRepeated) return rules;
+  return {
+    opts: rules.opts,
+    middlewares: rules.middlewares,
+    generateId: (request) => rules.generateId(request),
+    emit: (event, ...args) => event !== "connection_error" && rules.emit(event, ...args),
+    listenerCount: (event) => rules.listenerCount(event),
+  };
 }
 
 export function allows({ transports }: HandshakeRules["opts"], transport: string | undefined): boolean {

@@ -11,7 +11,7 @@ import { isBlocked } from "../hosts/node.js";
 import type { Handshake } from "../wire/inbound.js";
 import type { Connection } from "./connection.js";
 import { exchange, type Reply } from "./exchange.js";
-import { CLOSED, decide, type HandshakeRules, respond, type Verdict } from "./handshake.js";
+import { CLOSED, decide, type HandshakeRules, respond, rulesFor, type Verdict } from "./handshake.js";
 import { connectionEvent, isPlain, mayBeTooLarge } from "./listeners.js";
 import { MemorySocket } from "./memory_socket.js";
 import { prefixOf } from "./path.js";
@@ -64,7 +64,7 @@ export class Replayer {
   receive(request: IncomingMessage, output: ServerResponse | Duplex): boolean {
     const attempt = this.#attempts.get(request.socket);
     if (!attempt || attempt.verdict) return Boolean(attempt);
-    attempt.verdict = decide(this.#engine, attempt.connection.adoptRequest(request));
+    attempt.verdict = decide(rulesFor(this.#engine, attempt.connection), attempt.connection.adoptRequest(request));
     const finish = (verdict: Verdict) => {
       if ("setHeader" in output) respond(output, verdict);
       else if (verdict.accepted) output.write(SWITCHING);
@@ -115,6 +115,6 @@ export class Replayer {
     if (handshake.other_path && reply.status < 300) return FOR_ANOTHER_SERVER;
     if (reply.status < 300 || reply.status >= 400 || this.#parts.isStrict) return { accepted: false, ...reply };
     this.#parts.report(new StarlingError("guard_skipped", REDIRECTED));
-    return decide(this.#engine, connection.request);
+    return decide(rulesFor(this.#engine, connection), connection.request);
   }
 }

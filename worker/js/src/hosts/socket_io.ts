@@ -282,7 +282,10 @@ export type WithQuery = { [QUERY]: Query };
 
 /** Parts of the source of Socket.IO's HTTP listeners, which pass their own path to the engine and to nothing else. */
 export const LISTENER_SOURCE =
-  /this\.clientPathRegex\.test\(req\.url\)|intercepting request for path|options\.destroyUpgrade/;
+  /this\.clientPathRegex\.test\(req\.url\)|CLIENT_FILES\.has\(filename\)|intercepting request for path|options\.destroyUpgrade/;
+
+/** Whether this is the middleware that Engine.IO puts first for its option `cors`. */
+export const isCors = (middleware: Middleware) => middleware.name === "corsMiddleware";
 
 /** Whether Engine.IO is attached to an HTTP server. A minifier keeps the name of this option. */
 export function hasEngineListener(server: EventEmitter): boolean {

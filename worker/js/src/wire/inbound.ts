@@ -71,6 +71,10 @@ export interface Handshake {
   cors?: boolean;
   /** The URL is outside the node's path, and may be for another server. */
   other_path?: boolean;
+  /** The session may move to another node, so the node requests the findings of the guards. */
+  compare?: boolean;
+  /** Another node has accepted the client, and serves it after a refusal. */
+  repeated?: boolean;
   /** The connection comes from another worker. */
   resumed?: boolean;
   /** Another worker has the connection, and the node only requests whether this one would admit it. */

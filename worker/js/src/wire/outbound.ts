@@ -101,6 +101,13 @@ export interface Publication {
   isForReplay: boolean;
 }
 
+/** What the application's guards have made of a handshake. */
+export interface Findings {
+  digest: string;
+  guarded: boolean;
+  once: boolean;
+}
+
 export type Headers = [string, string][];
 
 const w = new Writer();
@@ -115,7 +122,8 @@ export const frames = {
       .begin(65)
       .json({ ...hello, revision: REVISION })
       .finish(),
-  accept: (conn: number, headers: Headers) => w.begin(66).u64(conn).json({ headers }).finish(),
+  accept: (conn: number, headers: Headers, findings?: Findings) =>
+    w.begin(66).u64(conn).json({ headers, findings }).finish(),
   refuse: (conn: number, status: number, headers: Headers, body: string) =>
     w.begin(67).u64(conn).json({ status, headers, body }).finish(),
   write: (conn: number, flags: number, packet: Packet) => w.begin(68).u64(conn).u8(flags).packet(packet).finish(),

@@ -19,6 +19,14 @@ _MAX_BYTES = 64 << 10
 
 def encode(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
     """Raises `ValueError` if something cannot be saved."""
+    encoded = _state.encode(changes(before, after))
+    if len(encoded) > _MAX_BYTES:
+        raise ValueError("it is larger than 64 KiB")
+    return encoded.decode()
+
+
+def changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
+    """The changed entries and the removed keys of each part of an environ. Raises `ValueError` for other changes."""
     saved: dict[str, Any] = {}
     old_parts = _parts(before)
     for part, new in _parts(after).items():
@@ -27,10 +35,7 @@ def encode(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
         removed = [key for key in old if key not in new]
         if changed or removed:
             saved[part] = [changed, removed]
-    encoded = _state.encode(saved)
-    if len(encoded) > _MAX_BYTES:
-        raise ValueError("it is larger than 64 KiB")
-    return encoded.decode()
+    return saved
 
 
 def apply(encoded: str, environ: dict[str, Any], complete: Callable[[dict[str, Any]], None]) -> None:

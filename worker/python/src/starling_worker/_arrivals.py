@@ -10,6 +10,7 @@ from contextvars import copy_context
 from typing import Any
 
 from ._environ import TICKET, opens_websocket
+from ._findings import has_middleware
 from ._launch.placement import placement
 from ._replay import ORIGIN_CHECKED, Headers, Replay
 
@@ -42,6 +43,7 @@ class Arrivals:
         """Replaces `eio._handle_connect`."""
         ticket = environ.get(TICKET, "")
         if replay := self._expected.get(ticket):
+            replay.has_passed_middleware = not replay.request.get("compare") or has_middleware()
             replay.arrival = dict(environ), copy_context()
             return self._ok([] if "HTTP_UPGRADE" in environ else self.cookie(replay.sid))
         if self._awaits_address() and placement.admits_stock_client(self._eio):

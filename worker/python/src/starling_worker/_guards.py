@@ -11,11 +11,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
-from . import _additions
+from . import _additions, _findings
 from ._application import Application
 from ._arrivals import SIBLING_HEADER, Arrivals
 from ._connection import Connection
 from ._environ import build_environ, merge_arrived, opens_websocket
+from ._findings import Findings
 from ._http.finder import Found
 from ._notices import Notices
 from ._options import Options
@@ -46,6 +47,7 @@ class Accepted:
     headers: Headers = field(default_factory=list)
     additions: str | None = None
     """What the next worker applies in place of running the middleware."""
+    findings: Findings = field(default_factory=Findings)
 
 
 class Guards:
@@ -151,18 +153,27 @@ class Guards:
         if not isinstance(to, int):
             to.server.detach(environ)
         variables = _enter(context)
-        if not connection.link.resumes:
+        is_compared = request.get("compare") and not request.get("resumed")
+        if not (connection.link.resumes or is_compared):
             return Accepted(environ, headers)
         _complete(to, plain := self._build(request))
+        findings = Findings()
+        if is_compared:
+            digest = _findings.digest(plain, environ, variables) if replay.arrival else _findings.unique()
+            findings = Findings(digest, replay.has_passed_middleware)
+        additions = self._save(plain, environ, variables) if connection.link.resumes else None
+        return Accepted(environ, headers, additions, findings)
+
+    def _save(self, plain: dict[str, Any], environ: dict[str, Any], variables: dict[str, object]) -> str | None:
         try:
             if variables:
                 raise ValueError(f"it sets the context variable {min(variables)}")
-            return Accepted(environ, headers, _additions.encode(plain, environ))
+            return _additions.encode(plain, environ)
         except ValueError as error:
             self._notices.once(
                 f"HTTP middleware runs again when a client moves: its result cannot be saved, as {error}"
             )
-            return Accepted(environ, headers)
+            return None
 
     def _accept_moved(self, request: Json, to: Found | int | None, additions: str) -> Accepted | Response:
         environ = self._build(request)
@@ -217,14 +228,14 @@ def _complete(to: Found | int | None, environ: dict[str, Any]) -> None:
         to.server.complete(environ, to.route)
 
 
-def _enter(context: Context) -> list[str]:
-    """Gives the connection's handlers the context variables that middleware has set, and returns their names."""
+def _enter(context: Context) -> dict[str, object]:
+    """Gives the connection's handlers the context variables that middleware has set, and returns them by name."""
     ours = copy_context()
     added = [each for each, value in context.items() if each not in ours or ours[each] is not value]
     for variable in added:
         variable.set(context[variable])
     # The module `decimal` sets its variable at its first use.
-    return [variable.name for variable in added if type(context[variable]).__module__ != "decimal"]
+    return {each.name: context[each] for each in added if type(context[each]).__module__ != "decimal"}
 
 
 def _has_arrived(replay: Replay) -> bool:

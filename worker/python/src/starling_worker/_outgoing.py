@@ -8,6 +8,7 @@ from collections.abc import Collection
 
 from ._wire import (
     Json,
+    Json,
     Packet,
     Target,
     blob,
@@ -65,8 +66,8 @@ def profile(details: Json) -> bytes:
     return frame(111, document(details))
 
 
-def accept(conn: int, headers: Collection[tuple[str, str]]) -> bytes:
-    return frame(66, u64(conn), document({"headers": headers}))
+def accept(conn: int, headers: Collection[tuple[str, str]], findings: Json | None = None) -> bytes:
+    return frame(66, u64(conn), document({"headers": headers} | ({"findings": findings} if findings else {})))
 
 
 def refuse(conn: int, status: int, headers: Collection[tuple[str, str]], body: str) -> bytes:

@@ -59,6 +59,7 @@ class Replay:
         self.ticket = ("" if request.get("cors") else ORIGIN_CHECKED) + secrets.token_hex(16)
         self.arrival: tuple[dict[str, Any], Context] | None = None
         """The environ and the context variables with which the request has passed all of Engine.IO's checks."""
+        self.has_passed_middleware = True
         self.is_decided = False
         self.can_reach_sibling = isinstance(to, int)
         self.response: Response | None = None

@@ -24,6 +24,7 @@ from ._endings import Endings
 from ._engine import AsyncEngineSocket, EngineSocket
 from ._environ import RECOVERED, RESUMED, TRIAL
 from ._faults import report_exception
+from ._findings import has_connect_handler
 from ._guards import Accepted, Guards
 from ._identity import Declined
 from ._incoming import Data
@@ -88,7 +89,10 @@ class Steps:
         if request.get("resumed"):
             connection.unchecked, frame = request, _outgoing.accept(connection.conn, [])
         elif isinstance(verdict := (yield from self._open(connection, request, None)), Accepted):
-            frame = _outgoing.accept(connection.conn, verdict.headers)
+            findings = verdict.findings._replace(once=has_connect_handler(self._server.eio))
+            frame = _outgoing.accept(
+                connection.conn, verdict.headers, findings._asdict() if request.get("compare") else None
+            )
         else:
             with self._lock:
                 connection.link.send(_outgoing.refuse(connection.conn, verdict.status, verdict.headers, verdict.body))

@@ -1,7 +1,7 @@
 //! Closes sessions from the server's side, and removes the connections whose session has ended.
 //!
-//! Invariant: a connection is removed only by `remove_connection`, which leaves its rooms, ends its WebSocket, frees its
-//! permit and completes its poll.
+//! Invariant: a connection that a client has used is removed only by `remove_connection`, which leaves its rooms, ends
+//! its WebSocket, frees its permit and completes its poll.
 
 use std::time::Instant;
 
@@ -87,6 +87,21 @@ impl Gateway {
         }
     }
 
+    /// Whether a session is open, and has nothing that its client must fetch.
+    pub(crate) fn is_idle_session(&self, sid: &Sid) -> bool {
+        let connection = self.clients.find_session(sid).and_then(|key| self.clients.get(key));
+        connection.is_some_and(|it| !it.session.is_closed() && it.session.buffered_bytes() == 0)
+    }
+
+    /// Removes a session that has had no request, because its client has one on another node. The client stays
+    /// connected, so neither the trace nor the counters get a disconnect.
+    pub(crate) fn discard_session(&mut self, sid: &Sid, now: Instant) {
+        let Some(key) = self.clients.find_session(sid) else { return };
+        let Some(removed) = self.clients.remove(key) else { return };
+        closing::detach(self, key, CloseReason::TransportClose, now);
+        self.env.context.metrics.connections.of(removed.session.transport().into()).dec();
+    }
+
     /// Handles the end of a session, after its last input.
     pub(super) fn end_input(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
         if !closing::await_park(self, key, reason, now) {
@@ -103,6 +118,7 @@ impl Gateway {
         let is_cut = reason == CloseReason::TransportError && self.clients.traced().cause(key).is_none();
         let Some(removed) = self.clients.remove(key) else { return };
         self.queues.remove_connection(key);
+        self.session_moves.note_ended(removed.sid);
         // For a stock server, a WebSocket that ends without a close frame has closed, and has not failed.
         closing::detach(self, key, if is_cut && !removed.polls() { CloseReason::TransportClose } else { reason }, now);
         lifecycle::end(removed, reason, &self.env, &mut self.rooms, &mut self.tally);

@@ -43,7 +43,7 @@ struct Fixture {
 impl Fixture {
     fn polling() -> Fixture {
         let (reply, _opened) = oneshot::channel();
-        Fixture::new(|gateway, new_session, now| gateway.open_polling(new_session, reply, now))
+        Fixture::new(|gateway, new_session, now| _ = gateway.open_polling(new_session, reply, now))
     }
 
     fn websocket() -> (Fixture, StdStream) {

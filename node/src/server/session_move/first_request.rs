@@ -1,0 +1,179 @@
+//! A session's handshake as another node needs it, and the rules for which sessions may move.
+//!
+//! A move runs the application's guards twice. That is harmless for middleware, which a stock server runs for every
+//! request of a session. It may not be for a guard that counts, or that spends a one-time ticket.
+
+use std::net::{IpAddr, SocketAddr};
+
+use http::{HeaderValue, Request, header};
+use protocol::engine::{Revision, session::SessionConfig};
+use serde::{Deserialize, Serialize};
+
+use super::Step;
+use crate::{
+    config::MoveSessions,
+    metrics::RelayCause,
+    net::{cookies, query::Query},
+    runtime::clock,
+    server::{
+        remote_addr::{Ends, RemoteAddr},
+        websocket::is_upgrade,
+    },
+    shard::session_moves::Movable,
+    state::{NodeState, admission::NewSession, peer_call::json},
+    worker::command::{Acceptance, Findings},
+};
+
+/// The handshake must fit into one frame of a pipe.
+const BYTES_MAX: usize = 16 << 10;
+/// Parts of the user agents of browsers, Node.js, Android and iOS. Their clients open the WebSocket together with
+/// their first requests. Others wait for the replies to those, so holding them would only delay the client.
+const UPGRADE_AT_ONCE: [&str; 4] = ["mozilla/", "node", "okhttp", "cfnetwork"];
+/// The parameters that Engine.IO itself puts into a query.
+const ENGINE_PARAMETERS: [&str; 4] = ["EIO", "transport", "t", "b64"];
+/// Parts of the names of headers that may carry a one-time ticket.
+const TICKET_HEADERS: [&str; 10] =
+    ["auth", "token", "ticket", "nonce", "otp", "key", "secret", "signature", "csrf", "xsrf"];
+
+/// A polling handshake as the first node has received it.
+#[derive(Serialize, Deserialize)]
+pub(in crate::server) struct FirstRequest {
+    peer: IpAddr,
+    secure: bool,
+    /// The remote and the local end of the connection.
+    ends: Option<(SocketAddr, SocketAddr)>,
+    target: String,
+    /// The values have one character for each byte.
+    headers: Vec<(String, String)>,
+    /// What the client has received in the open packet, and relies on.
+    announced: Announced,
+    /// Of the first node's guards.
+    findings: Findings,
+}
+
+#[derive(Serialize, Deserialize, PartialEq, Eq)]
+struct Announced {
+    ping_interval_ms: u128,
+    ping_timeout_ms: u128,
+    max_payload: usize,
+    websocket: bool,
+}
+
+impl Announced {
+    fn of(session: &SessionConfig) -> Announced {
+        Announced {
+            ping_interval_ms: session.ping_interval.as_millis(),
+            ping_timeout_ms: session.ping_timeout.as_millis(),
+            max_payload: session.max_payload,
+            websocket: session.websocket_upgrade,
+        }
+    }
+}
+
+impl FirstRequest {
+    /// Copies a handshake whose headers are still the caller's. Returns `None` if its session cannot move at all.
+    pub(in crate::server) fn capture<B>(node: &NodeState, remote: RemoteAddr, request: &Request<B>) -> Option<Self> {
+        let settings = node.settings();
+        let may_move = node.mesh.is_some()
+            && settings.config.move_sessions != MoveSessions::Never
+            && settings.session.websocket_upgrade
+            && !is_upgrade(request.headers())
+            && Query::parse(request.uri().query()?).revision() == Some(Revision::V4);
+        may_move.then(|| FirstRequest::new(remote, request, &settings.session))
+    }
+
+    fn new<B>(remote: RemoteAddr, request: &Request<B>, session: &SessionConfig) -> FirstRequest {
+        let text = |value: &HeaderValue| value.as_bytes().iter().copied().map(char::from).collect();
+        FirstRequest {
+            peer: remote.address,
+            secure: remote.secure,
+            ends: remote.ends.map(|ends| (ends.remote, ends.local)),
+            target: request.uri().to_string(),
+            headers: request.headers().iter().map(|(name, value)| (name.to_string(), text(value))).collect(),
+            announced: Announced::of(session),
+            findings: Findings::default(),
+        }
+    }
+
+    /// Decides whether the session of an accepted handshake may move. Without workers there is no `acceptance`.
+    pub(in crate::server) fn into_movable<B>(
+        mut self,
+        node: &NodeState,
+        request: &Request<B>,
+        session: &NewSession,
+        acceptance: Option<&Acceptance>,
+    ) -> Result<Movable, RelayCause> {
+        let settings = node.settings();
+        self.findings = findings(request, acceptance)?;
+        if settings.config.move_sessions != MoveSessions::Always {
+            check_repeatable(request, &self.findings)?;
+        }
+        if node.move_policy.is_paused(clock::now()) {
+            return Err(RelayCause::Identity);
+        }
+        let handshake = json(&Step::Handshake(Box::new(self)));
+        if handshake.len() > BYTES_MAX {
+            return Err(RelayCause::Unavailable);
+        }
+        Ok(Movable {
+            handshake: handshake.into(),
+            // Python's client polls only if it cannot upgrade, and allows one second for its CONNECT.
+            upgrades_at_once: !session.is_python && upgrades_at_once(request),
+            // The client's timers have run since the first handshake, and those of the new session begin later.
+            time_limit: settings.session.ping_timeout.min(settings.config.socketio.connect_timeout) / 2,
+        })
+    }
+
+    /// The request and its connection, unless a session with these settings would differ from what the client expects.
+    pub(super) fn rebuild(&self, session: &SessionConfig) -> Option<(RemoteAddr, Request<()>)> {
+        let mut request = Request::get(&self.target);
+        for (name, value) in &self.headers {
+            request = request.header(name, value.chars().map(u8::try_from).collect::<Result<Vec<_>, _>>().ok()?);
+        }
+        let ends = self.ends.map(|(remote, local)| Ends { remote, local });
+        let remote = RemoteAddr { address: self.peer, secure: self.secure, ends };
+        Some(remote).filter(|_| self.announced == Announced::of(session)).zip(request.body(()).ok())
+    }
+
+    /// Checks that the second node has accepted the same client as the first.
+    pub(super) fn compare<B>(&self, request: &Request<B>, acceptance: Option<&Acceptance>) -> Result<(), RelayCause> {
+        match findings(request, acceptance) {
+            Ok(findings) if findings == self.findings => Ok(()),
+            // The first node has set no cookie, so this one lacks the client's session.
+            Ok(_) | Err(RelayCause::Cookie) => Err(RelayCause::Identity),
+            Err(cause) => Err(cause),
+        }
+    }
+}
+
+/// A new cookie keeps a session on its node, because it may name state there, and the client gets only one response.
+fn findings<B>(request: &Request<B>, acceptance: Option<&Acceptance>) -> Result<Findings, RelayCause> {
+    let Some(Acceptance { headers, findings }) = acceptance else { return Ok(Findings::default()) };
+    let findings = findings.clone().ok_or(RelayCause::Version)?;
+    let is_known = |line: &HeaderValue| cookies::sent(request).any(|pair| pair == cookies::set_by(line));
+    if headers.get_all(header::SET_COOKIE).iter().all(is_known) { Ok(findings) } else { Err(RelayCause::Cookie) }
+}
+
+/// Checks that the guards can run a second time without the operator's consent.
+fn check_repeatable<B>(request: &Request<B>, findings: &Findings) -> Result<(), RelayCause> {
+    let mut parameters = request.uri().query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+    let is_own = |pair: &str| !ENGINE_PARAMETERS.contains(&pair.split_once('=').map_or(pair, |(name, _)| name));
+    let mut names = request.headers().keys().map(http::HeaderName::as_str);
+    let may_have_ticket =
+        parameters.any(is_own) || names.any(|name| TICKET_HEADERS.iter().any(|part| name.contains(part)));
+    if findings.once {
+        Err(RelayCause::AllowRequest)
+    } else if may_have_ticket && findings.guarded {
+        Err(RelayCause::Ticket)
+    } else {
+        Ok(())
+    }
+}
+
+fn upgrades_at_once<B>(request: &Request<B>) -> bool {
+    let agent = request.headers().get(header::USER_AGENT).map(|agent| String::from_utf8_lossy(agent.as_bytes()));
+    agent.is_some_and(|agent| UPGRADE_AT_ONCE.iter().any(|part| agent.to_ascii_lowercase().contains(part)))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,117 @@
+//! Learns from recent sessions whether it pays to wait for a WebSocket, and to repeat a handshake on another node.
+//!
+//! Invariant: behind a balancer with sticky sessions no request crosses nodes, so none is held.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+/// The balancer counts as sticky after this many upgrades during which no request of a new session has crossed nodes.
+const LOCAL_UPGRADES: u8 = 32;
+/// After this many holds in a row have ended without an upgrade, the clients probably cannot upgrade.
+const EXPIRIES_MAX: u8 = 8;
+/// After this many disagreements in a row, the application probably keeps its users in each process's memory.
+const DISAGREEMENTS_MAX: u32 = 8;
+/// The first pause is short, because two versions of an application can disagree during a rollout. Each further
+/// disagreement doubles it.
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Default)]
+pub(crate) struct MovePolicy(Mutex<Recent>);
+
+#[derive(Debug, Default)]
+struct Recent {
+    upgrades_until_sticky: u8,
+    expiries: u8,
+    disagreements: u32,
+    pause: Option<(Instant, Duration)>,
+}
+
+impl MovePolicy {
+    /// Records that a request of a new session has reached another node than its handshake.
+    pub(crate) fn note_crossing(&self) {
+        self.recent().upgrades_until_sticky = LOCAL_UPGRADES;
+    }
+
+    /// Records the upgrade of a session of this node.
+    pub(crate) fn note_upgrade(&self) {
+        let mut recent = self.recent();
+        (recent.upgrades_until_sticky, recent.expiries) = (recent.upgrades_until_sticky.saturating_sub(1), 0);
+    }
+
+    pub(crate) fn note_expired_hold(&self) {
+        let mut recent = self.recent();
+        recent.expiries = recent.expiries.saturating_add(1);
+    }
+
+    /// Whether the first requests of a session should wait for its WebSocket.
+    pub(crate) fn holds_requests(&self) -> bool {
+        let recent = self.recent();
+        recent.upgrades_until_sticky > 0 && recent.expiries < EXPIRIES_MAX
+    }
+
+    /// Records that two processes have accepted a client with the same identity.
+    pub(crate) fn note_agreement(&self) {
+        let mut recent = self.recent();
+        (recent.disagreements, recent.pause) = (0, None);
+    }
+
+    pub(crate) fn note_disagreement(&self, now: Instant) {
+        let mut recent = self.recent();
+        recent.disagreements = recent.disagreements.saturating_add(1);
+        if recent.disagreements >= DISAGREEMENTS_MAX && !recent.is_paused(now) {
+            recent.pause = Some((now, recent.pause.map_or(PAUSE_MIN, |(_, last)| PAUSE_MAX.min(last * 2))));
+        }
+    }
+
+    /// Whether new sessions stay, so that the application's guards do not run twice in vain.
+    pub(crate) fn is_paused(&self, now: Instant) -> bool {
+        self.recent().is_paused(now)
+    }
+
+    fn recent(&self) -> MutexGuard<'_, Recent> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Recent {
+    fn is_paused(&self, now: Instant) -> bool {
+        self.pause.is_some_and(|(since, length)| now < since + length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock;
+
+    #[test]
+    fn requests_are_held_only_while_they_cross_nodes_and_clients_upgrade() {
+        let policy = MovePolicy::default();
+        assert!(!policy.holds_requests());
+        policy.note_crossing();
+        (0..8).for_each(|_| policy.note_expired_hold());
+        assert!(!policy.holds_requests());
+        (0..31).for_each(|_| policy.note_upgrade());
+        assert!(policy.holds_requests());
+        policy.note_upgrade();
+        assert!(!policy.holds_requests());
+    }
+
+    #[test]
+    fn disagreements_in_a_row_pause_moves_for_longer_each_time() {
+        let (policy, mut now) = (MovePolicy::default(), clock::now());
+        (0..7).for_each(|_| policy.note_disagreement(now));
+        policy.note_agreement();
+        (0..7).for_each(|_| policy.note_disagreement(now));
+        assert!(!policy.is_paused(now));
+        for seconds in [10, 20, 40, 80, 160, 320, 600, 600] {
+            (0..3).for_each(|_| policy.note_disagreement(now));
+            assert!(policy.is_paused(now + Duration::from_secs(seconds - 1)));
+            now += Duration::from_secs(seconds);
+            assert!(!policy.is_paused(now));
+        }
+    }
+}

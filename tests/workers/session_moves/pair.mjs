@@ -1,0 +1,84 @@
+// Two instances, `a` and `b`, and default clients whose handshake reaches `a` and whose WebSocket reaches `b`.
+
+import assert from "node:assert/strict";
+import { existsSync, readFileSync, rmSync } from "node:fs";
+import { Agent } from "node:http";
+import { createConnection } from "node:net";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { io } from "socket.io-client";
+import { freshFolder } from "../../support/scratch.mjs";
+import { script, Service, WAIT_MS } from "../../support/service/service.mjs";
+import { until } from "../../support/wait.mjs";
+
+const ADMIN_PORT = 9000;
+
+/** Waits until a client has `you` from its instance, and a WebSocket. */
+export async function upgraded(socket) {
+  await until(() => socket.you && socket.io.engine.transport.name === "websocket", WAIT_MS, () => "a client to connect and upgrade");
+  return socket;
+}
+
+/** `env` is for both instances, and `ofB` for the second. */
+export async function startPair(test, language, env, ofB = {}) {
+  const shared = freshFolder();
+  const service = new Service({
+    command: script(language, "server"),
+    cwd: fileURLToPath(new URL(".", import.meta.url)),
+    env: { GUARDS: "", SHARED: shared, STARLING_SERVER__HEALTH_PATH: "/healthz", STARLING_SERVER__SHARDS: "2", ...env },
+    readyPath: "/healthz",
+  }, { test });
+  const machines = await Promise.all([service.machine(), service.machine()]);
+  await service.list(...machines);
+  const start = (machine, own) =>
+    service.start(machine, { env: { STARLING_SERVER__ADMIN_LISTEN: `${machine.address}:${ADMIN_PORT}`, ...own } }).ready();
+  const [a, b] = await Promise.all([start(machines[0], { NAME: "a" }), start(machines[1], { NAME: "b", ...ofB })]);
+  await service.healthy();
+
+  /** The sum of a metric's series on both instances. */
+  async function metric(name) {
+    const pages = await Promise.all(machines.map(async ({ address }) => (await fetch(`http://${address}:${ADMIN_PORT}/metrics`)).text()));
+    const lines = pages.join("").split("\n").filter((line) => line.startsWith(`starling_${name}`) && /^[ {]/.test(line.slice(`starling_${name}`.length)));
+    assert.ok(lines.length > 0, `no metric ${name}`);
+    return lines.reduce((total, line) => total + Number(line.split(" ").pop()), 0);
+  }
+
+  /**
+   * Creates a client whose requests after the handshake alternate between the instances. They begin when `requestsAfter`
+   * resolves, by default after the reply to the upgrade, so that no result depends on the length of the node's hold.
+   */
+  function open({ requestsAfter, upgradeAfter, onWebSocket, ...options } = {}) {
+    const agent = new Agent();
+    let requests = 0;
+    let noteReply;
+    const replied = new Promise((resolve) => (noteReply = resolve));
+    agent.createConnection = (request, done) => {
+      const isUpgrade = Boolean(request.headers?.Upgrade);
+      const number = isUpgrade ? 1 : requests++;
+      void Promise.resolve(isUpgrade ? upgradeAfter : number > 0 && (requestsAfter ?? replied)).then(() => {
+        const connection = createConnection({ ...request, host: machines[number % 2].address });
+        done(null, connection);
+        if (isUpgrade) connection.once("data", noteReply).prependOnceListener("data", () => onWebSocket?.(connection));
+      });
+    };
+    const socket = io(a.url, { forceNew: true, reconnection: false, agent, ...options });
+    service.defer(() => socket.close());
+    return socket.on("you", (you) => Object.assign(socket, { you }));
+  }
+
+  /** Checks what a new client's instance knows of it, and that its session has moved or is relayed for this `cause`. */
+  async function check(options, you, cause) {
+    const series = cause ? `upgrades_relayed_total{cause="${cause}"}` : "sessions_moved_total";
+    const before = await metric(series);
+    const socket = await upgraded(open(options));
+    assert.deepEqual([socket.you, (await metric(series)) - before], [you, 1], series);
+    return socket;
+  }
+
+  // The first handshake of a process is slow, and a move has a time limit.
+  for (const instance of [a, b]) (await instance.connect({ auth: { name: "first" } })).disconnect();
+  rmSync(join(shared, "log"), { force: true });
+
+  const log = () => (existsSync(join(shared, "log")) ? readFileSync(join(shared, "log"), "utf8").trim().split("\n") : []);
+  return { service, a, b, metric, open, check, log };
+}

@@ -1,0 +1,73 @@
+// An application whose guards `GUARDS` selects. Each client receives what its instance knows of it.
+
+import { appendFileSync, mkdirSync, readFile, writeFile } from "node:fs";
+import { createServer } from "node:http";
+import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
+import express from "express";
+import session from "express-session";
+import { Server } from "socket.io";
+
+const { GUARDS, NAME, SHARED, PING_INTERVAL = 25_000 } = process.env;
+const record = (line) => appendFileSync(join(SHARED, "log"), `${line}\n`);
+
+class FileStore extends session.Store {
+  get(id, done) {
+    readFile(join(SHARED, id), (error, text) => done(null, error ? null : JSON.parse(text)));
+  }
+
+  set(id, data, done) {
+    writeFile(join(SHARED, id), JSON.stringify(data), done);
+  }
+}
+
+const store = GUARDS === "memory" ? new session.MemoryStore() : new FileStore();
+const sessions = session({ secret: "a secret", store, resave: false, saveUninitialized: false, rolling: true });
+const server = createServer(express().use(sessions).use(({ query, session }, response) => {
+  session.passport = { user: query.user };
+  response.end();
+}));
+
+/** Makes the first holder of a ticket its user. */
+function spendTicket(request) {
+  const ticket = request._query.ticket ?? request.headers["x-ticket"];
+  if (!ticket) return;
+  record(`checked ${ticket}`);
+  try {
+    mkdirSync(join(SHARED, ticket));
+    request.user = ticket;
+  } catch {
+    // The client is a guest.
+  }
+}
+
+/** `x-fault: b=refuse` makes the instance `b` refuse the client. */
+async function guard(request, response, next) {
+  const [name, fault] = request.headers["x-fault"]?.split("=") ?? [];
+  spendTicket(request);
+  if (request.headers["x-visit"]) request.session.visit = NAME;
+  if (name === NAME && fault === "slow") await setTimeout(3000);
+  next(name === NAME && fault === "refuse" ? new Error("refused") : undefined);
+}
+
+const allowRequest = (request, done) => {
+  record("allowRequest");
+  done(null, true);
+};
+const io = new Server(server, {
+  cors: { origin: true },
+  pingInterval: Number(PING_INTERVAL),
+  ...(GUARDS === "allowRequest" && { allowRequest }),
+});
+if (GUARDS === "files" || GUARDS === "memory") for (const middleware of [sessions, guard]) io.engine.use(middleware);
+io.engine.on("connection_error", () => record("connection_error"));
+io.use((socket, next) => {
+  record(`use ${socket.handshake.auth.name}`);
+  next();
+});
+io.on("connection", (socket) => {
+  const { request, handshake } = socket;
+  socket.on("echo", (text, reply) => reply(text));
+  socket.emit("you", { instance: NAME, user: request.user ?? request.session?.passport?.user, room: handshake.query.room });
+});
+server.listen(8080);

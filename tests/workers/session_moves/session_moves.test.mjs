@@ -1,0 +1,109 @@
+// A session moves to the instance that receives its WebSocket, unless the application's guards could notice that.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+import { isolate } from "../../support/machines.mjs";
+import { WAIT_MS } from "../../support/service/service.mjs";
+import { pause, until } from "../../support/wait.mjs";
+import { startPair, upgraded } from "./pair.mjs";
+
+await isolate();
+
+const headers = (extraHeaders) => ({ extraHeaders });
+const echo = (socket, text) => socket.timeout(WAIT_MS).emitWithAck("echo", text);
+
+/** Returns the cookie of a new session. */
+async function signIn({ url }, user) {
+  return (await fetch(`${url}/?user=${user}`)).headers.get("set-cookie").split(";")[0];
+}
+
+test("without guards every session moves, and counts once", async (t) => {
+  const { a, open, check, metric, log } = await startPair(t, "node", {});
+  const COUNTERS = ["connections_opened_total", "worker_handshakes_total", "connections_closed_total", "disconnects_total"];
+  const counters = () => Promise.all(COUNTERS.map(metric));
+  const count = (expected) => until(async () => (await metric("connections")) === expected, WAIT_MS, () => `${expected} connections`);
+  await count(0);
+  const before = await counters();
+  const ann = await check({ auth: { name: "ann" }, query: { room: "7" }, ...headers({ authorization: "x" }) }, { instance: "b", room: "7" });
+  assert.deepEqual((await counters()).map((value, index) => value - before[index]), [1, 1, 0, 0]);
+  assert.deepEqual([log(), await metric("connections")], [["use ann"], 1]);
+
+  // Requests that arrive half a second after the handshake are held for a second, and then follow the session.
+  const requestsAfter = pause(500);
+  const early = open({ requestsAfter, upgradeAfter: requestsAfter.then(() => pause(100)) });
+  const replies = Promise.all(["one", "two"].map((text) => echo(early, text)));
+  assert.deepEqual([(await upgraded(early)).you, await replies], [{ instance: "b" }, ["one", "two"]]);
+
+  // A client whose upgrade fails after the move goes on polling through both instances.
+  const poller = open({ onWebSocket: (connection) => connection.destroy() });
+  const large = "x".repeat(300_000);
+  for (const text of ["a", large, "b", large]) assert.ok((await echo(poller, text)) === text);
+  assert.deepEqual([poller.you, poller.io.engine.transport.name], [{ instance: "b" }, "polling"]);
+  poller.disconnect();
+  await count(2);
+
+  // A WebSocket that arrives after the hold is relayed.
+  let release;
+  const slow = open({ requestsAfter: true, upgradeAfter: new Promise((resolve) => (release = resolve)) }).on("connect", () => release());
+  assert.deepEqual((await upgraded(slow)).you, { instance: "a" });
+  const { stdout } = await a.command(["status"]);
+  assert.match(stdout, /relayed between nodes: 1 of 3 WebSockets \(33 %\)\n {2}1 because the session was in use.*sticky sessions/);
+
+  const ended = once(slow, "disconnect");
+  await a.stop();
+  await ended;
+  assert.deepEqual([await echo(ann, "here"), await echo(early, "here")], ["here", "here"]);
+});
+
+test("with middleware a session moves only if both instances find the same user", async (t) => {
+  const { a, check, log } = await startPair(t, "node", { GUARDS: "files" });
+  const cookie = await signIn(a, "ann");
+  await check(headers({ cookie }), { instance: "b", user: "ann" });
+  await check({}, { instance: "b" });
+  await check(headers({ "x-visit": "1" }), { instance: "a" }, "cookie");
+  await check(headers({ cookie, "x-fault": "b=refuse" }), { instance: "a", user: "ann" }, "identity");
+  await check({ query: { ticket: "one" } }, { instance: "a", user: "one" }, "ticket");
+  await check(headers({ "x-ticket": "two" }), { instance: "a", user: "two" }, "ticket");
+  await check(headers({ "x-fault": "b=slow" }), { instance: "a" }, "unavailable");
+  assert.deepEqual(log().filter((line) => !line.startsWith("use")), ["checked one", "checked two"]);
+});
+
+test("with sessions in memory no user becomes a guest, also after the opt-in, and the attempts pause", async (t) => {
+  const { a, check, log } = await startPair(t, "node", { GUARDS: "memory", STARLING_CLUSTER__MOVE_SESSIONS: "always" });
+  await check({ query: { room: "7" } }, { instance: "b", room: "7" });
+  await check({ query: { ticket: "one" } }, { instance: "a", user: "one" }, "identity");
+  const cookie = await signIn(a, "ann");
+  for (let n = 0; n < 7; n++) await check(headers({ cookie }), { instance: "a", user: "ann" }, "identity");
+  await check({ query: { ticket: "two" } }, { instance: "a", user: "two" }, "identity");
+  assert.deepEqual(log().filter((line) => !line.startsWith("use")), ["checked one", "checked one", "checked two"]);
+});
+
+for (const [mode, instance, cause, calls] of [["auto", "a", "allow_request", 1], ["always", "b", undefined, 2], ["never", "a", "disabled", 1]]) {
+  test(`allowRequest runs ${calls} time(s) with move_sessions = "${mode}"`, async (t) => {
+    const { check, log } = await startPair(t, "node", { GUARDS: "allowRequest", STARLING_CLUSTER__MOVE_SESSIONS: mode });
+    await check({}, { instance }, cause);
+    assert.equal(log().filter((line) => line === "allowRequest").length, calls);
+  });
+}
+
+test("a session stays if the other instance has another heartbeat than its client expects", async (t) => {
+  const { check } = await startPair(t, "node", {}, { PING_INTERVAL: "60000" });
+  await check({}, { instance: "a" }, "version");
+});
+
+for (const SERVER of ["threading", "asgi", "aiohttp"]) {
+  test(`without middleware every session moves (Python, ${SERVER})`, async (t) => {
+    const { check } = await startPair(t, "python", { SERVER });
+    await check({ query: { ticket: "one" }, ...headers({ authorization: "x" }) }, { instance: "b" });
+  });
+
+  test(`with middleware a session moves only if both instances find the same user (Python, ${SERVER})`, async (t) => {
+    const { check, log } = await startPair(t, "python", { SERVER, GUARDS: "middleware" });
+    await check(headers({ cookie: "known=all" }), { instance: "b", user: "ann" });
+    await check(headers({ cookie: "known=a" }), { instance: "a", user: "ann" }, "identity");
+    await check(headers({ cookie: "known=b" }), { instance: "a" }, "identity");
+    await check({ query: { ticket: "one" } }, { instance: "a", user: "one" }, "ticket");
+    assert.deepEqual(log(), ["checked one"]);
+  });
+}

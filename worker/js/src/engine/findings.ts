@@ -1,0 +1,78 @@
+// Describes what the application's guards have made of a handshake. A session moves to another instance only if the
+// guards of both have the same findings, so that a signed-in user does not become a guest there.
+//
+// Invariants: no code of the application runs here; what cannot be compared gets a digest that equals no other.
+
+import { createHash } from "node:crypto";
+import { IncomingMessage } from "node:http";
+import type { Socket } from "node:net";
+import { types } from "node:util";
+import { takeRandom } from "../random.js";
+import type { Findings } from "../wire/outbound.js";
+import type { EngineRequest } from "./request.js";
+
+export const UNGUARDED: Findings = { digest: "", guarded: false, once: false };
+
+/** The levels of the request's properties down to which objects of a class are read. They lead to pools and caches. */
+const CLASS_DEPTH = 2;
+const PLAIN_DEPTH = 8;
+const VALUES_MAX = 10_000;
+/** What Node.js puts on every request, and the process's own objects of Express and express-session. */
+const NOT_FOUND_BY_GUARDS = new Set([
+  ...Reflect.ownKeys(new IncomingMessage(undefined as unknown as Socket)),
+  ...["res", "sessionID", "sessionStore", "_startAt", "_startTime"],
+]);
+
+class Incomparable extends Error {}
+
+/** `once` is set if one of the guards runs only once for a session on a stock server. */
+export function findingsOf(request: EngineRequest, once: boolean): Findings {
+  const digest = createHash("sha256");
+  try {
+    digest.update(JSON.stringify(new Outline().ofRequest(request)));
+  } catch {
+    digest.update(takeRandom(16));
+  }
+  return { digest: digest.digest("base64url"), guarded: true, once };
+}
+
+function dataOf(object: object | undefined, key: PropertyKey): unknown {
+  return object && Object.getOwnPropertyDescriptor(object, key)?.value;
+}
+
+/** Turns values into JSON that has nothing which differs between two processes for the same user. */
+class Outline {
+  #values = 0;
+
+  ofRequest(request: EngineRequest): unknown {
+    const added = Reflect.ownKeys(request).filter((key) => !NOT_FOUND_BY_GUARDS.has(key));
+    // Each process draws its own id for a visitor without a session.
+    const sessionId = dataOf(request, "sessionID");
+    const isKnown = typeof sessionId === "string" && request.headers.cookie?.includes(sessionId);
+    const own = [request.url, request.headers, isKnown && sessionId, dataOf(request.res, "locals")];
+    return [own.map((value) => this.#of(value, 1)), this.#ofProperties(request, added, 0)];
+  }
+
+  #ofProperties(object: object, keys: (string | symbol)[], depth: number): unknown {
+    // Tracing agents keep their spans under symbols.
+    const outline = (key: string | symbol) =>
+      this.#of(dataOf(object, key), typeof key === "symbol" ? PLAIN_DEPTH + 1 : depth + 1);
+    return keys.map((key) => [String(key), outline(key)] as const).sort(([a], [b]) => Number(a > b) - Number(a < b));
+  }
+
+  #of(value: unknown, depth: number): unknown {
+    if (++this.#values > VALUES_MAX) throw new Incomparable();
+    if (typeof value === "function") return "function";
+    if (typeof value !== "object" || value === null) return `${typeof value} ${String(value)}`;
+    // A guard that leaves a promise has not finished.
+    if (depth === 1 && (types.isPromise(value) || types.isProxy(value))) throw new Incomparable();
+    if (types.isProxy(value) || types.isDate(value)) return "object";
+    const prototype: unknown = Object.getPrototypeOf(value);
+    const isPlain = prototype === null || prototype === Object.prototype || Array.isArray(value);
+    if (depth > (isPlain ? PLAIN_DEPTH : CLASS_DEPTH)) return "object";
+    if (types.isMap(value) || types.isSet(value)) return [...value].map((item) => this.#of(item, depth + 1));
+    // The cookie of a session has the time at which it expires.
+    const keys = Object.keys(value).filter((key) => key !== "cookie" || typeof dataOf(value, key) !== "object");
+    return this.#ofProperties(value, keys, depth);
+  }
+}
