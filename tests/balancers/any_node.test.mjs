@@ -18,7 +18,8 @@ const WAIT_MS = 15_000;
 describe("behind a balancer without affinity", () => {
   let cluster, proxy;
   before(async () => {
-    cluster = await startCluster(3, [], { STARLING_SOCKETIO__PING_INTERVAL: "1s", STARLING_SOCKETIO__PING_TIMEOUT: "6s" });
+    const heartbeat = { STARLING_SOCKETIO__PING_INTERVAL: "1s", STARLING_SOCKETIO__PING_TIMEOUT: "6s" };
+    cluster = await startCluster(3, [], { ...heartbeat, STARLING_CLUSTER__MOVE_SESSIONS: "never" });
     proxy = await scatter(cluster.nodes);
   });
   after(async () => {

@@ -43,10 +43,10 @@ async function command(node, ...args) {
 
 describe("three processes, one of which stops", () => {
   let cluster;
-  const start = async (drain = {}) => {
+  const start = async (drain = {}, environment = {}) => {
     const settings = { WINDOW: `${WINDOW_MS}ms`, ...drain };
     const named = Object.entries(settings).map(([key, value]) => [`STARLING_DRAIN__${key}`, value]);
-    cluster = await startCluster(3, [], Object.fromEntries(named));
+    cluster = await startCluster(3, [], { ...Object.fromEntries(named), ...environment });
     return cluster.nodes;
   };
   afterEach(async () => {
@@ -195,7 +195,7 @@ describe("three processes, one of which stops", () => {
   });
 
   test("sessions of other nodes whose requests it carries go on, and carried WebSockets are sent away in order", async () => {
-    const nodes = await start({ WINDOW: "2s" });
+    const nodes = await start({ WINDOW: "2s" }, { STARLING_CLUSTER__MOVE_SESSIONS: "never" });
     // Everything of a session goes through the last node, and through the next one when that has gone.
     let stale = true;
     const proxy = await scatter(nodes, ({ home }) => (stale ? 2 : (home + 1) % 2));
