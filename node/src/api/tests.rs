@@ -203,6 +203,7 @@ async fn the_cluster_report_has_the_documented_fields() {
         "view": 2, "single_copy_slots": 2, "safe_to_lose_one": false,
         "unsafe_because": "that needs three live nodes, and the cluster has 1", "copies": 0, "partial": false, "silent": [],
         "zones": {}, "safe_to_lose_zone": false, "zone_unsafe_because": "node-0 has no zone",
+        "relays": {"websockets": 0, "relayed": {}},
     });
     assert_eq!((status, body), (StatusCode::OK, expected));
 }

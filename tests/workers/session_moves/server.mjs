@@ -60,6 +60,8 @@ const io = new Server(server, {
   ...(GUARDS === "allowRequest" && { allowRequest }),
 });
 if (GUARDS === "files" || GUARDS === "memory") for (const middleware of [sessions, guard]) io.engine.use(middleware);
+// With a listener of its own, the HTTP server gets each handshake too.
+if (GUARDS === "listener" || GUARDS === "memory") server.prependListener("request", (request) => (request.isSeen = true));
 io.engine.on("connection_error", () => record("connection_error"));
 io.use((socket, next) => {
   record(`use ${socket.handshake.auth.name}`);

@@ -87,8 +87,9 @@ for (const [mode, instance, cause, calls] of [["auto", "a", "allow_request", 1],
   });
 }
 
-test("a session stays if the other instance has another heartbeat than its client expects", async (t) => {
-  const { check } = await startPair(t, "node", {}, { PING_INTERVAL: "60000" });
+test("a listener of the HTTP server is a guard, and a session stays if the other instance has another heartbeat", async (t) => {
+  const { check } = await startPair(t, "node", { GUARDS: "listener" }, { PING_INTERVAL: "60000" });
+  await check(headers({ authorization: "x" }), { instance: "a" }, "ticket");
   await check({}, { instance: "a" }, "version");
 });
 
