@@ -10,6 +10,7 @@ import { connect } from "node:tls";
 import { issue, openssl, table } from "../support/certificates.mjs";
 import { starling } from "../support/cluster.mjs";
 import { withNodes } from "../support/configured.mjs";
+import { handshake, VERSIONS } from "../support/resumption.mjs";
 import { saved } from "../support/scratch.mjs";
 import { until } from "../support/wait.mjs";
 
@@ -55,6 +56,28 @@ test("a client gets the certificate for its name and key type, and each is renew
     assert.equal(await expiry(), Date.parse(new X509Certificate(leaf.cert).validTo));
   });
 });
+
+for (const maxVersion of VERSIONS) {
+  test(`a client of ${maxVersion} resumes its session at the client port, for its name, until a renewal`, () => {
+    const [first, other] = [issue("first"), issue("other", { names: ["b.test"] })];
+    return withNodes(1, `${settings(first, other)}\nserver.admin_tls = ${table(first)}`, async ([node]) => {
+      const visit = (url, options) => handshake(new URL(url).port, { maxVersion, servername: "b.test", ...options });
+      const [{ session }, atAdmin] = [await visit(node.url), await visit(node.admin)];
+      // More visitors than a cache of sessions would hold.
+      for (let wave = 0; wave < 15; wave++) await Promise.all([node.url, node.admin].flatMap((url) => Array.from({ length: 20 }, () => visit(url))));
+      const again = await visit(node.url, { session });
+      assert.deepEqual([again.isResumed, again.response.startsWith("HTTP/1.1")], [true, true]);
+      assert.equal((await visit(node.url, { session, servername: "a.test" })).isResumed, false);
+      for (const it of [session, atAdmin.session]) assert.equal((await visit(node.admin, { session: it })).isResumed, false);
+
+      const renewed = issue("renewed", { names: ["b.test"] });
+      writeFileSync(other.certFile, renewed.cert);
+      writeFileSync(other.keyFile, renewed.key);
+      await until(async () => (await visit(node.url, { session })).subject === "renewed", 30_000, () => "the renewal");
+      assert.equal((await visit(node.url, { session: (await visit(node.url)).session })).isResumed, true);
+    });
+  });
+}
 
 test("a chain is served whole, however it was joined", () => {
   const forms = Object.entries({

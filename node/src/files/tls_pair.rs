@@ -9,7 +9,7 @@ use std::{path::Path, sync::Arc};
 use rustls::{
     ServerConfig,
     crypto::{CryptoProvider, ring},
-    server::ResolvesServerCert,
+    server::{NoServerSessionStorage, ProducesTickets, ResolvesServerCert},
     sign::CertifiedKey,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
@@ -132,14 +132,22 @@ fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     parsed.map(|parsed| parsed.valid_dns_names().map(str::to_ascii_lowercase).collect()).unwrap_or_default()
 }
 
-/// Configures TLS 1.2 and 1.3 with HTTP/1.1.
-pub(crate) fn acceptor(certificates: Arc<dyn ResolvesServerCert>) -> Result<TlsAcceptor, String> {
+/// Configures TLS 1.2 and 1.3 with HTTP/1.1. Without `tickets`, only the last few sessions can be resumed, from a cache.
+pub(crate) fn acceptor(
+    certificates: Arc<dyn ResolvesServerCert>,
+    tickets: Option<Arc<dyn ProducesTickets>>,
+) -> Result<TlsAcceptor, String> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .with_no_client_auth()
         .with_cert_resolver(certificates);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    if let Some(tickets) = tickets {
+        config.ticketer = tickets;
+        // A cached session would outlast the lifetime of a ticket.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+    }
     Ok(Arc::new(config).into())
 }
 

@@ -2,6 +2,8 @@
 //!
 //! `watch` polls the files for changes. Open connections are unaffected by a reload, and the next handshake uses the
 //! new certificate. An unusable pair of files does not delay the reload of another.
+//!
+//! Invariant: a reload ends the port's session tickets, because a resumed session would keep the old certificate.
 
 use std::{
     io,
@@ -12,7 +14,7 @@ use std::{
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use rustls::{
-    server::{ClientHello, ResolvesServerCert},
+    server::{ClientHello, ProducesTickets, ResolvesServerCert},
     sign::CertifiedKey,
 };
 use tokio::net::TcpStream;
@@ -25,6 +27,7 @@ use crate::{
         tls_pair::{CertificatePair, acceptor},
     },
     metrics::Metrics,
+    net::tls_tickets::Tickets,
     runtime::clock,
     state::application::certificates::OwnCertificate,
 };
@@ -34,8 +37,9 @@ const TLS_HANDSHAKE: u8 = 22;
 
 #[derive(Clone)]
 pub(crate) struct Tls {
-    acceptor: TlsAcceptor,
+    acceptor: Arc<ArcSwap<TlsAcceptor>>,
     certificates: Arc<Certificates>,
+    issues_tickets: bool,
 }
 
 impl Tls {
@@ -43,16 +47,36 @@ impl Tls {
     ///
     /// # Errors
     /// A message that explains why the files are unusable.
-    pub(crate) fn new(default: &TlsFiles, further: &[TlsFiles]) -> Result<Option<Tls>, String> {
+    pub(crate) fn for_clients(default: &TlsFiles, further: &[TlsFiles]) -> Result<Option<Tls>, String> {
+        Tls::new(default, further, true)
+    }
+
+    /// As [`Tls::for_clients`], but without ticket keys. The admin port has few callers, whose requests carry secrets.
+    pub(crate) fn for_admin(files: &TlsFiles) -> Result<Option<Tls>, String> {
+        Tls::new(files, &[], false)
+    }
+
+    fn new(default: &TlsFiles, further: &[TlsFiles], issues_tickets: bool) -> Result<Option<Tls>, String> {
         let Some(default) = default.paths() else { return Ok(None) };
         let files = [default].into_iter().chain(further.iter().filter_map(TlsFiles::paths));
         let certificates = Arc::new(Certificates(files.map(WatchedPair::read).collect::<Result<_, _>>()?));
-        Ok(Some(Tls { acceptor: acceptor(certificates.clone())?, certificates }))
+        let acceptor = Arc::new(ArcSwap::from_pointee(certificates.new_acceptor(issues_tickets)?));
+        Ok(Some(Tls { acceptor, certificates, issues_tickets }))
     }
 
     /// Serves the certificate of the application's own HTTPS server, which has no files to watch.
     pub(super) fn of_application(certificate: &OwnCertificate) -> Tls {
-        Tls { acceptor: certificate.acceptor(), certificates: Arc::new(Certificates(Vec::new())) }
+        let acceptor = Arc::new(ArcSwap::from_pointee(certificate.acceptor()));
+        Tls { acceptor, certificates: Arc::new(Certificates(Vec::new())), issues_tickets: true }
+    }
+
+    /// Rereads one of the port's pairs, and returns whether it changed.
+    fn reload(&self, pair: &WatchedPair) -> Result<bool, String> {
+        let has_changed = pair.reload()?;
+        if has_changed {
+            self.acceptor.store(Arc::new(self.certificates.new_acceptor(self.issues_tickets)?));
+        }
+        Ok(has_changed)
     }
 
     /// Performs the handshake, or returns the unread socket if its client sends something other than TLS.
@@ -64,13 +88,20 @@ impl Tls {
         if tcp.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
             return Ok(Err(tcp));
         }
-        self.acceptor.accept(tcp).await.map(Ok)
+        self.acceptor.load_full().accept(tcp).await.map(Ok)
     }
 }
 
 /// The certificates of a port. The first is the default.
 #[derive(Debug)]
 struct Certificates(Vec<WatchedPair>);
+
+impl Certificates {
+    /// The acceptor resumes no session of an earlier one.
+    fn new_acceptor(self: &Arc<Self>, issues_tickets: bool) -> Result<TlsAcceptor, String> {
+        acceptor(self.clone(), issues_tickets.then(|| Arc::new(Tickets::default()) as Arc<dyn ProducesTickets>))
+    }
+}
 
 impl ResolvesServerCert for Certificates {
     /// Prefers the exact name to a wildcard, and skips keys of a type that the client does not support.
@@ -119,14 +150,16 @@ fn warn_if_expired(pair: &CertificatePair, file: &Path) {
 
 /// Reloads each certificate of these ports whenever its files change, and reports the earliest expiry. Never returns.
 pub(crate) async fn watch(ports: [Option<&Tls>; 2], metrics: &Metrics) {
-    let pairs = || ports.iter().flatten().flat_map(|tls| &tls.certificates.0);
+    let pairs = || ports.iter().flatten().flat_map(|tls| tls.certificates.0.iter().map(move |pair| (*tls, pair)));
     let report_expiry = || {
-        metrics.tls_certificate_expiry_seconds.set(pairs().map(|pair| pair.current.load().expires).min().unwrap_or(0));
+        metrics
+            .tls_certificate_expiry_seconds
+            .set(pairs().map(|(_, pair)| pair.current.load().expires).min().unwrap_or(0));
     };
     report_expiry();
-    join_all(pairs().map(async |pair| {
+    join_all(pairs().map(async |(tls, pair)| {
         let what = format!("the certificate in {}", pair.cert.display());
-        file_watch::watch(&what, &metrics.tls_reloads, async || pair.reload().inspect(|_| report_expiry())).await;
+        file_watch::watch(&what, &metrics.tls_reloads, async || tls.reload(pair).inspect(|_| report_expiry())).await;
     }))
     .await;
     std::future::pending::<()>().await;

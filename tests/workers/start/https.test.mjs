@@ -1,13 +1,14 @@
 // An application with its own HTTPS server becomes a worker when a flag needs one, unless it has its own TLS rules.
 
 import assert from "node:assert/strict";
-import { createPrivateKey } from "node:crypto";
+import { constants, createPrivateKey } from "node:crypto";
 import { once } from "node:events";
 import { createSecureServer } from "node:http2";
 import { createServer, get } from "node:https";
 import { test } from "node:test";
 import { obstacleInTls } from "../../../worker/js/dist/preload/https.js";
 import { issue } from "../../support/certificates.mjs";
+import { handshake, VERSIONS } from "../../support/resumption.mjs";
 import { clientAt, edit, greeting, linked, page, restart, service } from "./service.mjs";
 
 const root = issue("root");
@@ -67,6 +68,48 @@ test("the node serves the application's chain, keeps its guard, and follows its 
   await restart(app);
   assert.equal(await visit(app, root), PAGE);
   assert.doesNotMatch(app.output, /PRIVATE KEY/);
+});
+
+/** Starts a site as a worker, with functions that take a ticket for each version of TLS, and that present those tickets. */
+async function resuming(t, options) {
+  const app = await service(t, site({ ...FIRST, sessionIdContext: "chat", ...options }).replace(/"ticketKeys":("\w+")/, "ticketKeys: Buffer.from($1)"), ["--adapter", "replace"]);
+  await linked(app);
+  const each = (sessions = []) => Promise.all(VERSIONS.map((maxVersion, n) => handshake(app.port, { maxVersion, session: sessions[n] })));
+  const tickets = async () => (await each()).map(({ session }) => session);
+  return { app, tickets, resumed: async (sessions) => (await each(sessions)).filter(({ isResumed }) => isResumed).length };
+}
+
+test("visitors resume their sessions until the application changes its ticket keys, its certificate or its rules", async (t) => {
+  const { app, tickets, resumed } = await resuming(t);
+  const first = await tickets();
+  for (let visitors = 0; visitors < 150; visitors++) await tickets();
+  assert.deepEqual([await resumed(first), await resumed(first)], [2, 2]);
+  const guarded = await handshake(app.port, { session: first[1], localAddress: "127.0.0.3" });
+  assert.deepEqual([guarded.isResumed, guarded.response.includes("200 OK")], [true, false]);
+
+  const client = clientAt(app, `https://127.0.0.1:${app.port}`, { ca: root.cert, transports: ["websocket"] }).timeout(60_000);
+  assert.match(await client.emitWithAck("call", "setSecureContext", { cert, key, secureOptions: constants.SSL_OP_NO_TICKET }), /secureOptions/);
+  let sessions = first;
+  for (const change of [["setTicketKeys", Buffer.alloc(48, 1)], ["setSecureContext", renewed]]) {
+    assert.equal(await client.emitWithAck("call", ...change), "done");
+    await app.until(async () => (await resumed(sessions)) === 0);
+    sessions = await tickets();
+    assert.equal(await resumed(sessions), 2);
+  }
+  client.disconnect();
+
+  edit(app, site({ ...renewed, requestCert: true }));
+  assert.notEqual((await app.command(["reload"])).code, 0);
+  assert.match(app.output, /client certificates/);
+});
+
+test("instances with the same ticketKeys and certificate resume each other's sessions, for sessionTimeout", async (t) => {
+  const ticketKeys = "k".repeat(48);
+  const settings = [{ ticketKeys }, { ticketKeys }, {}, { ticketKeys, ...renewed }, { ticketKeys, sessionTimeout: 1 }];
+  const instances = await Promise.all(settings.map((options) => resuming(t, options)));
+  const [sessions, brief] = [await instances[0].tickets(), instances.pop()];
+  assert.deepEqual(await Promise.all(instances.map(({ resumed }) => resumed(sessions))), [2, 2, 0, 0]);
+  await brief.app.until(async () => (await brief.resumed(sessions)) === 0);
 });
 
 test("the children of a cluster serve HTTPS as workers", async (t) => {

@@ -21,7 +21,10 @@ use std::{
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use crate::{net::dual_stack::Binding, state::application::certificates::OwnCertificate};
+use crate::{
+    net::{dual_stack::Binding, tls_tickets::TicketSettings},
+    state::application::certificates::OwnCertificate,
+};
 
 /// The most processes whose `loaded` is recorded. Later ones are the jobs of an application that already runs.
 const LOADED_MAX: usize = 1_024;
@@ -75,11 +78,13 @@ pub(super) struct Address {
 pub(super) struct Credentials {
     cert: String,
     key: String,
+    #[serde(default)]
+    tickets: TicketSettings,
 }
 
 impl Credentials {
     pub(super) fn parse(&self) -> Result<OwnCertificate, String> {
-        OwnCertificate::parse(&self.cert, &self.key)
+        OwnCertificate::parse(&self.cert, &self.key, &self.tickets)
     }
 }
 

@@ -9,7 +9,10 @@ use rustls::sign::SingleCertAndKey;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use crate::files::tls_pair::{CertificatePair, acceptor};
+use crate::{
+    files::tls_pair::{CertificatePair, acceptor},
+    net::tls_tickets::{TicketSettings, Tickets},
+};
 
 /// A chain and its key, which exist only in memory.
 #[derive(Clone)]
@@ -20,9 +23,11 @@ pub(crate) struct OwnCertificate {
 
 impl OwnCertificate {
     /// Parses both from PEM, or explains why they are unusable.
-    pub(crate) fn parse(chain: &str, key: &str) -> Result<OwnCertificate, String> {
+    pub(crate) fn parse(chain: &str, key: &str, tickets: &TicketSettings) -> Result<OwnCertificate, String> {
         let pair = CertificatePair::new(chain.as_bytes(), key.as_bytes(), Path::new("`cert`"), Path::new("`key`"))?;
-        Ok(OwnCertificate { acceptor: acceptor(Arc::new(SingleCertAndKey::from(pair.key)))?, expires: pair.expires })
+        let tickets = Arc::new(Tickets::of_application(tickets, &pair.key.cert));
+        let acceptor = acceptor(Arc::new(SingleCertAndKey::from(pair.key)), Some(tickets))?;
+        Ok(OwnCertificate { acceptor, expires: pair.expires })
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {

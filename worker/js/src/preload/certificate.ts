@@ -1,12 +1,19 @@
 // Reads the key and the chain of an HTTPS server, and finds the TLS rules that the node could not apply in its place.
 
-import { constants, createPrivateKey, X509Certificate } from "node:crypto";
+import { constants, createHash, createPrivateKey, X509Certificate } from "node:crypto";
 import tls, { type SecureContextOptions } from "node:tls";
 
 /** Both are in PEM, and the key is not encrypted. */
 export interface Credentials {
   cert: string;
   key: string;
+  tickets: Tickets;
+}
+
+/** The node resumes the sessions that the server would: those with its ticket keys, for its `sessionTimeout`. */
+interface Tickets {
+  secret: string;
+  seconds: number | undefined;
 }
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
@@ -26,11 +33,13 @@ export function ruleInContext(options: SecureContextOptions): string | undefined
 }
 
 /** The options must have passed `ruleInContext`. */
-export function credentialsOf(options: SecureContextOptions): Credentials {
+export function credentialsOf(options: SecureContextOptions, ticketKeys: Buffer): Credentials {
   const given = [options.key!].flat()[0]!;
   const { pem, passphrase = options.passphrase } = typeof given === "object" && "pem" in given ? given : { pem: given };
   const key = createPrivateKey({ key: pem, passphrase }).export({ type: "pkcs8", format: "pem" });
-  return { cert: chainOf(options).join(""), key: String(key) };
+  const hash = createHash("sha256").update(ticketKeys);
+  const tickets = { secret: hash.update(options.sessionIdContext ?? "").digest("hex"), seconds: options.sessionTimeout };
+  return { cert: chainOf(options).join(""), key: String(key), tickets };
 }
 
 /** OpenSSL completes a single certificate with its issuers in `ca`, where many applications put their chain. */

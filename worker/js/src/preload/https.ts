@@ -34,6 +34,7 @@ const tlsReaders = new WeakMap<Server, Listener>();
 const followed = new WeakMap<Server, () => void>();
 
 const isNeeded = () => hasSetting("needs_worker") && hasSetting("own_ports");
+const credentialsOfHttps = (server: HttpsServer) => credentialsOf(secureContextOf(server), server.getTicketKeys());
 const addTlsMembers: Listener = (socket) => void Object.assign(socket, TLS_MEMBERS);
 
 /** Why a TLS server stays a stock server. */
@@ -45,7 +46,7 @@ export function obstacleInTls(server: Server): string | undefined {
 
 /** Undefined for a server of plain HTTP. */
 export function credentialsOfServer(server: Server): Credentials | undefined {
-  return server instanceof HttpsServer ? credentialsOf(secureContextOf(server)) : undefined;
+  return server instanceof HttpsServer ? credentialsOfHttps(server) : undefined;
 }
 
 /** Makes an HTTPS server read plain HTTP, if the node may serve TLS for it. */
@@ -66,13 +67,13 @@ export function resumeTls(server: Server): void {
   replaceReader(server.off("connection", addTlsMembers), readHttp, reader);
 }
 
-/** Passes each new certificate of an HTTPS server to `send`. */
+/** Passes each new certificate and ticket key of an HTTPS server to `send`. */
 export function followCertificate(server: Server, send: Send): void {
   if (!(server instanceof HttpsServer) || followed.has(server)) return;
-  const { setSecureContext, addContext } = server;
+  const { setSecureContext, setTicketKeys, addContext } = server;
   let sending = Promise.resolve();
   const renew = () => {
-    const credentials = credentialsOf(secureContextOf(server));
+    const credentials = credentialsOfHttps(server);
     sending = sending.then(async () => {
       const failure = server.listening && (await send(credentials));
       if (failure)
@@ -85,11 +86,15 @@ export function followCertificate(server: Server, send: Send): void {
     setSecureContext.call(server, options);
     renew();
   };
+  server.setTicketKeys = (keys) => {
+    setTicketKeys.call(server, keys);
+    renew();
+  };
   server.addContext = () => refuse("addContext");
   server.on("newListener", refuseTlsListener);
   followed.set(server, () => {
     server.off("newListener", refuseTlsListener);
-    Object.assign(server, { setSecureContext, addContext });
+    Object.assign(server, { setSecureContext, setTicketKeys, addContext });
   });
   // The certificate may have changed while the node opened the port.
   renew();
