@@ -5,10 +5,14 @@
 //! Invariants: a level is entered as soon as its threshold is reached, and left only well below it, so that it does not
 //! flap. Each level also sheds everything that the lower levels shed.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 /// How far memory use must fall below a level's threshold to leave the level, in thousandths of the limit.
 const HYSTERESIS: u64 = 50;
+/// About what an HTTP connection takes in the node and in the kernel.
+const HTTP_CONNECTION_BYTES: u64 = 32 << 10;
+/// The kernel's part of that, which a cgroup of version 1 charges but does not report as used.
+const SOCKET_BYTES: u64 = 4 << 10;
 
 /// The memory limit that the levels refer to, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,25 +71,44 @@ impl Level {
 /// so an application that fills its container by itself keeps its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shortage {
+    /// The node holds enough for shedding to make a difference.
+    pub(crate) holds_much: bool,
     /// Idle HTTP connections are closed.
     pub(crate) sheds_idle: bool,
     /// While more bytes than this wait for clients, those with the longest queues are closed.
     pub(crate) queue_bytes_max: Option<u64>,
-    /// A public address that has most of the connections gets no new session, and loses open requests.
+    /// A public address that has most of the connections gets no new session.
     pub(crate) is_severe: bool,
+    /// More HTTP connections than this would take the last of the memory. Only then does such an address lose open requests.
+    pub(crate) http_connections_max: Option<usize>,
+}
+
+/// What the node holds of the memory of its container or machine.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Holding {
+    pub(crate) resident: u64,
+    /// The bytes that the node has recently taken besides journal and history.
+    pub(crate) growth: u64,
+    pub(crate) http_connections: usize,
 }
 
 impl Shortage {
-    /// `growth` is the memory that the node has recently taken besides journal and history, and `http_bytes` that of its HTTP connections.
-    pub(crate) fn assess(limit: u64, available: u64, growth: u64, http_bytes: u64) -> Shortage {
+    pub(crate) fn assess(limit: u64, available: u64, holding: Holding) -> Shortage {
+        let (growth, connections) = (holding.growth, holding.http_connections as u64);
+        let http_bytes = connections * HTTP_CONNECTION_BYTES;
         let is_used = |percent: u64| available <= limit / 100 * (100 - percent);
         // A container that swaps has nothing available, whatever the node does.
         let least = limit / 100;
         let holds_much = growth.max(http_bytes) > least.max(available / 4);
+        // An eighth of the node's own memory is reached before the first level, which affects all clients.
+        let reserve = ((limit / 25).max(holding.resident / 8) + connections * SOCKET_BYTES).min(limit / 100 * 15);
+        let http_bytes_max = (http_bytes + available).saturating_sub(reserve).max(least);
         Shortage {
+            holds_much,
             sheds_idle: is_used(75) && holds_much,
             queue_bytes_max: (is_used(80) && growth > least.max(available / 2)).then_some(available / 2),
             is_severe: is_used(85) && holds_much,
+            http_connections_max: usize::try_from(http_bytes_max / HTTP_CONNECTION_BYTES).ok(),
         }
     }
 }
@@ -97,6 +120,8 @@ pub(crate) struct Pressure {
     /// 0 stands for no limit.
     queue_bytes_max: AtomicU64,
     is_severe: AtomicBool,
+    /// 0 stands for no limit.
+    http_connections_max: AtomicUsize,
     /// 0 stands for no limit.
     cache_bytes_max: AtomicU64,
     /// 0 stands for no limit.
@@ -110,6 +135,7 @@ impl Pressure {
     pub(crate) fn set_shortage(&self, shortage: Shortage) {
         self.queue_bytes_max.store(shortage.queue_bytes_max.map_or(0, |bytes| bytes.max(1)), Ordering::Relaxed);
         self.is_severe.store(shortage.is_severe, Ordering::Relaxed);
+        self.http_connections_max.store(shortage.http_connections_max.map_or(0, |most| most.max(1)), Ordering::Relaxed);
     }
 
     /// As [`Shortage::queue_bytes_max`].
@@ -120,6 +146,11 @@ impl Pressure {
     /// As [`Shortage::is_severe`].
     pub(crate) fn is_severe(&self) -> bool {
         self.is_severe.load(Ordering::Relaxed)
+    }
+
+    /// Whether this many HTTP connections exceed [`Shortage::http_connections_max`].
+    pub(crate) fn is_exhausted_by(&self, http_connections: usize) -> bool {
+        (1..http_connections).contains(&self.http_connections_max.load(Ordering::Relaxed))
     }
 
     pub(crate) fn level(&self) -> Level {
@@ -189,7 +220,7 @@ mod tests {
     #[test]
     fn a_shortage_sheds_in_order_and_only_if_the_node_holds_enough() {
         let steps = |available, growth| {
-            let shortage = Shortage::assess(1_000, available, growth, 0);
+            let shortage = Shortage::assess(1_000, available, Holding { growth, ..Holding::default() });
             [shortage.sheds_idle, shortage.queue_bytes_max.is_some(), shortage.is_severe]
         };
         assert_eq!(steps(300, 500), [false, false, false]);
@@ -198,6 +229,29 @@ mod tests {
         assert_eq!(steps(150, 500), [true, true, true]);
         assert_eq!(steps(50, 10), [false, false, false], "the application has filled the container");
         assert_eq!(steps(0, 10), [false, false, false]);
+    }
+
+    #[test]
+    fn http_connections_may_take_all_but_the_last_of_the_memory() {
+        // In a container of 256 MiB: the MiB that are available and that the node has, and its connections at the
+        // sample and now.
+        let rows = [
+            (33, 40, 600, 600, false),
+            (14, 40, 600, 600, false),
+            (12, 40, 600, 600, true),
+            (33, 40, 600, 1_200, false),
+            (33, 40, 600, 1_300, true),
+            (20, 160, 200, 200, true),
+            (39, 210, 6_000, 6_000, false),
+            (0, 40, 80, 80, false),
+        ];
+        for row @ (available, resident, http_connections, now, expected) in rows {
+            let (pressure, holding) =
+                (Pressure::default(), Holding { resident: resident << 20, growth: 0, http_connections });
+            assert!(!pressure.is_exhausted_by(now));
+            pressure.set_shortage(Shortage::assess(256 << 20, available << 20, holding));
+            assert_eq!(pressure.is_exhausted_by(now), expected, "{row:?}");
+        }
     }
 
     #[test]

@@ -140,8 +140,12 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
                 }
                 let is_scarce = acceptor.reserve.is_near(tcp.as_raw_fd().unsigned_abs().into());
                 handle_accepted(&shard, acceptor, tcp, peer.ip().to_canonical());
-                if is_scarce {
-                    // The connections that were shed have to close before a burst takes the remaining descriptors.
+                let is_exhausted = shard.context().is_memory_exhausted();
+                if is_exhausted {
+                    shard.context().free_memory(clock::now());
+                }
+                if is_scarce || is_exhausted {
+                    // The connections that were shed have to close before a burst takes what remains.
                     tokio::task::yield_now().await;
                 }
             }

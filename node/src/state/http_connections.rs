@@ -4,12 +4,16 @@
 //! - Idle connections go first: those of the address that has most, and of these the ones idle longest.
 //! - A connection that a balancer is about to use again goes last. Closing it fails a request, and another one replaces it.
 //! - A request is cut off only if no idle connection is left to close, and a public address has most of the connections.
+//!   Its newest connections go first, so that a flood through a proxy does not displace the proxy's earlier clients.
 
 use std::{
     cmp::Reverse,
     collections::HashMap,
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -19,7 +23,7 @@ use tokio::sync::Notify;
 use super::ip_limits::{Client, MANY_CONNECTIONS, dominates};
 use crate::net::address;
 
-/// A connection that has been idle for less is probably about to send a request. It stays, unless its address has many.
+/// A connection that has been idle for less is probably about to send a request. It stays until requests are cut off too.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 /// The same before its first request, which a busy shard may not have read yet, and which a client would not repeat.
 const SILENT_MIN: Duration = Duration::from_secs(10);
@@ -30,19 +34,20 @@ const STEP_SHARE: usize = 8;
 /// The pause between two steps, for each connection. It bounds the share of time that goes into choosing.
 const PAUSE_PER_CONNECTION: Duration = Duration::from_micros(2);
 
-/// What a step may close besides the connections that have long been unused, and the idle ones of a public crowd.
+/// What a step may close besides the connections that have long been unused, and those that a public crowd
+/// has not used for a second. A public crowd may be a proxy.
 #[derive(Clone, Copy)]
 pub(super) struct Reach {
     /// Idle connections that may belong to a balancer's pool.
     pub(super) pools: bool,
-    /// The open requests of a dominant address.
+    /// All idle connections of a public crowd, and then the open requests of a dominant address.
     pub(super) requests: bool,
 }
 
 #[derive(Clone, Copy)]
 enum Activity {
-    /// No complete request has arrived since this time.
-    New(Instant),
+    /// No complete request has arrived yet.
+    New,
     Busy,
     /// The last response was produced at this time. Its end may still be unsent.
     Idle(Instant),
@@ -51,9 +56,11 @@ enum Activity {
 /// What the task of a connection shares with [`HttpConnections`].
 pub(crate) struct HttpConnection {
     address: IpAddr,
+    opened: Instant,
     activity: Mutex<Activity>,
     close: Notify,
     abort: Notify,
+    is_shed: AtomicBool,
 }
 
 impl HttpConnection {
@@ -79,12 +86,12 @@ impl HttpConnection {
         *self.activity() = Activity::Idle(now);
     }
 
-    /// From when the connection counts as unused. `None` during a request.
-    fn unused_from(&self, reach: Reach) -> Option<Instant> {
+    /// Since when the connection has had no request, and from when it counts as unused. `None` during a request.
+    fn idle_times(&self, reach: Reach) -> Option<(Instant, Instant)> {
         let activity = *self.activity();
         match activity {
-            Activity::New(since) => Some(since + SILENT_MIN),
-            Activity::Idle(since) => Some(since + if reach.pools { IDLE_MIN } else { POOLED_MIN }),
+            Activity::New => Some((self.opened, self.opened + SILENT_MIN)),
+            Activity::Idle(since) => Some((since, since + if reach.pools { IDLE_MIN } else { POOLED_MIN })),
             Activity::Busy => None,
         }
     }
@@ -93,9 +100,14 @@ impl HttpConnection {
     fn close_idle(&self) {
         let before = std::mem::replace(&mut *self.activity(), Activity::Busy);
         match before {
-            Activity::New(_) => self.abort.notify_one(),
+            Activity::New => self.abort.notify_one(),
             Activity::Idle(_) | Activity::Busy => self.close.notify_one(),
         }
+    }
+
+    /// Whether this is the first time. Until its task has run, a connection can be chosen again, which spares another one.
+    fn mark_shed(&self) -> bool {
+        !self.is_shed.swap(true, Ordering::Relaxed)
     }
 
     fn activity(&self) -> MutexGuard<'_, Activity> {
@@ -115,8 +127,15 @@ pub(crate) struct HttpConnections(Mutex<Table>);
 impl HttpConnections {
     /// Returns the new entry, and its key for `remove`.
     pub(super) fn insert(&self, address: IpAddr, now: Instant) -> (usize, Arc<HttpConnection>) {
-        let activity = Mutex::new(Activity::New(now));
-        let connection = Arc::new(HttpConnection { address, activity, close: Notify::new(), abort: Notify::new() });
+        let activity = Mutex::new(Activity::New);
+        let connection = Arc::new(HttpConnection {
+            address,
+            opened: now,
+            activity,
+            close: Notify::new(),
+            abort: Notify::new(),
+            is_shed: AtomicBool::new(false),
+        });
         (self.table().open.insert(connection.clone()), connection)
     }
 
@@ -132,18 +151,20 @@ impl HttpConnections {
     pub(super) fn shed(&self, reach: Reach, now: Instant) -> usize {
         let all = self.begin_step(now);
         let step = all.len().div_ceil(STEP_SHARE);
-        let idle = idle_in_order(&all, reach, now);
-        let mut closed = idle.len().min(step);
-        idle[..closed].iter().for_each(|connection| connection.close_idle());
-        if reach.requests && closed < step {
+        let mut chosen = idle_in_order(&all, reach, now);
+        chosen.truncate(step);
+        chosen.iter().for_each(|connection| connection.close_idle());
+        if reach.requests && chosen.len() < step {
             let counts = count_by_address(all.iter().map(Arc::as_ref));
-            let dominant = all.iter().filter(|it| dominates(it.address, counts[&it.address.into()], all.len()));
-            for connection in dominant.take(step - closed) {
+            let mut dominant: Vec<_> =
+                all.iter().filter(|it| dominates(it.address, counts[&it.address.into()], all.len())).collect();
+            dominant.sort_unstable_by_key(|connection| Reverse(connection.opened));
+            for connection in dominant.into_iter().take(step - chosen.len()) {
                 connection.abort.notify_one();
-                closed += 1;
+                chosen.push(connection);
             }
         }
-        closed
+        chosen.into_iter().filter(|connection| connection.mark_shed()).count()
     }
 
     /// All connections, or none if the last step is too recent.
@@ -162,13 +183,16 @@ impl HttpConnections {
 }
 
 fn idle_in_order(all: &[Arc<HttpConnection>], reach: Reach, now: Instant) -> Vec<&HttpConnection> {
-    let mut idle: Vec<_> = all.iter().filter_map(|it| Some((it.as_ref(), it.unused_from(reach)?))).collect();
+    let mut idle: Vec<_> = all.iter().filter_map(|it| Some((it.as_ref(), it.idle_times(reach)?))).collect();
     let counts = count_by_address(idle.iter().map(|(connection, _)| *connection));
     let count = |connection: &HttpConnection| counts[&connection.address.into()];
     let is_crowd =
         |it: &HttpConnection| count(it) >= MANY_CONNECTIONS && (reach.pools || address::is_public(it.address));
-    idle.retain(|(connection, from)| *from <= now || is_crowd(connection));
-    idle.sort_by_cached_key(|(connection, from)| (Reverse(count(connection)), *from));
+    let grace = if reach.pools || reach.requests { Duration::ZERO } else { IDLE_MIN };
+    idle.retain(|(connection, (since, from))| {
+        *from <= now || (is_crowd(connection) && (grace.is_zero() || *since + grace <= now))
+    });
+    idle.sort_by_cached_key(|(connection, (_, from))| (Reverse(count(connection)), *from));
     idle.into_iter().map(|(connection, _)| connection).collect()
 }
 
@@ -193,7 +217,8 @@ mod tests {
             ("10.0.0.1", 9, false, 0),
             ("10.0.0.1", 10, false, 25),
             ("10.0.0.1", 0, true, 25),
-            ("203.0.113.7", 0, false, 25),
+            ("203.0.113.7", 0, false, 0),
+            ("203.0.113.7", 1, false, 25),
         ];
         for (address, idle_seconds, pools, expected) in rows {
             let (connections, now) = (HttpConnections::default(), clock::now());
@@ -201,6 +226,21 @@ mod tests {
             let closed = connections.shed(Reach { pools, requests: false }, now + Duration::from_secs(idle_seconds));
             assert_eq!(closed, expected, "{address} after {idle_seconds} s");
         }
+    }
+
+    #[test]
+    fn the_last_step_takes_idle_connections_and_then_the_newest_requests() {
+        let (connections, now) = (HttpConnections::default(), clock::now());
+        let open = |ms| connections.insert("203.0.113.7".parse().unwrap(), now + Duration::from_millis(ms)).1;
+        let all: Vec<_> = (0..1_000).map(open).collect();
+        all[..100].iter().for_each(|it| it.set_idle(now + Duration::from_secs(1)));
+        all[100..].iter().for_each(|it| it.set_busy());
+        assert_eq!(connections.shed(Reach { pools: false, requests: true }, now + Duration::from_secs(1)), 125);
+        assert!(all[..100].iter().all(|it| it.closing().now_or_never().is_some()));
+        let aborted: Vec<_> = (0..1_000).filter(|index| all[*index].aborted().now_or_never().is_some()).collect();
+        assert_eq!(aborted, Vec::from_iter(975..1_000));
+        let again = connections.shed(Reach { pools: false, requests: true }, now + Duration::from_secs(2));
+        assert_eq!(again, 100, "a connection counts once");
     }
 
     #[test]

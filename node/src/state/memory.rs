@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use crate::{
     config::{Config, Size, StoreKind},
     logging::log_limit::warn_limited,
-    metrics::{Evicted, RejectReason},
+    metrics::Evicted,
     platform::{self, MemoryGauge, SharedMemory},
     runtime::{
         clock,
         memory_budget::{self, Shares},
-        pressure::{self, Level, Limit, Shortage},
+        pressure::{self, Holding, Level, Limit, Shortage},
         time::{IDLE_TICK, next_tick},
     },
-    state::{NodeState, http_connections::Reach},
+    state::NodeState,
 };
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
@@ -36,8 +36,6 @@ const MEASURE_HEAP_EVERY: Duration = Duration::from_secs(2);
 const LOCATE_EVERY: Duration = Duration::from_secs(10);
 /// Memory that the node has kept for about this long no longer counts as growth. Queues do not last that long.
 const SETTLING_MS: u128 = 300_000;
-/// About what an HTTP connection takes in the node and in the kernel.
-const HTTP_CONNECTION_BYTES: u64 = 32 << 10;
 
 /// Updates the memory pressure for the lifetime of the node.
 pub(crate) async fn watch(context: &NodeState) {
@@ -129,16 +127,14 @@ impl Sampler {
         let held = held(context);
         let shortage = self.assess(context, resident, held);
         // The application's memory raises the level only if shedding can make a difference.
-        let limit = match self.shared.filter(|_| settings.config.launch.is_some() && shortage.is_severe) {
+        let limit = match self.shared.filter(|_| settings.config.launch.is_some() && shortage.holds_much) {
             Some(shared) => Limit::Remainder(resident.saturating_add(shared.available)),
             None => self.fixed_limit(context).unwrap_or(Limit::Configured(u64::MAX)),
         };
         update_level(context, resident, limit);
         context.pressure.set_shortage(shortage);
-        let is_calm = context.pressure.level() == Level::Calm;
-        if shortage.sheds_idle || !is_calm {
-            let reach = Reach { pools: !is_calm, requests: shortage.is_severe };
-            context.shed_http(RejectReason::Memory, reach, clock::now());
+        if shortage.sheds_idle || context.pressure.level() > Level::Calm {
+            context.free_memory(clock::now());
         }
         if let Some(most) = self.shares(context, resident, held) {
             self.enforce(context, held, most);
@@ -149,8 +145,8 @@ impl Sampler {
         let Some(SharedMemory { limit, available }) = self.shared else { return Shortage::default() };
         let is_ample = available > limit / 2 && held.retained() + held.backlog < available / 4;
         self.heap.measure(resident, held, is_ample, clock::now());
-        let http_bytes = context.permits.http().count() as u64 * HTTP_CONNECTION_BYTES;
-        Shortage::assess(limit, available, self.heap.growth, http_bytes)
+        let holding = Holding { resident, growth: self.heap.growth, http_connections: context.open_http_connections() };
+        Shortage::assess(limit, available, holding)
     }
 
     /// The most that journal, history and backlogs may hold. `None` if the memory could not be read.

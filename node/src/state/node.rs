@@ -167,8 +167,19 @@ impl NodeState {
         self.shed_http(RejectReason::Descriptors, Reach { pools: true, requests: true }, now);
     }
 
+    /// Whether the HTTP connections take the last of the memory. A flood can do that between two samples.
+    pub(crate) fn is_memory_exhausted(&self) -> bool {
+        self.pressure.is_exhausted_by(self.open_http_connections())
+    }
+
+    /// Makes room, because memory is short. Open requests are the last to go: a poll's session ends with it.
+    pub(crate) fn free_memory(&self, now: Instant) {
+        let reach = Reach { pools: self.pressure.level() > Level::Calm, requests: self.is_memory_exhausted() };
+        self.shed_http(RejectReason::Memory, reach, now);
+    }
+
     /// Closes a share of the HTTP connections, idle ones first, because `resource` is short.
-    pub(super) fn shed_http(&self, resource: RejectReason, mut reach: Reach, now: Instant) {
+    fn shed_http(&self, resource: RejectReason, mut reach: Reach, now: Instant) {
         reach.requests &= !self.settings().config.is_set_by_operator("limits.per_ip");
         let closed = self.permits.http().shed(reach, now);
         if closed > 0 {

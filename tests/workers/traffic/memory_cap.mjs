@@ -9,6 +9,7 @@ import { Container } from "../../support/container.mjs";
 import { addAddresses, isolate } from "../../support/machines.mjs";
 import { pause } from "../../support/wait.mjs";
 import { Application } from "../run/harness.mjs";
+import { floodOfPolls } from "./polls.mjs";
 import { crowd, flood, KEEPS_ALIVE, metric, PAGE_REQUEST, serve, WEBSOCKET_REQUEST } from "./service.mjs";
 
 const [FLOODER, VISITOR] = ["203.0.113.7", "203.0.113.8"];
@@ -31,6 +32,7 @@ app.get("/journal", (_, response) => response.send(String(Array.from({ length: 1
 const stalled = () => [...io.sockets.sockets.values()].filter((socket) => socket.handshake.auth.stalls);
 app.get("/room", (_, response) => response.send(io.to("stalled").emit("data", "x".repeat(1e6)) && String(stalled().length)));
 app.get("/each", (_, response) => response.send(String(stalled().map((socket) => socket.emit("data", "x".repeat(6000))).length)));
+app.get("/endless", (_, response) => response.write("begun"));
 app.get("/grow", (_, response) => response.send(String(ballast.push(Buffer.alloc(2 ** 20, 1)))));`;
 
 /** Makes the application take memory until this share of the cap is used. */
@@ -58,6 +60,15 @@ async function stallBesideJournal(app) {
 }
 
 const flooding = (request, awaitsResponse) => (app) => flood(app, { count: connections, from: FLOODER, request, awaitsResponse });
+const polling = (sessionsPerWave) => (app) => floodOfPolls(app, { count: connections, from: FLOODER, sessionsPerWave });
+
+/** The quiet polling clients of one public address, such as a proxy, must outlast a nearly full container. */
+async function pollThroughProxy(app, group) {
+  const users = await crowd(app, 300, { agent: new http.Agent({ localAddress: FLOODER }), transports: ["polling"], auth: { stalls: true } });
+  await fill(app, group, 0.87);
+  await pause(5000);
+  assert.equal(users.filter(({ seen }) => seen.disconnect.length > 0).length, 0, "clients of the proxy were disconnected");
+}
 
 /** `share` of the cap is used before `load` begins. */
 const SCENARIOS = [
@@ -67,7 +78,13 @@ const SCENARIOS = [
   { name: "polling clients that stop polling", load: (app) => stall(app, "/each", "polling") },
   { name: "a flood of idle page connections", load: flooding(PAGE_REQUEST, true) },
   { name: "a flood of unfinished requests", share: 0.4, load: flooding(PAGE_REQUEST.slice(0, -2), false) },
-  { name: "a flood of sessions", share: 0.65, load: flooding(WEBSOCKET_REQUEST, true) },
+  { name: "a flood of sessions", share: 0.75, load: flooding(WEBSOCKET_REQUEST, true) },
+  { name: "a flood of polls", load: polling(50) },
+  { name: "a flood of polls beside a large application", share: 0.8, load: polling(50) },
+  { name: "a flood of polls in waves", share: 0.4, load: polling(2000) },
+  { name: "a flood of polls on sessions that were opened before", load: polling(connections) },
+  { name: "a flood of endless responses", share: 0.4, load: flooding(PAGE_REQUEST.replace("/", "/endless"), true) },
+  { name: "a public proxy's polling clients in a full container", load: pollThroughProxy, isHarmless: true },
   { name: "an application that fills the container itself", share: 0.88, load: () => pause(5000), isHarmless: true },
 ];
 
@@ -88,7 +105,7 @@ async function run(app, group, { share = 0, flags = [], load, isHarmless = false
   const visiting = setInterval(() => visits.push(visit(app)), 250);
   const measuring = setInterval(() => (peak = Math.max(peak, group.used())), 20);
   try {
-    await load(app);
+    await load(app, group);
     const last = members[0].seen.said.at(-1);
     await app.until(() => group.kills() > 0 || members.every(({ seen }) => seen.said.at(-1) > last + 20));
   } finally {

@@ -49,10 +49,10 @@ export async function crowd(app, count, options = {}) {
 }
 
 /**
- * Opens connections from one address and leaves them open. Each sends `request`, and has its `status` unless it was
- * closed first or `awaitsResponse` is false.
+ * Opens connections from one address and leaves them open. Each sends `request` or the result of calling it, and has its
+ * `status` unless it was closed first or `awaitsResponse` is false.
  * @param {Application} app
- * @param {{ count: number, from: string, request: string, awaitsResponse?: boolean }} options
+ * @param {{ count: number, from: string, request: string | (() => string), awaitsResponse?: boolean }} options
  * @returns {Promise<(net.Socket & { status?: number })[]>}
  */
 export async function flood(app, { count, from, request, awaitsResponse = true }) {
@@ -60,7 +60,7 @@ export async function flood(app, { count, from, request, awaitsResponse = true }
     const socket = net.connect({ host: "127.0.0.1", port: app.port, localAddress: from });
     // A connection that the node sheds may be reset.
     socket.on("error", () => {}).once("data", (head) => (socket.status = Number(String(head).split(" ")[1])));
-    socket.write(request);
+    socket.write(typeof request === "string" ? request : request());
     await Promise.any([once(socket, awaitsResponse ? "data" : "connect"), new Promise((end) => socket.on("close", end))]);
     return socket;
   };
