@@ -79,7 +79,7 @@ const SCENARIOS = [
   { name: "a flood of idle page connections", load: flooding(PAGE_REQUEST, true) },
   { name: "a flood of unfinished requests", share: 0.4, load: flooding(PAGE_REQUEST.slice(0, -2), false) },
   { name: "a flood of sessions", share: 0.75, load: flooding(WEBSOCKET_REQUEST, true) },
-  { name: "a flood of polls", load: polling(50) },
+  { name: "a flood of polls beside a small application", load: polling(50) },
   { name: "a flood of polls beside a large application", share: 0.8, load: polling(50) },
   { name: "a flood of polls in waves", share: 0.4, load: polling(2000) },
   { name: "a flood of polls on sessions that were opened before", load: polling(connections) },

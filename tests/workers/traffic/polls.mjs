@@ -8,7 +8,7 @@ import { flood } from "./service.mjs";
 const PATH = "/socket.io/?EIO=4&transport=polling";
 const HANDSHAKES_AT_ONCE = 50;
 /** No wave and no handshake begins after this time. */
-const FLOOD_MS = 60_000;
+const FLOOD_MS = 300_000;
 
 /** @param {Application} app @param {http.Agent} agent @returns {Promise<string | undefined>} the id, unless the session was refused */
 function openSession(app, agent) {
