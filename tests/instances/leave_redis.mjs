@@ -51,7 +51,7 @@ async function observe(load) {
 
 /** @param {Service} service @param {Load} load */
 async function startUsers(service, load) {
-  await service.startBalancer({ routing: "user" });
+  await service.startBalancer();
   service.drain = () => load.pages.drain();
   // Node.js inflates each message in its thread pool, so with compression the clients would fall behind.
   await load.connect(service.url, clients, () => ({ perMessageDeflate: false }));

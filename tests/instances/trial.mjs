@@ -129,7 +129,7 @@ async function run(name, language) {
   const service = new CheckedService({ ...RELEASE, command: script(language, "server") }, { logs });
   try {
     await service.addMany(SCENARIOS[name].first);
-    await service.startBalancer({ routing: "any" });
+    await service.startBalancer();
     await underLoad({ url: service.url, users: Number(options.clients), logs }, (load) => {
       service.drain = () => load.pages.drain();
       return SCENARIOS[name].operate(service, load);

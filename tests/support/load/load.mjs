@@ -22,7 +22,9 @@ import { User } from "./user.mjs";
 
 /** The room of all users by default. */
 export const LOBBY = "lobby";
-const TRANSPORTS = [["websocket"], ["polling"], ["polling", "websocket"]];
+/** The client's own default: it polls, and then upgrades. */
+export const DEFAULT_TRANSPORTS = ["polling", "websocket"];
+const TRANSPORTS = [DEFAULT_TRANSPORTS, ["polling"], ["websocket"], DEFAULT_TRANSPORTS, DEFAULT_TRANSPORTS, DEFAULT_TRANSPORTS];
 /** How long the last events may take to arrive. */
 const SETTLE_MS = 15_000;
 const EXAMPLES = 5;

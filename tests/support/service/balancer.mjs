@@ -7,24 +7,25 @@ import { until } from "../wait.mjs";
 
 /**
  * @typedef {object} Balancing
- * @property {keyof ROUTING} [routing]
+ * @property {keyof ROUTING} [routing] By default `any`, or `user` while an upstream needs sticky sessions.
+ * @property {number} [processes] Each can hold as many connections as a process may have descriptors.
  * @property {boolean} [failover] Whether a request that one instance refuses goes to the next. Without it, each failure shows.
  * @property {string} [directives] Further directives for the requests to the instances.
- * @property {(servers: string) => string} [http] Replaces the whole `http` block. It receives the instances' `server` lines.
+ * @property {(servers: string, balancing: Balancing) => string} [http] Replaces the whole `http` block. It receives the instances' `server` lines.
  */
 
-/** `any` has no sticky sessions. `user` hashes the query parameter of that name, and `address` the visitor's address. */
+/** `any` is round robin. `user` hashes the query parameter of that name, and `address` the visitor's address. */
 const ROUTING = { any: "", user: "hash $user consistent;", address: "hash $remote_addr;" };
 const WAIT_MS = 60_000;
 
 /** A reload closes idle connections, which could fail a visitor's request, so none is kept. @param {string} servers @param {Balancing} balancing */
-const usualHttp = (servers, { routing = "any", failover = false, directives = "" }) => `
+const usualHttp = (servers, { routing, processes, failover = false, directives = "" }) => `
   keepalive_timeout 0;
   map $http_upgrade $connection_upgrade { default upgrade; "" close; }
   map $arg_user $user { default $arg_user; "" $request_id; }
   upstream instances { ${ROUTING[routing]} ${servers} }
   server {
-    listen 80;
+    listen 80${processes > 1 ? " reuseport" : ""};
     location / {
       proxy_pass http://instances;
       proxy_next_upstream ${failover ? "error timeout" : "off"};
@@ -51,19 +52,23 @@ export class Balancer {
     this.#balancing = balancing;
   }
 
-  /** Resolves when new requests go only to these upstreams. Open connections stay. @param {string[]} upstreams as `ADDRESS:PORT` */
-  route(upstreams) {
-    this.#lastChange = this.#lastChange.then(() => this.#apply(this.#configurationFor(upstreams)));
+  /**
+   * Resolves when new requests go only to these upstreams. Open connections stay.
+   * @param {string[]} upstreams as `ADDRESS:PORT` @param {{ isCluster?: boolean }} [kind] A cluster needs no sticky sessions.
+   */
+  route(upstreams, { isCluster = false } = {}) {
+    const balancing = { routing: isCluster ? "any" : "user", processes: 1, ...this.#balancing };
+    this.#lastChange = this.#lastChange.then(() => this.#apply(this.#configurationFor(upstreams, balancing)));
     return this.#lastChange;
   }
 
-  /** @param {string[]} upstreams */
-  #configurationFor(upstreams) {
+  /** @param {string[]} upstreams @param {Balancing} balancing */
+  #configurationFor(upstreams, balancing) {
     // nginx refuses an empty list.
     const servers = upstreams.map((upstream) => `server ${upstream} max_fails=0;`).join(" ") || "server 127.0.0.1 down;";
-    return `daemon off; user root; pid nginx.pid; error_log stderr notice;
+    return `daemon off; user root; pid nginx.pid; error_log stderr notice; worker_processes ${balancing.processes};
       events { worker_connections 32768; }
-      http { access_log off; ${(this.#balancing.http ?? usualHttp)(servers, this.#balancing)} }`;
+      http { access_log off; ${(balancing.http ?? usualHttp)(servers, balancing)} }`;
   }
 
   /** @param {string} configuration */

@@ -8,6 +8,9 @@ import { MODES, programOf } from "./release.mjs";
 
 /** How long an instance may take to reach any desired state. */
 export const WAIT_MS = 90_000;
+const ADMIN_PORT = 3001;
+/** The variable with which a test can read the metrics of an instance. */
+export const OPEN_ADMIN_PORT = { STARLING_SERVER__ADMIN_LISTEN: `0.0.0.0:${ADMIN_PORT}` };
 
 export class Instance {
   /** @type {number | undefined} the time at which `ready` first succeeded */
@@ -72,18 +75,26 @@ export class Instance {
     });
   }
 
+  /** The text of its metrics. It needs `OPEN_ADMIN_PORT`. */
+  async metrics() {
+    const response = await fetch(`http://${this.machine.address}:${ADMIN_PORT}/metrics`);
+    if (!response.ok) throw new Error(`the metrics of ${this.url} have the status ${response.status}`);
+    return response.text();
+  }
+
   /**
-   * Connects a stock client. By default it uses WebSocket and does not reconnect.
+   * Connects a stock client, which does not reconnect. Without `transports` it polls first, and this waits for its upgrade.
    * @param {{ namespace?: string } & Parameters<typeof io>[1]} [options]
    * @param {(socket: Socket) => void} [prepare] adds listeners before the first event can arrive
    * @returns {Promise<Socket>}
    */
   async connect({ namespace = "/", ...options } = {}, prepare = () => {}) {
-    const socket = io(this.url + namespace, { forceNew: true, reconnection: false, transports: ["websocket"], ...options });
+    const socket = io(this.url + namespace, { forceNew: true, reconnection: false, ...options });
     this.#clients.push(socket);
     prepare(socket);
+    const upgraded = options.transports ?? new Promise((resolve) => socket.io.engine.once("upgrade", resolve).once("close", resolve));
     await new Promise((resolve, reject) => {
-      socket.once("connect", resolve).once("connect_error", reject);
+      socket.once("connect", () => resolve(upgraded)).once("connect_error", reject);
       setTimeout(() => reject(new Error(`waited ${WAIT_MS} ms for a connection to ${this.url}`)), WAIT_MS).unref();
     });
     return socket;

@@ -4,7 +4,7 @@
 //   const service = new Service({ mode: "stock", command: script("python", "server"), cwd }, { test });
 //   await service.startRedis();
 //   await service.addMany(3);
-//   await service.startBalancer({ routing: "user" });
+//   await service.startBalancer();
 //   await service.roll({ mode: "keep" });
 //
 // Each method that starts an instance or a job takes changes to the service's release.
@@ -15,11 +15,12 @@ import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Machine, setRecords } from "../machines.mjs";
+import { sum } from "../report.mjs";
 import { Balancer } from "./balancer.mjs";
 import { Instance } from "./instance.mjs";
 import { commandOf, merged, MODES } from "./release.mjs";
 
-export { WAIT_MS } from "./instance.mjs";
+export { OPEN_ADMIN_PORT, WAIT_MS } from "./instance.mjs";
 export { HANDSHAKE, LANGUAGES, script } from "./release.mjs";
 
 /**
@@ -228,6 +229,12 @@ export class Service {
     }
   }
 
+  /** The sum of a metric over its labels and the clustered instances, which need `OPEN_ADMIN_PORT`. @param {string} name */
+  async metric(name) {
+    const texts = await Promise.all(this.instances.filter(({ isClustered }) => isClustered).map((instance) => instance.metrics()));
+    return sum([...texts.join("\n").matchAll(new RegExp(`^starling_${name}(?:{.*})? (.+)$`, "gm"))].map(([, value]) => Number(value)));
+  }
+
   /** Starts a command with the variables of its mode, and a pipe as its input. @param {Release} changes @param {Machine} [machine] */
   async startJob(changes, machine) {
     const release = merged(this.release, changes);
@@ -271,7 +278,8 @@ export class Service {
   }
 
   async #balance() {
-    await this.balancer?.route([...this.#inService].map(({ url }) => new URL(url).host));
+    const instances = [...this.#inService];
+    await this.balancer?.route(instances.map(({ url }) => new URL(url).host), { isCluster: instances.every(({ isClustered }) => isClustered) });
   }
 
   /** @param {Instance} instance */

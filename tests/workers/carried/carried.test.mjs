@@ -6,20 +6,19 @@ import { fileURLToPath } from "node:url";
 import { Load, LOBBY } from "../../support/load/load.mjs";
 import { isolate } from "../../support/machines.mjs";
 import { waitFor } from "../../support/report.mjs";
-import { LANGUAGES, script, Service, WAIT_MS } from "../../support/service/service.mjs";
+import { LANGUAGES, OPEN_ADMIN_PORT, script, Service, WAIT_MS } from "../../support/service/service.mjs";
 
 await isolate();
 
 const APPLICATION = fileURLToPath(new URL("../../instances/server", import.meta.url));
 const EXTENDED = fileURLToPath(new URL("server", import.meta.url));
-const ADMIN_PORT = 3001;
 const USERS_PER_INSTANCE = Number(process.env.USERS ?? 3);
 const BROKEN = "worker_carried_links_broken_total";
 
 /** Starts three instances with users. `prepare` gets each machine first, and may return changes to its release. */
 async function cluster(t, language, prepare = () => {}) {
   const command = script(language, language === "node" ? EXTENDED : APPLICATION);
-  const service = new Service({ command, env: { STARLING_SERVER__ADMIN_LISTEN: `0.0.0.0:${ADMIN_PORT}` } }, { test: t });
+  const service = new Service({ command, env: OPEN_ADMIN_PORT }, { test: t });
   const machines = await Promise.all([0, 1, 2].map(() => service.machine()));
   const changes = await Promise.all(machines.map(prepare));
   await service.list(...machines);
@@ -31,8 +30,8 @@ async function cluster(t, language, prepare = () => {}) {
   return { instances, load };
 }
 
-async function metric({ machine }, name) {
-  const text = await (await fetch(`http://${machine.address}:${ADMIN_PORT}/metrics`)).text();
+async function metric(instance, name) {
+  const text = await instance.metrics();
   return Number(text.split("\n").find((line) => line.startsWith(`starling_${name} `)).split(" ")[1]);
 }
 

@@ -20,10 +20,10 @@ function create(t, language, release, options) {
 }
 
 /** Starts two instances, nginx and a job, and sends events in all three ways. */
-async function serve(service, load, language, routing) {
+async function serve(service, load, language) {
   const instances = await service.addMany(2);
   await service.healthy();
-  await service.startBalancer({ routing });
+  await service.startBalancer();
   const job = await Job.start(service, language);
   await load.connect(service.url, 6);
   load.inTurn(200, (user) => user.isIdle && user.request(LOBBY));
@@ -44,7 +44,7 @@ async function assertUnharmed(load) {
 test("stock Python servers change to start, on a new machine and in place, and keep Redis", async (t) => {
   const { service, load } = create(t, "python", { mode: "stock" });
   await service.startRedis();
-  const [first, second] = await serve(service, load, "python", "user");
+  const [first, second] = await serve(service, load, "python");
   const next = { mode: "keep", env: { VERSION: "2" } };
   for (const instance of [await service.replace(first, next), await service.restart(second, next)]) await instance.confirmWorker();
   await assertUnharmed(load);
@@ -52,7 +52,7 @@ test("stock Python servers change to start, on a new machine and in place, and k
 
 test("a rolling deploy on the mesh recovers every session without sticky routing", async (t) => {
   const { service, load } = create(t, "node", { mode: "mesh", flags: ["--recover"] }, { recovers: true });
-  await serve(service, load, "node", "any");
+  await serve(service, load, "node");
   await service.roll({ env: { VERSION: "2" } });
   await assertUnharmed(load);
 });
