@@ -1,5 +1,5 @@
 //! A TCP load balancer in front of the nodes. It probes readiness every half second and routes each new connection to
-//! the preferred node, or else to the ready node with the fewest connections.
+//! the preferred node, or else to the ready nodes in turn.
 //!
 //! Invariants: bytes are forwarded unchanged; a connection stays on its node until either side closes it; a node's
 //! refusal reaches the client. A node that does not accept the TCP connection is excluded until its next probe, and the
@@ -30,13 +30,12 @@ pub(crate) struct Backend {
     client: SocketAddr,
     admin: SocketAddr,
     ready: Cell<bool>,
-    open: Cell<usize>,
 }
 
 impl Backend {
     /// Creates a backend that counts as not ready until a probe succeeds.
     pub(crate) fn new(client: SocketAddr, admin: SocketAddr) -> Backend {
-        Backend { client, admin, ready: Cell::new(false), open: Cell::new(0) }
+        Backend { client, admin, ready: Cell::new(false) }
     }
 }
 
@@ -47,6 +46,8 @@ pub(crate) struct Balancer {
     backends: Rc<Vec<Backend>>,
     /// The backend that receives every new connection while it is ready.
     preferred: Rc<Cell<Option<usize>>>,
+    /// The number of choices by round robin so far.
+    turn: Rc<Cell<usize>>,
     /// The number of connections dropped because no node was ready.
     rejected: Rc<Cell<u64>>,
 }
@@ -56,8 +57,13 @@ impl Balancer {
     pub(crate) async fn start(backends: Vec<Backend>) -> Result<Balancer> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
-        let balancer =
-            Balancer { address, backends: Rc::new(backends), preferred: Rc::default(), rejected: Rc::default() };
+        let balancer = Balancer {
+            address,
+            backends: Rc::new(backends),
+            preferred: Rc::default(),
+            turn: Rc::default(),
+            rejected: Rc::default(),
+        };
         let tasks = TaskTracker::new();
         for index in 0..balancer.backends.len() {
             tasks.spawn_local(probe(balancer.backends.clone(), index));
@@ -71,7 +77,7 @@ impl Balancer {
         Ok(balancer)
     }
 
-    /// Routes new connections to this backend while it is ready. `None` restores least-connections routing.
+    /// Routes new connections to this backend while it is ready. `None` restores round robin.
     pub(crate) fn prefer(&self, index: Option<usize>) {
         self.preferred.set(index);
     }
@@ -100,12 +106,10 @@ impl Balancer {
                 backend.ready.set(false);
                 continue;
             };
-            backend.open.set(backend.open.get() + 1);
             // Nagle's algorithm would distort the measured latency. Errors are ignored: both peers see a broken
             // connection.
             let _ = (client.set_nodelay(true), node.set_nodelay(true));
             let _ = copy_bidirectional(&mut client, &mut node).await;
-            backend.open.set(backend.open.get() - 1);
             return;
         }
         self.rejected.set(self.rejected.get() + 1);
@@ -113,8 +117,8 @@ impl Balancer {
 
     fn choose(&self) -> Option<&Backend> {
         let preferred = self.preferred.get().and_then(|index| self.backends.get(index));
-        let ready = self.backends.iter().filter(|backend| backend.ready.get());
-        preferred.filter(|backend| backend.ready.get()).or_else(|| ready.min_by_key(|backend| backend.open.get()))
+        let next = |_| &self.backends[self.turn.replace(self.turn.get() + 1) % self.backends.len()];
+        preferred.into_iter().chain((0..self.backends.len()).map(next)).find(|backend| backend.ready.get())
     }
 }
 

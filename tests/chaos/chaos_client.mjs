@@ -22,7 +22,7 @@ function connect(attempt) {
   rooms.forEach((room) => missing.add(room));
   count();
   const [node, url] = nodes[attempt % nodes.length];
-  const socket = io(url, { forceNew: true, reconnection: official, transports: ["websocket"], timeout: 3_000 });
+  const socket = io(url, { forceNew: true, reconnection: official, timeout: 3_000 });
   const again = (why) => {
     socket.removeAllListeners();
     socket.disconnect();

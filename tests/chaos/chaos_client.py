@@ -110,7 +110,7 @@ async def main():
     count()
     while not client.connected:
         with contextlib.suppress(SocketIOError):
-            await client.connect(url, transports=["websocket"])
+            await client.connect(url)
     await client.wait()
 
 

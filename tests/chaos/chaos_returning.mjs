@@ -25,7 +25,7 @@ function start(number) {
   /** CLOCK_MONOTONIC, as the other clients read it. */
   const say = (entry) => write(`{"t":${process.hrtime.bigint()},"who":"${who}",${JSON.stringify(entry).slice(1)}`);
   const own = new Set([rooms[number % rooms.length], rooms[(number + 1) % rooms.length]]);
-  const socket = io(url, { forceNew: true, transports: ["websocket"], auth: { recovery: true } });
+  const socket = io(url, { forceNew: true, auth: { recovery: true } });
   let came = false;
   setAway(who, true);
   socket.on("connect", () => {

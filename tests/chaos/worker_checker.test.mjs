@@ -95,6 +95,9 @@ allows("two orders during a failover", diverge, (s) => s.fault("freeze", "gw-2",
 
 allows("a disconnect by the client's node", (s) => s.reconnect(true, ["kill", "gw-0"]));
 finds("disconnected", "a disconnect by another node", (s) => s.reconnect(true, ["kill", "gw-2"]));
+const via = (...nodes) => (s) => (s.first.via = nodes);
+allows("a disconnect by the node of the client's WebSocket", via("gw-2"), recoverAfter("kill", "gw-2"));
+finds("disconnected", "a disconnect by a node that its transport does not pass", via("gw-1"), recoverAfter("kill", "gw-2"));
 finds("disconnected", "a disconnect by a worker", (s) => s.reconnect(true, ["stop", "w0"]));
 finds("not-recovered", "a new session after one fault", startAgain);
 const loseNode = (s) => s.reconnect(false, ["kill", "gw-0"]);

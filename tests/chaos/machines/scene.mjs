@@ -1,7 +1,8 @@
 // The users and the jobs during one fault.
 
+import { Agent } from "node:http";
 import { Emitter } from "@socket.io/redis-emitter";
-import { Load } from "../../support/load/load.mjs";
+import { DEFAULT_TRANSPORTS, Load } from "../../support/load/load.mjs";
 import { call } from "./admin.mjs";
 
 /** @typedef {import("../../support/service/instance.mjs").Instance} Instance @typedef {import("../../support/load/user.mjs").User} User */
@@ -11,6 +12,23 @@ const PADDING = "x".repeat(2000);
 
 /** Each group of users has teams of its own. */
 let lastGroup = 0;
+
+/** Sends polling requests to these hosts in turn. A WebSocket goes to the host of its URL. */
+class RoundRobin extends Agent {
+  #hosts;
+  #turn = 0;
+
+  /** @param {string[]} hosts */
+  constructor(hosts) {
+    super();
+    this.#hosts = hosts;
+  }
+
+  /** @param {import("node:http").ClientRequest} request @param {import("node:http").RequestOptions} options */
+  addRequest(request, options) {
+    super.addRequest(request, request.hasHeader("upgrade") ? options : { ...options, host: this.#hosts[this.#turn++ % this.#hosts.length] });
+  }
+}
 
 export class Scene {
   load = new Load();
@@ -36,9 +54,11 @@ export class Scene {
   /** Connects `count` users to each instance, in teams that span those. @param {Instance[]} instances @param {number} count */
   connect(instances, count) {
     const [group, homes] = [++lastGroup, new Map(instances.map(({ url, machine }) => [url, machine.name]))];
+    // A client that polled at the faulty machine could be relayed to it, and would then be no bystander.
+    const agent = new RoundRobin(this.setup.service.instances.filter((instance) => instance !== this.faulty).map(({ machine }) => machine.address));
     return this.load.connect([...homes.keys()], count, (index, url) => ({
       rooms: [`team:${group}:${index % TEAMS}`, `home:${homes.get(url)}`],
-      transports: [index % 5 === 4 ? "polling" : "websocket"],
+      ...(index % 5 === 4 ? { transports: ["polling"] } : { transports: DEFAULT_TRANSPORTS, agent }),
     }));
   }
 

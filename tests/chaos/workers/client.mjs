@@ -5,7 +5,9 @@ import { now } from "./clock.mjs";
 import { Network } from "./network.mjs";
 import { namespaceOf } from "./setup.mjs";
 
-const TRANSPORTS = [["websocket"], ["polling"], ["websocket"], ["polling", "websocket"], ["websocket"]];
+/** The client's own default: it polls, and then upgrades. */
+const DEFAULT = ["polling", "websocket"];
+const TRANSPORTS = [DEFAULT, ["polling"], DEFAULT, ["websocket"], DEFAULT];
 /** The parts of a handshake in which a client can name its user. */
 const CREDENTIALS = [
   (user) => ({ auth: { user } }),
@@ -98,7 +100,7 @@ export class Client {
 
   #route() {
     this.#attempt = { node: (this.#fresh && this.#firstNode) || this.#chooseNode(), from: now() };
-    this.network.route(this.#attempt.node.url);
+    this.network.route(this.#attempt.node);
   }
 
   /** Starts a new session, as a page reload does. With `firstNode`, the client tries only that node until it is admitted. */
@@ -106,8 +108,8 @@ export class Client {
     this.close();
     [this.#fresh, this.#firstNode] = [true, firstNode];
     this.#buffered.clear();
-    // The old session's last requests must still reach its own node.
-    this.network = new Network(this.#setup);
+    // The old session's last requests keep their own network.
+    this.network = new Network(this.#setup, this.#chooseNode);
     this.#route();
     const { group, transports } = this.record;
     const timing = { reconnectionDelay: 100, reconnectionDelayMax: 500, timeout: 20_000 };
@@ -130,7 +132,7 @@ export class Client {
     this.#buffered.clear();
     this.#addUser(`c${this.#index}.${this.#records.length}`, routeBy || group === null ? group : (group + 1) % groups);
     [this.#fresh, this.#firstNode] = [true, undefined];
-    if (!this.network.isDown) this.network = new Network(this.#setup);
+    if (!this.network.isDown) this.network = new Network(this.#setup, this.#chooseNode);
     this.#route();
     const { auth, ...options } = this.#handshake();
     socket.auth = auth;
@@ -168,7 +170,8 @@ export class Client {
       // The library also reports the end of a transport whose CONNECT had no reply yet.
       if (traffic === this.#connection) {
         const detail = error?.message && `${error.message} ${statusOf(error) ?? ""}`.trim();
-        Object.assign(traffic, { endedAt: now(), reason, detail, transport: socket.io.engine.transport.name });
+        const transport = socket.io.engine.transport.name;
+        Object.assign(traffic, { endedAt: now(), reason, detail, transport, via: this.network.nodesOf(transport) });
         traffic = { received: [], sent: [] };
       }
       if (reason === "io server disconnect") setImmediate(() => this.open());
@@ -187,7 +190,7 @@ export class Client {
     socket.on("connect_error", (error) => {
       const [{ node, from }, status] = [this.#attempt, statusOf(error)];
       this.#lastError = `${error.message} ${status ?? ""} at ${node.name}`;
-      if (status) this.record.refusals.push({ from, at: now(), node: node.name, status });
+      if (status) this.record.refusals.push({ from, at: now(), node: node.name, via: this.network.nodesOf("polling"), status });
       // The library does not retry after a refusal by middleware, so the user reloads the page.
       if (!socket.active) setTimeout(() => socket === this.#socket && !socket.active && this.open(), RETRY_MS);
     });

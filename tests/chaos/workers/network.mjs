@@ -1,4 +1,4 @@
-// The network of one client: an HTTP agent that relays its connections to one node, and can delay or fail.
+// The network of one client: an HTTP agent that can delay or fail. Like a balancer without sticky sessions, it chooses a node for each request.
 
 import { Agent } from "node:http";
 import { connect } from "node:net";
@@ -6,6 +6,8 @@ import { Duplex } from "node:stream";
 import { connect as connectTls } from "node:tls";
 import { urlToHttpOptions } from "node:url";
 import { now } from "./clock.mjs";
+
+/** @typedef {{name: string, url: string}} Node */
 
 /**
  * Returns a function that runs actions in the order of its calls, each after the delay that applied at its call.
@@ -26,7 +28,11 @@ function delayLine(delay) {
 }
 
 export class Network extends Agent {
-  #target;
+  #chooseNode;
+  /** @type {Node} */
+  #firstNode;
+  /** The names of the nodes that the session's requests have reached, by transport. @type {Record<string, Set<string>>} */
+  #reached;
   #oneWayMs;
   #secureContext;
   #stalledUntil = 0;
@@ -35,9 +41,10 @@ export class Network extends Agent {
   /** For each open connection, a function that breaks it. */
   #breakers = new Set();
 
-  /** @param {Pick<import("./setup.mjs").Setup, "roundTrip" | "tls">} setup */
-  constructor({ roundTrip, tls }) {
+  /** @param {Pick<import("./setup.mjs").Setup, "roundTrip" | "tls">} setup @param {() => Node} chooseNode */
+  constructor({ roundTrip, tls }, chooseNode) {
     super();
+    this.#chooseNode = chooseNode;
     this.#secureContext = tls?.secureContext;
     this.#oneWayMs = roundTrip / 2;
   }
@@ -46,10 +53,15 @@ export class Network extends Agent {
     return this.#offline || this.#silent;
   }
 
-  /** Sends later connections to this URL. */
-  route(url) {
-    const { hostname: host, port = 80 } = urlToHttpOptions(new URL(url));
-    this.#target = { host, port };
+  /** Sends the next session's handshake to this node. @param {Node} node */
+  route(node) {
+    this.#firstNode = node;
+    this.#reached = { polling: new Set(), websocket: new Set() };
+  }
+
+  /** The names of the nodes through which the session's transport runs. An upgrade that is under way counts for polling. @param {string} transport */
+  nodesOf(transport) {
+    return [...new Set([...this.#reached[transport], ...this.#reached.websocket])];
   }
 
   /** Holds back the client's bytes for this many milliseconds, as an upload on a slow link does. */
@@ -72,10 +84,18 @@ export class Network extends Agent {
     this.#offline = this.#silent = false;
   }
 
-  createConnection(_options, done) {
+  addRequest(request, options) {
+    const query = new URLSearchParams(request.path.split("?")[1]);
+    const node = query.has("sid") ? this.#chooseNode() : this.#firstNode;
+    const { hostname: host, port = 80 } = urlToHttpOptions(new URL(node.url));
+    this.#reached[query.get("transport")].add(node.name);
+    super.addRequest(request, { ...options, host, port });
+  }
+
+  createConnection({ host, port }, done) {
     if (this.#offline) return void setImmediate(done, new Error("the network is down"));
     // Without `allowHalfOpen`, the node's FIN would end this side before the delayed bytes have left.
-    const options = { ...this.#target, allowHalfOpen: true, secureContext: this.#secureContext };
+    const options = { host, port, allowHalfOpen: true, secureContext: this.#secureContext };
     const tcp = (this.#secureContext ? connectTls : connect)(options).setNoDelay();
     let broken = false;
     const passes = () => !this.#silent && !broken;

@@ -16,7 +16,7 @@ export async function sendNewcomers(nodes) {
   const sockets = [];
   let refused = 0;
   for (let index = 0; index < COUNT; index += 1) {
-    const socket = io(nodes[index % nodes.length].url, { forceNew: true, transports: ["websocket"], auth: { user: `new${index}_` } });
+    const socket = io(nodes[index % nodes.length].url, { forceNew: true, auth: { user: `new${index}_` } });
     sockets.push(socket);
     await Promise.all([until(() => socket.connected || !socket.active, WAIT_MS, () => "the reply to a new client"), pause(INTERVAL_MS)]);
     if (!socket.active) refused += 1;

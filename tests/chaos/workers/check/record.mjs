@@ -11,9 +11,9 @@
 // lags       {from, to}: the clients' process did not run
 // documents  {savedAt, edits}: the saved edits of each key at the end
 // failures   {kind, at, text}: what the trial itself has found
-// clients    one for each user: {name, group, transports, refusals: [{from, at, node, status}], connections: [{at, id, node, fresh,
-//            recovered, joinedAt, endedAt, reason, detail, transport, received: [{source, n, at}],
-//            sent: [{n, at, buffered, writtenAt, ack, user}]}]}
+// clients    one for each user: {name, group, transports, refusals: [{from, at, node, via, status}], connections: [{at, id, node, via,
+//            fresh, recovered, joinedAt, endedAt, reason, detail, transport, received: [{source, n, at}],
+//            sent: [{n, at, buffered, writtenAt, ack, user}]}]}; `node` got the handshake, and `via` has the nodes of the last transport
 // journal    {type, source, at}, and by type: emit {to, n, api, unconfirmed}, connection {client, id, recovered, last, user, rooms,
 //            middleware}, handled {client, id, n}, ack {expected, value}, call {method, n}, returned {n, error}, refused,
 //            open {key, handover}, close {key}, heap {size}
@@ -35,6 +35,8 @@ export function indexBy(items, keyOf) {
   return (key) => groups.get(key) ?? [];
 }
 
+/** The nodes on which a connection or a handshake can depend. A client cannot see whether its session has left the first. */
+export const nodesOf = ({ node, via = [] }) => [...new Set([node, ...via])];
 export const labelOf = ({ source, n }) => `${source}#${n}`;
 export const isHistory = ({ to }) => to.startsWith("chat:");
 
@@ -47,11 +49,11 @@ export function indexed(record) {
   /** Whether a fault of one of these kinds hit the process while something sent at this time was on its way. */
   const isHit = (target, kinds, at) => faultsOf(target).some(({ kind, from, to }) => kinds.includes(kind) && at >= from - record.inFlight && at <= to);
   const lastWorkerOf = (client, { id, endedAt }) => admissionsOf(client.name).findLast((entry) => entry.id === id && entry.at <= endedAt)?.source;
-  /** The faults that explain why this connection ended: of its network or node, and without `resume` of its worker, or a move of its key. */
+  /** The faults that explain why this connection ended: of its network or nodes, and without `resume` of its worker, or a move of its key. */
   const causesOfEnd = (client, connection) => {
-    const { node, at, endedAt } = connection;
+    const { at, endedAt } = connection;
     const ofWorker = record.resume ? [] : faultsOf(lastWorkerOf(client, connection)).filter(({ kind }) => kind !== "freeze");
-    const faults = [...faultsOf(client.name).filter(({ kind }) => kind === "drop"), ...faultsOf(node), ...ofWorker].filter(
+    const faults = [...faultsOf(client.name).filter(({ kind }) => kind === "drop"), ...nodesOf(connection).flatMap(faultsOf), ...ofWorker].filter(
       ({ kind, from, to }) => from <= endedAt && (at <= to || kind === "freeze") && stepAt(from) === stepAt(endedAt),
     );
     const moves = record.routed && !record.resume ? record.additions.filter(({ from }) => from <= endedAt && endedAt < from + KEYS_MOVE_MS) : [];
@@ -59,12 +61,12 @@ export function indexed(record) {
   };
   /** Whether a node of this version closed the connection on purpose, and nothing on its path failed then. */
   const endedGracefully = (client, connection) => {
-    const { node, endedAt, reason } = connection;
+    const { endedAt, reason } = connection;
     if (endedAt === undefined || reason === "io client disconnect" || stepAt(endedAt).released) return false;
     const causes = causesOfEnd(client, connection);
     const hasFailed = (target) => isHit(target, [...LINK_ENDS, "freeze", "drop"], endedAt);
     const isPlanned = ({ kind }) => kind === "stop" || kind === "move";
-    return causes.length > 0 && causes.every(isPlanned) && ![client.name, node, lastWorkerOf(client, connection)].some(hasFailed);
+    return causes.length > 0 && causes.every(isPlanned) && ![client.name, ...nodesOf(connection), lastWorkerOf(client, connection)].some(hasFailed);
   };
   return {
     ...record,

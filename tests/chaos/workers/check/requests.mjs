@@ -1,7 +1,7 @@
 // Checks the requests of a client: each is handled once and in order, and is acknowledged. A graceful close may cost
 // the pending acks, but no request that the client has written.
 
-import { LINK_ENDS, indexBy } from "./record.mjs";
+import { LINK_ENDS, indexBy, nodesOf } from "./record.mjs";
 
 /** After a close, a node waits 500 ms for a polling client's last request, and 2 s for a WebSocket's. Some of that is left for the network. */
 const LAG_MAX_MS = { polling: 300, websocket: 1500 };
@@ -38,13 +38,13 @@ export function* requests(record, client) {
 }
 
 /** Whether the node may have forwarded a request of this time to a worker before it saw that worker's link end. */
-function wentToKilledWorker(record, client, { node }, at) {
+function wentToKilledWorker(record, client, connection, at) {
   const admissions = record.admissionsOf(client.name);
   return admissions.some(({ source, at: admittedAt }, index) => {
     const movedAt = admissions[index + 1]?.at ?? Infinity;
     return record.faultsOf(source).some(({ kind, from, to }) => {
       if (!LINK_ENDS.includes(kind) || admittedAt > to || movedAt < from || at < from - record.inFlight || at > movedAt) return false;
-      return at <= to + record.inFlight / 4 || record.isHit(node, ["freeze"], at);
+      return at <= to + record.inFlight / 4 || nodesOf(connection).some((node) => record.isHit(node, ["freeze"], at));
     });
   });
 }

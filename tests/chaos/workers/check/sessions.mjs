@@ -1,6 +1,6 @@
 // Checks a client's disconnects and recoveries, and the state with which workers resume or recover its socket.
 
-import { LINK_ENDS } from "./record.mjs";
+import { LINK_ENDS, nodesOf } from "./record.mjs";
 
 /** How often a worker saves `data`. */
 const SAVE_MS = 1000;
@@ -19,10 +19,11 @@ function isRecoverable(record, client, id) {
 }
 
 /** Whether the connection's node was killed together with its worker, and no other node had a usable report of the session. */
-function isLostWithInstance(record, client, { id, node, endedAt }) {
+function isLostWithInstance(record, client, connection) {
+  const { id, endedAt } = connection;
   const killOf = (target) => record.faultsOf(target).find(({ kind, from }) => kind === "kill" && record.stepAt(from) === record.stepAt(endedAt));
   const admission = record.admissionsOf(client.name).findLast((entry) => entry.id === id && entry.at <= endedAt);
-  const kill = killOf(node);
+  const kill = nodesOf(connection).map(killOf).find(Boolean);
   if (!kill || !killOf(admission?.source)) return false;
   const isRecent = (at, ms) => at > kill.from - ms - record.inFlight;
   const isSecondLoss = (fault) => fault.target.startsWith("gw-") && fault.kind !== "stop" && fault.from < kill.from && isRecent(fault.to, SECOND_LOSS_MS);
@@ -34,7 +35,7 @@ export function* connections(record, client) {
     const { endedAt, reason, node, id } = connection;
     if (endedAt === undefined || reason === "io client disconnect") continue;
     if (!record.causeOfEnd(client, connection)) {
-      yield { kind: "disconnected", at: endedAt, text: `"${reason}", although no fault of ${node}, the network or a worker explains it` };
+      yield { kind: "disconnected", at: endedAt, text: `"${reason}", although no fault of ${nodesOf(connection).join(", ")}, the network or a worker explains it` };
     }
     const next = client.connections[index + 1];
     if (!next || next.fresh) continue;
