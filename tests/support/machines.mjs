@@ -123,6 +123,15 @@ function startDnsServer(file) {
   return server;
 }
 
+/** The bytes that machines send to each other during `work`, with their IP headers. @param {() => Promise<unknown>} work */
+export async function bytesBetweenMachines(work) {
+  await configure(["nft", "table bridge traffic { chain counted { type filter hook forward priority 0; counter; }; }"]);
+  await work();
+  const { stdout } = await promisify(execFile)("nft", ["list table bridge traffic"]);
+  await configure(["nft", "delete table bridge traffic"]);
+  return Number(/bytes (\d+)/.exec(stdout)[1]);
+}
+
 /** Skips the processes that have ended meanwhile. @param {number[]} pids @param {NodeJS.Signals} signal */
 export function signalAll(pids, signal) {
   for (const pid of pids) {

@@ -34,6 +34,8 @@ pub(crate) enum Trial {
     Journeys,
     /// Scale and replace the instances of `starling start`, and rotate their secret; checks that nothing is lost.
     Instances(instances::Options),
+    /// Connect a crowd and real browsers with their default transports, without sticky sessions; few may be relayed.
+    DefaultClients(scripts::DefaultClients),
     /// Take three stock instances and a job from Redis to a cluster by rolling deploys; checks that nothing is lost.
     LeaveRedis(leave_redis::Options),
     /// Roll one node back to 0.4.0; checks that sockets with newer ids stay reachable and keep their sessions.
@@ -100,6 +102,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Apps(options) => apps::command(options),
         Trial::Journeys => journeys::command(),
         Trial::Instances(options) => instances::command(options),
+        Trial::DefaultClients(options) => scripts::default_clients(options),
         Trial::LeaveRedis(options) => leave_redis::command(options),
         Trial::Rollback => rollback::command(),
         Trial::Soak(options) => soak::command(options),

@@ -43,6 +43,26 @@ pub(crate) fn costs(options: &Costs) -> Result<bool> {
     run_on_machines("bench/applications/main.mjs", options)
 }
 
+/// `cargo xtask trial default-clients`. A binary that `STARLING_BIN` names is used as it is, and none is built.
+pub(crate) fn default_clients(options: &DefaultClients) -> Result<bool> {
+    install::npm()?;
+    install::worker_js()?;
+    install::machines()?;
+    install::balancers()?;
+    let mut script = run::command("node");
+    script.arg(install::tests().join("instances/default_clients.mjs"));
+    if options.parts.contains("chromium") {
+        script.env("CHROMIUM", install::chromium()?);
+    }
+    if options.parts.contains("firefox") {
+        install::programs(&[("firefox-esr", "firefox-esr")])?;
+    }
+    if std::env::var_os("STARLING_BIN").is_none() {
+        script.env("STARLING_BIN", run::build_dist()?.join("starling"));
+    }
+    run_prepared(&mut script, options)
+}
+
 fn arguments(options: &impl Serialize) -> Result<Vec<String>> {
     let options = serde_json::to_value(options)?;
     let argument = |(name, value): (&String, &serde_json::Value)| {
@@ -65,6 +85,23 @@ pub(crate) struct AnyNode {
     every: u32,
 }
 
+/// Options of `cargo xtask trial default-clients`.
+#[derive(Args, Serialize)]
+pub(crate) struct DefaultClients {
+    /// The parts to run, separated by commas.
+    #[arg(long, default_value = "crowd,chromium,firefox")]
+    parts: String,
+    /// The size of the crowd.
+    #[arg(long, default_value_t = 15_000)]
+    clients: u32,
+    /// Clients of the crowd that arrive in a second.
+    #[arg(long, default_value_t = 150)]
+    arrivals: u32,
+    /// Connects of each browser behind each balancer.
+    #[arg(long, default_value_t = 300)]
+    connects: u32,
+}
+
 /// Options of `cargo xtask trial costs`. Lists are separated by commas.
 #[derive(Args, Serialize)]
 pub(crate) struct Costs {
@@ -74,7 +111,8 @@ pub(crate) struct Costs {
     /// The tables to measure.
     #[arg(long, default_value = "costs,users,connects")]
     measure: String,
-    /// The deployments, of which the first is the reference. `connects` also takes `streams` and `recover`.
+    /// The deployments, of which the first is the reference. `sticky` is `mesh` with sticky sessions. `connects` also
+    /// takes `streams` and `recover`.
     #[arg(long, default_value = "stock,again,start,mesh")]
     sides: String,
     /// The numbers of users for `users`, as rising multiples of ten. By default they rise until every side fails.
