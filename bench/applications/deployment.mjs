@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdtempSync } from "node:fs";
 import { Machine, signalAll } from "../../tests/support/machines.mjs";
-import { newSecret, Service, WAIT_MS } from "../../tests/support/service/service.mjs";
+import { newSecret, OPEN_ADMIN_PORT, Service, WAIT_MS } from "../../tests/support/service/service.mjs";
 import { cpuMs, descendants, residentBytes } from "../../tests/support/usage.mjs";
 import { until } from "../../tests/support/wait.mjs";
 import { copyOf, pathOf } from "./catalog.mjs";
@@ -19,18 +19,23 @@ const SIDES = {
   again: { title: "stock instances again", mode: "stock" },
   start: { title: "`start` with Redis", mode: "keep" },
   mesh: { title: "`start` on the mesh", mode: "mesh" },
+  sticky: { title: "`start` on the mesh, with sticky sessions", mode: "mesh", balancing: { routing: "user" } },
   streams: { title: "stock with Redis Streams and recovery", mode: "stock", env: { OWN_RECOVERY: "1" } },
   recover: { title: "`start --recover` on the mesh", mode: "mesh", flags: ["--recover"] },
 };
 /** It holds the databases of boardgame.io, and is a private mount in memory, so that no disk is measured. */
 const DATA = "/dev/shm";
 
-/** Clients use WebSocket only, so no deployment needs sticky sessions. @param {number} port @param {string} servers */
-const http = (port, servers) => `
+/**
+ * All users have one address, so sticky sessions hash the query or the user agent, in which they differ.
+ * @param {number} port @param {string} servers @param {import("../../tests/support/service/balancer.mjs").Balancing} balancing
+ */
+const http = (port, servers, { routing }) => `
   error_log stderr crit;
   map $http_upgrade $connection_header { "" ""; default upgrade; }
+  map $arg_user $user { "" $http_user_agent; default $arg_user; }
   upstream pages { hash $request_uri; ${servers} keepalive 64; keepalive_timeout 1s; }
-  upstream sockets { ${servers} }
+  upstream sockets { ${routing === "any" ? "" : "hash $user;"} ${servers} }
   server {
     listen 127.0.0.1:${port} backlog=4096;
     proxy_http_version 1.1;
@@ -60,6 +65,7 @@ export async function withDeployments(kinds, work) {
 }
 
 export class Deployment {
+  #balancing;
   #mode;
   #port;
   #service;
@@ -67,11 +73,16 @@ export class Deployment {
   /** @param {keyof SIDES} kind @param {number} port of nginx, or of a lone instance */
   constructor(kind, port) {
     assert.ok(Object.hasOwn(SIDES, kind), `the sides are ${Object.keys(SIDES)}`);
-    const { title, ...release } = SIDES[kind];
+    const { title, balancing, ...release } = SIDES[kind];
     this.title = title;
+    this.#balancing = balancing;
     this.#mode = release.mode;
     this.#port = port;
     this.#service = new Service(release, { prefix: ["taskset", "-c", "0"] });
+  }
+
+  get service() {
+    return this.#service;
   }
 
   /** The URLs for clients. @returns {string[]} */
@@ -102,7 +113,18 @@ export class Deployment {
   async startService(application) {
     assert.ok(!this.#service.release.env.OWN_RECOVERY, "the side `streams` needs --measure connects");
     await this.startInstances(application.command, () => copyOf(application));
-    await this.#service.startBalancer({ http: (servers) => http(this.#port, servers) }, Machine.host());
+    await this.#startBalancer();
+  }
+
+  /** Starts the application of `tests/instances` behind nginx, which runs on the clients' core. */
+  async startChat() {
+    if (this.#mode !== "mesh") await this.#service.startRedis();
+    await this.#service.spawnMany(INSTANCES, { command: [process.execPath, pathOf("tests/instances/server.mjs")], env: OPEN_ADMIN_PORT });
+    await this.#admitAll();
+    await this.#service.healthy();
+    await this.#startBalancer();
+    const { pid } = this.#service.balancer.program.child;
+    for (const each of [pid, ...descendants(pid)]) execFileSync("taskset", ["-pc", "1", String(each)]);
   }
 
   /** The duration of `work`, and the CPU milliseconds that the servers take meanwhile. @param {() => Promise<unknown>} work */
@@ -153,6 +175,10 @@ export class Deployment {
       sums.total += value;
     }
     return sums;
+  }
+
+  #startBalancer() {
+    return this.#service.startBalancer({ ...this.#balancing, http: (servers, balancing) => http(this.#port, servers, balancing) }, Machine.host());
   }
 
   async #admitAll() {

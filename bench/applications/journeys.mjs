@@ -5,7 +5,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pause } from "../../tests/support/wait.mjs";
 import { median } from "../statistics.mjs";
-import { copyOf, pathOf } from "./catalog.mjs";
+import { copyOf } from "./catalog.mjs";
 import { INSTANCES } from "./deployment.mjs";
 import { failures, Generator } from "./generator.mjs";
 import { alternate, printTable, ratio, spread } from "./rounds.mjs";
@@ -18,6 +18,8 @@ import { alternate, printTable, ratio, spread } from "./rounds.mjs";
 
 /** The pause of every journey. A hold lasts for its mean, so that each user sends about one message. */
 const [THINK, HOLD] = ['"1s..3s"', "hold 2s"];
+/** A node expects an upgrade only from user agents that it knows. nginx also hashes this header for sticky sessions. */
+const BROWSER = '{ User-Agent = "Mozilla/5.0 (user {user})" }';
 const IDLE_MS = 2000;
 const WARM_UP = { users: 30, think: '"30ms"', holdsMax: 200 };
 const P99_MS = 100;
@@ -28,8 +30,13 @@ const USERS_MAX = 9500;
 
 /** Every journey has whole groups with a multiple of ten. @type {(users: number) => number} */
 const inGroups = (users) => 10 * Math.ceil(users / 10);
-/** @type {(application: Application) => string} */
-const journeyOf = ({ folder }) => pathOf(`${folder}/journey.toml`);
+
+/** The words for a journey whose users connect like browsers. @param {Application} application */
+function journeyOf(application, think = THINK) {
+  const file = join(copyOf(application), "journey.toml");
+  writeFileSync(file, readFileSync(file, "utf8").replace(THINK, think).replace(/connect = ".*?"/, `$&, headers = ${BROWSER}`));
+  return [file, "--transport=upgrade"];
+}
 
 /** A plan with a ramp to each number of users, and these holds after it. @param {number[]} levels @param {number} holds */
 function planOf(levels, holds, hold = HOLD) {
@@ -39,10 +46,9 @@ function planOf(levels, holds, hold = HOLD) {
 
 /** Sends the journey's messages with shorter pauses. @param {Deployment[]} sides @param {Application} application @param {Size} size */
 export async function warmUp(sides, application, { scale }) {
-  const file = join(copyOf(application), "journey.toml");
-  writeFileSync(file, readFileSync(file, "utf8").replace(THINK, WARM_UP.think));
+  const journey = journeyOf(application, WARM_UP.think);
   for (const side of sides) {
-    const generator = new Generator(side.targets, [file, planOf([inGroups(scale * WARM_UP.users)], WARM_UP.holdsMax, "hold 1s")]);
+    const generator = new Generator(side.targets, [...journey, planOf([inGroups(scale * WARM_UP.users)], WARM_UP.holdsMax, "hold 1s")]);
     await generator.advance();
     for (let sent = 0; sent < scale * INSTANCES * application.warmUp; ) {
       const { rate } = await generator.advance();
@@ -56,7 +62,7 @@ export async function warmUp(sides, application, { scale }) {
 /** Prints the CPU time of idle servers, and what a message adds to it. @param {Deployment[]} sides @param {Application} application @param {Size} size */
 export async function compareCosts(sides, application, { rounds, scale }) {
   const levels = [application.sparse, application.busy].map((users) => inGroups(scale * users));
-  const generators = new Map(sides.map((side) => [side, new Generator(side.targets, [journeyOf(application), planOf(levels, rounds)])]));
+  const generators = new Map(sides.map((side) => [side, new Generator(side.targets, [...journeyOf(application), planOf(levels, rounds)])]));
   const advance = (/** @type {number} */ times) => alternate(sides, times, (side) => side.measure(() => generators.get(side).advance()));
   await advance(1);
   const sparse = await advance(rounds);
@@ -82,7 +88,7 @@ export async function compareCosts(sides, application, { rounds, scale }) {
  * @param {Deployment[]} sides @param {Application} application @param {Size} size @param {number[]} [levels]
  */
 export async function compareUsers(sides, application, { rounds, scale }, levels = risingUsers(scale * application.busy)) {
-  const words = [journeyOf(application), planOf(levels, rounds), `--expect=deliver.p99<${P99_MS}ms`];
+  const words = [...journeyOf(application), planOf(levels, rounds), `--expect=deliver.p99<${P99_MS}ms`];
   const runs = sides.map(({ title, targets }) => ({ title, generator: new Generator(targets, words), most: 0, holds: undefined }));
   for (const users of levels) {
     const remaining = runs.filter(({ holds }) => !holds);

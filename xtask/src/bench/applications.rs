@@ -8,6 +8,9 @@ use super::wire::Wire;
 
 const ALONE: &str = "one stock process";
 const ALONE_STARTED: &str = "under `start`";
+const STICKY_STOCK: &str = "stock with Redis, sticky";
+const STICKY_CLUSTER: &str = "cluster, sticky";
+const CLUSTER: &str = "cluster, round robin";
 const STOCK: &str = "stock";
 const WORKER: &str = "node and worker";
 const NGINX: &str = "nginx and stock";
@@ -25,6 +28,9 @@ pub(super) static SUITE: Suite = Suite {
     peers: &[
         Peer::new(ALONE, Program::Service(Instances::Stock), &[]),
         Peer::new(ALONE_STARTED, Program::Service(Instances::Start), &[]),
+        Peer::new(STICKY_STOCK, Program::Service(Instances::StickyStock), &[]),
+        Peer::new(STICKY_CLUSTER, Program::Service(Instances::StickyCluster), &[]),
+        Peer::new(CLUSTER, Program::Service(Instances::Cluster), &[]),
         Peer::new(STOCK, Program::Application { recover: false }, &[]),
         Peer::new(REDIS, Program::Application { recover: false }, &[]),
         Peer::new(WORKER, Program::Worker(Level::Default), &[]),
@@ -38,6 +44,8 @@ pub(super) static SUITE: Suite = Suite {
     ],
     ratios: &[
         (ALONE_STARTED, ALONE),
+        (CLUSTER, STICKY_STOCK),
+        (CLUSTER, STICKY_CLUSTER),
         (WORKER, STOCK),
         (START, NGINX),
         (RESUME, REDIS),
@@ -58,6 +66,23 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "failed at", pointer: "/failed" },
             Metric { heading: "p99 ms when held", pointer: "/p99" },
             Metric { heading: "memory when held, B", pointer: "/bytes" },
+        ],
+    },
+    Scenario {
+        name: "Default clients",
+        peers: &[STICKY_STOCK, STICKY_CLUSTER, CLUSTER],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: Load::Script("default-clients", 600),
+        metrics: &[
+            Metric { heading: "µs per delivery, one room", pointer: "/delivery/all" },
+            Metric { heading: "µs per delivery, rooms of ten", pointer: "/delivery/teams" },
+            Metric { heading: "% relayed", pointer: "/relayed" },
+            Metric { heading: "copies of a broadcast", pointer: "/copies" },
+            Metric { heading: "connect p50 ms", pointer: "/connect/p50" },
+            Metric { heading: "CPU ms per connect", pointer: "/connect/cpu" },
+            Metric { heading: "users of the removed instance", pointer: "/removal/own" },
+            Metric { heading: "disconnected", pointer: "/removal/disconnected" },
         ],
     },
     Scenario {

@@ -56,6 +56,12 @@ pub(super) enum Instances {
     Stock,
     /// Under `starling start`, with the application's adapter.
     Start,
+    /// Three stock servers with Redis, behind a balancer with sticky sessions.
+    StickyStock,
+    /// A cluster of three, behind that balancer.
+    StickyCluster,
+    /// A cluster of three, behind a round-robin balancer.
+    Cluster,
 }
 
 /// What a worker's clients keep in a deploy.

@@ -11,11 +11,15 @@ use serde_json::Value;
 use std::path::Path;
 
 const BASELINE: &str = "bench/applications/baseline.mjs";
+const DEFAULT_CLIENTS: &str = "bench/applications/default_clients.mjs";
 const WORKERS: &str = "bench/workers/main.mjs";
 /// The script that starts each program, and its word for that program.
-const SERVERS: [(Program, &str, &str); 5] = [
+const SERVERS: [(Program, &str, &str); 8] = [
     (Program::Service(Instances::Stock), BASELINE, "stock"),
     (Program::Service(Instances::Start), BASELINE, "start"),
+    (Program::Service(Instances::StickyStock), DEFAULT_CLIENTS, "stock"),
+    (Program::Service(Instances::StickyCluster), DEFAULT_CLIENTS, "sticky"),
+    (Program::Service(Instances::Cluster), DEFAULT_CLIENTS, "mesh"),
     (Program::Application { recover: false }, WORKERS, "redis"),
     (Program::Worker(Level::Default), WORKERS, "worker"),
     (Program::Worker(Level::Resume), WORKERS, "resume"),
@@ -42,6 +46,8 @@ pub(super) fn measure(
         install::machines()?;
         node.env("LOADTEST_BIN", binaries.join("loadtest"));
         node.args(smoke.then_some("--smoke"));
+    } else if script == DEFAULT_CLIENTS {
+        install::machines()?;
     } else if kind == "site" {
         install::wrk()?;
         install::openssl()?;
