@@ -68,6 +68,35 @@ impl<'a> CompressedUpgrade<'a> {
     }
 }
 
+/// The head of a pipe for a WebSocket whose request has neither `User-Agent` nor `Sec-WebSocket-Extensions`. It takes
+/// the place of an [`Errand`] with [`What::Upgrade`]. A node that does not know this head resets the pipe.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BareUpgrade<'a> {
+    /// The client's Engine.IO session id, which is a secret.
+    pub sid: &'a str,
+}
+
+impl<'a> BareUpgrade<'a> {
+    /// The first byte of the head. No [`What`] may be encoded as it.
+    const TAG: u8 = 0x50;
+
+    /// The head for this session.
+    pub fn new(sid: &'a str) -> BareUpgrade<'a> {
+        BareUpgrade { sid }
+    }
+
+    /// Encodes the head.
+    pub fn encode(&self) -> Bytes {
+        bincode::encode_to_vec((Self::TAG, self.sid), config()).unwrap_or_default().into()
+    }
+
+    /// Decodes a head. Returns `None` if it is of another kind, or malformed.
+    pub fn decode(bytes: &'a [u8]) -> Option<BareUpgrade<'a>> {
+        decode_whole(bytes.strip_prefix(&[Self::TAG])?).ok().map(BareUpgrade::new)
+    }
+}
+
 /// The head of a pipe on which the node that has received an upgrade requests the session itself. The application
 /// defines what follows. A node that does not know this head resets the pipe.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -186,6 +215,14 @@ mod tests {
         assert_eq!(head.encode()[..], bytes[..]);
         assert!(CompressedUpgrade::decode(bytes) == Some(head) && Errand::decode(bytes).is_err());
         assert!(CompressedUpgrade::decode(b"\x02\x03abc").is_none());
+    }
+
+    #[test]
+    fn the_encoding_of_a_bare_upgrade_is_stable_and_is_no_other_head() {
+        let (head, bytes) = (BareUpgrade::new("abc"), b"\x50\x03abc");
+        assert_eq!(head.encode()[..], bytes[..]);
+        assert!(BareUpgrade::decode(bytes) == Some(head) && BareUpgrade::decode(b"\x02\x03abc").is_none());
+        assert!(Errand::decode(bytes).is_err() && CompressedUpgrade::decode(bytes).is_none());
     }
 
     #[test]

@@ -16,7 +16,6 @@ use mesh::{
     wire::{
         address::{Address, Purpose},
         direct::Direct,
-        forward::{CompressedUpgrade, Errand, MoveRequest, What},
         request::Request,
         survey::{self, Said},
     },
@@ -41,10 +40,7 @@ use crate::{
             broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
         },
         room_users,
-        transport::{
-            deflate::Window,
-            forwarded::{Forwarded, Intent},
-        },
+        transport::forwarded::{Forwarded, Intent},
         workers::{audit, journals, reporting},
     },
     state::{
@@ -224,18 +220,8 @@ impl Peers {
     /// Routes a client request that another node forwarded. If the session is not on this node, or the request is for
     /// compression and that is off, dropping the pipe refuses it.
     fn pipe(&self, from: mesh::NodeId, head: &[u8], pipe: Box<Pipe>) {
-        let (intent, sid) = match (Errand::decode(head), CompressedUpgrade::decode(head), MoveRequest::decode(head)) {
-            (Ok(Errand { what, sid }), ..) => (Intent::Serve(what, None), sid),
-            (_, Some(CompressedUpgrade { window_bits, sid }), _) => match Window::at_most(window_bits) {
-                Some(window) if self.context.settings().config.compression.enabled => {
-                    (Intent::Serve(What::Upgrade, Some(window)), sid)
-                }
-                Some(_) | None => return,
-            },
-            (.., Some(request)) => (Intent::Move, request.sid),
-            (Err(error), None, None) => {
-                return tracing::debug!(%from, %error, "refused an undecodable forwarded request from a peer");
-            }
+        let Some((intent, sid)) = Intent::decode(head, self.context.settings().config.compression.enabled) else {
+            return tracing::debug!(%from, "refused a forwarded request that is undecodable, or needs compression");
         };
         let sid = self.context.sid_keys.find(|key| Sid::parse(sid, key).ok());
         let shard = sid.and_then(|sid| Some((sid, self.context.shard_of(&sid)?)));

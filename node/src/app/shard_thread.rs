@@ -165,8 +165,8 @@ fn start(shard: &Rc<Shard>, readers: &mut Readers, task: Task) {
         Task::Await(awaited) => shard.spawn(resume(shard.clone(), awaited)),
         Task::ReadWebSocket { key, handle, rest } => readers.start(shard, key, handle, &rest),
         Task::DisconnectForwarded(sid) => shard.spawn(forward::edge::request_disconnect(shard.clone(), sid)),
-        Task::Serve(Forwarded { intent: Intent::Serve(what, window), sid, pipe }) => {
-            shard.spawn(forward::owner::serve(shard.clone(), what, sid, window, pipe));
+        Task::Serve(Forwarded { intent: Intent::Serve(request), sid, pipe }) => {
+            shard.spawn(forward::owner::serve(shard.clone(), request, sid, pipe));
         }
         Task::Serve(Forwarded { intent: Intent::Move, sid, pipe }) => {
             shard.spawn(session_move::give(shard.clone(), sid, pipe));

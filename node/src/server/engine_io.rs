@@ -303,11 +303,12 @@ async fn upgrade(
     };
     let compresses = shard.context().settings().config.compression.enabled;
     let mut deflate = compresses.then(|| Offer::select(request.headers())).flatten();
+    let is_bare = websocket::is_bare(request.headers());
     let mut target = match session {
         Some((SessionLocation::Shard(at), sid)) => UpgradeTarget::Local(LocalSession::Existing(at, sid)),
         Some((SessionLocation::Remote, sid)) => match Box::pin(session_move::take(shard, sid)).await {
             Ok(moved) => UpgradeTarget::Local(LocalSession::Existing(shard.number(), moved)),
-            Err(cause) => match edge::upgrade(shard, sid, deflate.map(Offer::window)).await {
+            Err(cause) => match edge::upgrade(shard, sid, deflate.map(Offer::window), is_bare).await {
                 Ok((pipe, compresses)) => {
                     deflate = deflate.filter(|_| compresses);
                     UpgradeTarget::Forwarded(pipe, (sid, cause))
@@ -341,9 +342,9 @@ async fn upgrade(
         // The upgrade fails if the client disconnected before the response was sent.
         let Ok(upgraded) = upgraded.await else { return };
         match target {
-            UpgradeTarget::Local(whose) => hand_over(&to, upgraded, whose, deflate.map(Offer::window)),
+            UpgradeTarget::Local(whose) => hand_over(&to, upgraded, whose, deflate.map(Offer::window), is_bare),
             UpgradeTarget::Forwarded(pipe, session) => {
-                edge::relay_websocket(to, session, pipe, TokioIo::new(upgraded)).await
+                edge::relay_websocket(to, session, pipe, TokioIo::new(upgraded)).await;
             }
         }
     });

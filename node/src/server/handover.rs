@@ -32,6 +32,7 @@ pub(super) fn hand_over(
     upgraded: hyper::upgrade::Upgraded,
     session: LocalSession,
     window: Option<Window>,
+    is_bare: bool,
 ) {
     let (tcp, rest) = match into_tcp(upgraded) {
         Ok(parts) => parts,
@@ -39,13 +40,13 @@ pub(super) fn hand_over(
     };
     match session {
         LocalSession::Existing(at, sid) if at == shard.number() => {
-            shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, window, rest, clock::now()));
+            shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, window, is_bare, rest, clock::now()));
         }
         LocalSession::Existing(at, sid) => {
-            shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, window, rest }));
+            shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, window, is_bare, rest }));
         }
         LocalSession::New(new_session) => {
-            shard.with(|gateway| gateway.open_websocket(new_session, tcp, window, rest, clock::now()));
+            shard.with(|gateway| gateway.open_websocket(new_session, tcp, window, is_bare, rest, clock::now()));
         }
     }
 }

@@ -19,6 +19,11 @@ pub(super) fn is_upgrade(headers: &HeaderMap) -> bool {
     has_item(headers, header::CONNECTION, "upgrade") && has_item(headers, header::UPGRADE, "websocket")
 }
 
+/// Whether an upgrade request has neither a user agent nor extensions, like that of the .NET client.
+pub(super) fn is_bare(headers: &HeaderMap) -> bool {
+    !headers.contains_key(header::USER_AGENT) && !headers.contains_key(header::SEC_WEBSOCKET_EXTENSIONS)
+}
+
 /// The 101 response to an upgrade request.
 pub(super) fn accept<B>(request: &Request<B>) -> Result<Response<Body>, Invalid> {
     if request.method() != Method::GET || request.version() != Version::HTTP_11 {

@@ -39,6 +39,7 @@ use self::{
 };
 use crate::{
     auth::{handshake::Headers, identity::Identity},
+    config::NodeConfig,
     shard::{
         recovery::Session,
         room::RoomId,
@@ -121,8 +122,18 @@ pub(crate) struct Connection {
     /// Whether the node has closed the connection to shed load. A polling client gets the close packet with its next
     /// poll.
     pub(crate) shed: bool,
-    /// Whether the client stops reading at a close frame, but stays connected until its ping timeout.
-    ignores_close_frames: bool,
+    close_frames: CloseFrames,
+}
+
+/// What a client does at a close frame. Some stop reading, and stay connected until their ping timeout or for good.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CloseFrames {
+    /// The handshake is that of a client that handles them.
+    Handled,
+    /// The handshake is that of a client that ignores them.
+    Ignored,
+    /// The handshake does not show it. The .NET client, which ignores them, opens its WebSocket with a bare request.
+    Unknown { is_bare: bool },
 }
 
 const _: () = assert!(size_of::<Connection>() <= 512);
@@ -132,7 +143,16 @@ impl Connection {
     /// A client that ignores close frames gets one only for malformed or oversized input, as from a stock server.
     pub(crate) fn close_signal(&self, code: Option<u16>) -> CloseSignal {
         let reports_bad_input = matches!(code, Some(1002 | 1007 | 1009));
-        if self.ignores_close_frames && !reports_bad_input { CloseSignal::HalfClose } else { CloseSignal::Frame(code) }
+        let is_ignored = matches!(self.close_frames, CloseFrames::Ignored | CloseFrames::Unknown { is_bare: true });
+        if is_ignored && !reports_bad_input { CloseSignal::HalfClose } else { CloseSignal::Frame(code) }
+    }
+
+    /// Records whether the request of the connection's newest WebSocket has neither a user agent nor extensions. That
+    /// counts only under `starling start`, because a stock server's process also ends without a close frame.
+    pub(crate) fn note_websocket(&mut self, is_bare: bool, config: &NodeConfig) {
+        if let CloseFrames::Unknown { is_bare: noted } = &mut self.close_frames {
+            *noted = is_bare && config.is_start();
+        }
     }
 
     /// Records that the client has connected to a namespace. For the first namespace, returns when the connection was

@@ -73,7 +73,7 @@ pub(crate) enum HttpMessage {
     /// Locates the session for a request. The reply waits while the session may move to another node.
     Find { sid: Sid, arrival: Arrival, reply: oneshot::Sender<Destination> },
     /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.
-    WebSocket { sid: Sid, tcp: Tcp, window: Option<Window>, rest: Bytes },
+    WebSocket { sid: Sid, tcp: Tcp, window: Option<Window>, is_bare: bool, rest: Bytes },
 }
 
 /// A request from another shard to a slot that this shard runs.

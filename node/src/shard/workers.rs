@@ -9,6 +9,7 @@
 //! | | `interest` | Which rooms may have members here, for the links and the workers |
 //! | Admission | `handshakes` | The handshakes that wait for a worker's decision |
 //! | | `connections` | Which worker owns each connection |
+//! | | `recent_leaves` | The namespaces that clients have just left |
 //! | Ordering | `order` | The operations that wait, for all links |
 //! | | `scheduler` | Defers only those operations of one link that must wait |
 //! | | `sequencer` | Merges the order of a history room with that of each worker |
@@ -84,6 +85,7 @@ mod newcomers;
 mod operation;
 mod order;
 mod peers;
+mod recent_leaves;
 pub(crate) mod recovery;
 mod replay_waits;
 mod replayer;

@@ -191,6 +191,8 @@ pub(crate) struct Hello {
     pub(crate) standby: bool,
     /// The worker receives a `PONG` for each pong of a client.
     pub(crate) pongs: bool,
+    /// The application's stock server is python-engineio, which accepts more than the protocol allows.
+    pub(crate) tolerant: bool,
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
     /// The worker applies `settings.replay` of `WELCOME`.

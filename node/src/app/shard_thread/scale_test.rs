@@ -128,7 +128,7 @@ impl ScaleTest {
         let now = clock::now();
         let new_session = self.shard.context().admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
         self.shard.with(|gateway| {
-            gateway.open_websocket(new_session, Tcp::in_memory(client.clone()), None, Bytes::new(), now);
+            gateway.open_websocket(new_session, Tcp::in_memory(client.clone()), None, false, Bytes::new(), now);
         });
         client
     }

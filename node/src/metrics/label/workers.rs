@@ -37,7 +37,7 @@ label! {
 label! {
     /// What was dropped between clients and workers.
     WorkerDrop as "reason" {
-        Packet = "packet", "A client's packet, because its worker was gone. The connection was closed.";
+        Packet = "packet", "A client's packet, because its worker was gone or it had just left the namespace.";
         Ack = "ack", "An ack, because too many were outstanding, or its worker's link was congested or gone.";
         Encoding = "encoding", "A worker's packet that could not be converted for its client's parser.";
         Replay = "replay", "A recovered connection whose worker sent no replay in time.";

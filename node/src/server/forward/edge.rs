@@ -10,7 +10,7 @@ use std::{future::Future, pin::pin, rc::Rc, time::Duration};
 use bytes::Bytes;
 use mesh::{
     NodeId, Pipe, PipeError, PipeUse,
-    wire::forward::{CompressedUpgrade, Errand, What, Word},
+    wire::forward::{BareUpgrade, CompressedUpgrade, Errand, What, Word},
 };
 use protocol::{
     engine::{Revision, session::Refusal},
@@ -155,6 +155,7 @@ pub(crate) async fn upgrade(
     shard: &Rc<Shard>,
     sid: Sid,
     window: Option<Window>,
+    is_bare: bool,
 ) -> Result<(Box<Pipe>, bool), PollReply> {
     let context = shard.context();
     let finish = async |pipe: Pipe, compresses| {
@@ -168,10 +169,11 @@ pub(crate) async fn upgrade(
         if !context.has_room_to_relay(clock::now()) {
             return Err(ForwardError::Busy);
         }
-        if let Some(window) = window {
-            let head = CompressedUpgrade { window_bits: window.bits(), sid: &sid.to_string() }.encode();
-            match finish(open_pipe(context, sid, PipeUse::Lasting, head).await?, true).await {
-                // That node does not compress.
+        let id = &sid.to_string();
+        let compressed = window.map(|window| CompressedUpgrade { window_bits: window.bits(), sid: id }.encode());
+        if let Some(head) = compressed.or_else(|| is_bare.then(|| BareUpgrade::new(id).encode())) {
+            match finish(open_pipe(context, sid, PipeUse::Lasting, head).await?, window.is_some()).await {
+                // That node does not compress, or does not know the head.
                 Err(ForwardError::Lost) => {}
                 result => return result,
             }

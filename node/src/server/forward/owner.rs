@@ -29,7 +29,7 @@ use crate::{
         Shard,
         message::{HttpMessage, Message},
         session_moves::{Arrival, Destination},
-        transport::{deflate::Window, poll_reply::PollReply, tcp::Tcp},
+        transport::{deflate::Window, forwarded::ClientRequest, poll_reply::PollReply, tcp::Tcp},
     },
 };
 
@@ -37,16 +37,17 @@ use crate::{
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(1);
 
 /// Serves a request that another node forwarded for a session of this shard.
-pub(crate) async fn serve(shard: Rc<Shard>, what: What, sid: Sid, window: Option<Window>, pipe: Box<Pipe>) {
+pub(crate) async fn serve(shard: Rc<Shard>, request: ClientRequest, sid: Sid, pipe: Box<Pipe>) {
+    let ClientRequest { what, window, is_bare } = request;
     let arrival = Arrival { is_upgrade: what == What::Upgrade, is_forwarded: true };
     match (what, polling::find(&shard, shard.number(), sid, arrival).await) {
         (What::Poll | What::Post, Destination::Moved(to)) => pass_on(&shard, what, to, &pipe).await,
         (What::Poll, Destination::Here | Destination::Unknown) => poll(&shard, sid, &pipe).await,
         (What::Post, Destination::Here | Destination::Unknown) => post(&shard, sid, &pipe).await,
-        (What::Upgrade, Destination::Here) => upgrade(&shard, sid, window, &pipe).await,
+        (What::Upgrade, Destination::Here) => upgrade(&shard, sid, window, is_bare, &pipe).await,
         // A session that has moved has had its upgrade.
         (What::Upgrade, Destination::Moved(_) | Destination::Unknown) => {
-            _ = send_reply(&pipe, Refusal::UNKNOWN_SID.into()).await
+            _ = send_reply(&pipe, Refusal::UNKNOWN_SID.into()).await;
         }
         (What::Leave, _) => shard.with(|gateway| gateway.shed_forwarded(&sid, clock::now())),
     }
@@ -119,14 +120,14 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     }
 }
 
-async fn upgrade(shard: &Rc<Shard>, sid: Sid, window: Option<Window>, pipe: &Pipe) {
+async fn upgrade(shard: &Rc<Shard>, sid: Sid, window: Option<Window>, is_bare: bool, pipe: &Pipe) {
     let ends = shard.context().has_room_to_relay(clock::now()).then(Tcp::pair);
     let Some(Ok((ours, theirs))) = ends else {
         let _ = send_reply(pipe, ForwardError::Busy.into()).await;
         return;
     };
     if pipe.send(Word::Heard.encode()).await.is_ok() {
-        shard.with(|gateway| gateway.adopt_websocket(&sid, ours, window, Bytes::new(), clock::now()));
+        shard.with(|gateway| gateway.adopt_websocket(&sid, ours, window, is_bare, Bytes::new(), clock::now()));
         relay::run(pipe, theirs).await;
     }
 }

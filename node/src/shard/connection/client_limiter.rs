@@ -101,6 +101,8 @@ struct Backlog {
     /// The number of inputs ever queued in this backlog, including those already processed.
     received: u64,
     resume_at: Instant,
+    /// Since when the oldest input is held for a reason of its own.
+    held_since: Option<Instant>,
     /// The POST whose reply waits for room in the queue.
     post: Option<oneshot::Sender<PollReply>>,
     /// Why the transport closed, and when the rest of the queue is discarded.
@@ -159,7 +161,15 @@ impl ClientLimiter {
     pub(crate) fn enqueue(&mut self, limits: &Limits, mut input: Input, resume_at: Instant) -> Result<(), Flood> {
         input.detach();
         let backlog = self.0.get_or_insert_default().backlog.get_or_insert_with(|| {
-            Box::new(Backlog { queue: VecDeque::new(), weight: 0, received: 0, resume_at, post: None, closed: None })
+            Box::new(Backlog {
+                queue: VecDeque::new(),
+                weight: 0,
+                received: 0,
+                resume_at,
+                held_since: None,
+                post: None,
+                closed: None,
+            })
         });
         backlog.weight += input.weight();
         backlog.received += 1;
@@ -189,6 +199,13 @@ impl ClientLimiter {
             backlog.queue.push_front(input);
             backlog.resume_at = resume_at;
         }
+    }
+
+    /// Records whether the next input is held for a reason of its own. If it is, returns for how long it has been.
+    pub(crate) fn time_held(&mut self, is_held: bool, now: Instant) -> Option<Duration> {
+        let Some(backlog) = self.backlog_mut() else { return is_held.then_some(Duration::ZERO) };
+        backlog.held_since = is_held.then(|| backlog.held_since.unwrap_or(now));
+        backlog.held_since.map(|since| now.saturating_duration_since(since))
     }
 
     /// Whether input is waiting, so that new input has to queue behind it.

@@ -14,7 +14,7 @@ use protocol::{
 };
 use smallvec::SmallVec;
 
-use super::{Connection, client_limiter::ClientLimiter, ws_writer::Wire};
+use super::{CloseFrames, Connection, client_limiter::ClientLimiter, ws_writer::Wire};
 use crate::{
     metrics::{Label as _, RejectReason, UpgradeResult},
     shard::{
@@ -83,7 +83,11 @@ pub(crate) fn open(
         timer_at: None,
         dirty: false,
         shed: false,
-        ignores_close_frames: new_session.is_okhttp,
+        close_frames: match (new_session.is_okhttp, new_session.is_python) {
+            (true, _) => CloseFrames::Ignored,
+            (false, true) => CloseFrames::Handled,
+            (false, false) => CloseFrames::Unknown { is_bare: false },
+        },
     };
     (connection, implied)
 }

@@ -47,6 +47,12 @@ impl Gateway {
         match message {
             HttpMessage::Get { sid, reply: to } => self.handle_get(&sid, to, now),
             HttpMessage::GetAborted { sid, lost } => {
+                // The client's next poll may have overtaken this message.
+                let connection = self.clients.find_session(&sid).and_then(|key| self.clients.get(key));
+                let pending = connection.and_then(|connection| connection.polling.as_ref()?.poll.as_ref());
+                if !lost && pending.is_some_and(|poll| !poll.is_closed()) {
+                    return;
+                }
                 self.with_session(&sid, now, |session| {
                     session.handle_get_aborted(now);
                     if lost {
@@ -79,7 +85,9 @@ impl Gateway {
                 let exists = self.clients.find_session(&sid).is_some();
                 self.session_moves.find((sid, exists), arrival, reply, &self.env.context.move_policy, now);
             }
-            HttpMessage::WebSocket { sid, tcp, window, rest } => self.adopt_websocket(&sid, tcp, window, rest, now),
+            HttpMessage::WebSocket { sid, tcp, window, is_bare, rest } => {
+                self.adopt_websocket(&sid, tcp, window, is_bare, rest, now);
+            }
         }
     }
 

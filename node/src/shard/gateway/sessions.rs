@@ -64,6 +64,7 @@ impl Gateway {
         new_session: NewSession,
         tcp: Tcp,
         window: Option<Window>,
+        is_bare: bool,
         rest: Bytes,
         now: Instant,
     ) {
@@ -71,7 +72,8 @@ impl Gateway {
         wire.become_transport();
         let handle = wire.handle().clone();
         let worker = new_session.worker;
-        let (opened, implied) = lifecycle::open(&self.env, Transport::WebSocket, new_session, Some(wire), now);
+        let (mut opened, implied) = lifecycle::open(&self.env, Transport::WebSocket, new_session, Some(wire), now);
+        opened.note_websocket(is_bare, &self.env.settings.config);
         let key = self.clients.insert(opened);
         self.outgoing.spawn(Task::ReadWebSocket { key, handle, rest });
         self.drive(key, now);
@@ -81,14 +83,29 @@ impl Gateway {
     /// Assigns a new connection to its worker, and handles the CONNECT that a Socket.IO 2 handshake implies.
     fn begin_connection(&mut self, key: ConnKey, worker: Option<ConnId>, implied: Option<Packet>, now: Instant) {
         if worker.is_some_and(|conn| !mover::attach(self, conn, key, now)) {
-            self.close(key, CloseReason::Rebalanced, now);
-        } else if let Some(connect) = implied {
+            return self.close(key, CloseReason::Rebalanced, now);
+        }
+        if self.env.settings.config.is_start()
+            && self.workers.connections.has_tolerant_worker(key)
+            && let Some(connection) = self.clients.get_mut(key)
+        {
+            connection.session.tolerate_violations();
+        }
+        if let Some(connect) = implied {
             self.handle_packet(key, connect, now);
         }
     }
 
     /// Takes a WebSocket that was opened with the id of a polling session, as the candidate for its upgrade.
-    pub(crate) fn adopt_websocket(&mut self, sid: &Sid, tcp: Tcp, window: Option<Window>, rest: Bytes, now: Instant) {
+    pub(crate) fn adopt_websocket(
+        &mut self,
+        sid: &Sid,
+        tcp: Tcp,
+        window: Option<Window>,
+        is_bare: bool,
+        rest: Bytes,
+        now: Instant,
+    ) {
         let wire = Wire::new(tcp, window, self.rooms.deflater());
         if let Some(key) = self.clients.find_session(sid)
             && let Some(connection) = self.clients.get_mut(key)
@@ -98,6 +115,7 @@ impl Gateway {
             let upgrade_by = now + self.env.settings.session.upgrade_timeout;
             connection.polling.get_or_insert_default().upgrade_by = Some(upgrade_by);
             connection.wire = Some(wire);
+            connection.note_websocket(is_bare, &self.env.settings.config);
             self.clients.review_probe(key);
             return self.drive(key, now);
         }
@@ -108,7 +126,10 @@ impl Gateway {
     /// Handles a poll. The response is sent when the session has output.
     pub(super) fn handle_get(&mut self, sid: &Sid, to: oneshot::Sender<PollReply>, now: Instant) {
         let Some(key) = self.clients.find_session(sid) else { return reply(to, Refusal::UNKNOWN_SID.into()) };
-        let Some(connection) = self.clients.get_mut(key) else { return };
+        if self.clients.get_mut(key).is_some_and(|connection| connection.session.release_overlapped_poll()) {
+            self.drive(key, now);
+        }
+        let Some(connection) = self.clients.get_mut(key) else { return reply(to, Refusal::UNKNOWN_SID.into()) };
         match connection.session.handle_get(now) {
             Ok(()) => connection.polling.get_or_insert_default().begin_poll(to),
             Err(refusal) => reply(to, refusal.into()),
@@ -288,7 +309,8 @@ impl Gateway {
                 return self.dispatch(key, input, now);
             }
         }
-        let charged = match connection.limiter.resume_at().or_else(|| connections.delays_input(key, now)) {
+        let limiter = &mut connection.limiter;
+        let charged = match limiter.resume_at().or_else(|| connections.delays_input(key, &input, limiter, now)) {
             None => input_limits::charge(connection, &input, many_reads, |id| self.queues.is_full(id), &self.env, now),
             Some(resume_at) => Err(resume_at),
         };
@@ -310,7 +332,8 @@ impl Gateway {
             && let Some(input) = connection.limiter.dequeue()
         {
             let many_reads = self.pending.has_many_reads(key);
-            let charged = if let Some(resume_at) = self.workers.connections.delays_input(key, now) {
+            let delay = self.workers.connections.delays_input(key, &input, &mut connection.limiter, now);
+            let charged = if let Some(resume_at) = delay {
                 Err(resume_at)
             } else {
                 input_limits::charge(connection, &input, many_reads, |id| self.queues.is_full(id), &self.env, now)

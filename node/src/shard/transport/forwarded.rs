@@ -1,6 +1,9 @@
 //! A client request that another node forwarded to the shard of its session.
 
-use mesh::{Pipe, wire::forward::What};
+use mesh::{
+    Pipe,
+    wire::forward::{BareUpgrade, CompressedUpgrade, Errand, MoveRequest, What},
+};
 use protocol::sid::Sid;
 
 use super::deflate::Window;
@@ -16,8 +19,33 @@ pub(crate) struct Forwarded {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Intent {
-    /// A request to serve. An upgrade has the compression window that the client has negotiated.
-    Serve(What, Option<Window>),
+    Serve(ClientRequest),
     /// The other node has received the client's upgrade, and requests the session.
     Move,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientRequest {
+    pub(crate) what: What,
+    /// For an upgrade, the compression window that the client has negotiated.
+    pub(crate) window: Option<Window>,
+    /// For an upgrade, whether its request has neither a user agent nor extensions.
+    pub(crate) is_bare: bool,
+}
+
+impl Intent {
+    /// Reads the head of a pipe, and returns its session id too. Compression is refused unless this node `compresses`.
+    pub(crate) fn decode(head: &[u8], compresses: bool) -> Option<(Intent, &str)> {
+        let serve = |what, window, is_bare| Intent::Serve(ClientRequest { what, window, is_bare });
+        if let Ok(Errand { what, sid }) = Errand::decode(head) {
+            Some((serve(what, None, false), sid))
+        } else if let Some(CompressedUpgrade { window_bits, sid }) = CompressedUpgrade::decode(head) {
+            let window = Window::at_most(window_bits).filter(|_| compresses)?;
+            Some((serve(What::Upgrade, Some(window), false), sid))
+        } else if let Some(upgrade) = BareUpgrade::decode(head) {
+            Some((serve(What::Upgrade, None, true), upgrade.sid))
+        } else {
+            MoveRequest::decode(head).map(|request| (Intent::Move, request.sid))
+        }
+    }
 }

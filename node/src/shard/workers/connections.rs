@@ -26,7 +26,13 @@ use super::{
 use crate::{
     formats::{conn_key::ConnKey, maps::OwnMap},
     metrics,
-    shard::{connection::input_limits, socket_ref::SocketRef},
+    shard::{
+        connection::{
+            client_limiter::{ClientLimiter, Input},
+            input_limits,
+        },
+        socket_ref::SocketRef,
+    },
     worker::{
         ConnId,
         event::Event,
@@ -37,6 +43,8 @@ use crate::{
 
 /// How often the input of a moving connection is looked at. The end of the move releases it at once.
 const MOVING_RETRY: Duration = Duration::from_secs(1);
+/// How long a DISCONNECT waits for the worker's reply to the CONNECT of its namespace.
+const EARLY_DISCONNECT_WAIT: Duration = Duration::from_secs(5);
 
 /// A step that waits until the connection's worker has its keys.
 pub(super) enum Deferred {
@@ -325,9 +333,19 @@ impl Connections {
         self.keys().filter(move |key| self.belongs_to(*key, link))
     }
 
-    /// When to try the connection's input again, if it has to wait for a worker.
-    pub(crate) fn delays_input(&self, key: ConnKey, now: Instant) -> Option<Instant> {
-        let Owned { id, link, saved, .. } = self.get(key)?;
+    pub(crate) fn has_tolerant_worker(&self, key: ConnKey) -> bool {
+        self.get(key).is_some_and(|owned| owned.link.hello().tolerant)
+    }
+
+    /// When to try the connection's next input again, if it has to wait for a worker.
+    pub(crate) fn delays_input(
+        &self,
+        key: ConnKey,
+        input: &Input,
+        limiter: &mut ClientLimiter,
+        now: Instant,
+    ) -> Option<Instant> {
+        let owned @ Owned { id, link, saved, .. } = self.get(key)?;
         // What a silent worker receives is lost if it never returns.
         if self.is_moving(key)
             || self.claims.is_waiting(*id)
@@ -335,7 +353,10 @@ impl Connections {
         {
             return Some(now + MOVING_RETRY);
         }
-        (!link.has_credit() && !link.has_ended()).then(|| now + input_limits::RETRY)
+        // A stock server may have replied to the CONNECT by now, because it has no link to cross.
+        let is_early = matches!(input, Input::Packet(Packet::Disconnect { nsp }) if owned.has_reserved(nsp));
+        let is_held = limiter.time_held(is_early, now).is_some_and(|time| time < EARLY_DISCONNECT_WAIT);
+        (is_held || (!link.has_credit() && !link.has_ended())).then(|| now + input_limits::RETRY)
     }
 
     /// Ends the worker's ownership of a connection.

@@ -17,6 +17,7 @@ use super::{
     newcomers::Newcomers,
     order::Order,
     peers::Peers,
+    recent_leaves::RecentLeaves,
     recovery::Sessions,
     replay_waits::ReplayWaits,
     resume::{Balance, Evacuations, Stickiness},
@@ -51,6 +52,7 @@ pub(crate) struct Workers {
     pub(super) doubts: Doubts,
     pub(super) newcomers: Newcomers,
     pub(super) replays: ReplayWaits,
+    pub(super) recent_leaves: RecentLeaves,
     enabled: bool,
     has_had_listeners: bool,
     /// This shard's part of the gauge of held connections.

@@ -1,8 +1,8 @@
 //! Passes a client's packets to its worker.
 //!
 //! The worker decides what a packet means, also if it is out of place. The node only reserves socket ids, keeps its
-//! own tables up to date, and takes the acks that it requested itself. It closes a connection whose DISCONNECT precedes
-//! the reply to its CONNECT, as a stock server does.
+//! own tables up to date, and takes the acks that it requested itself. It closes a connection whose DISCONNECT has
+//! waited in vain for the reply to its CONNECT.
 
 use std::time::Instant;
 
@@ -50,6 +50,14 @@ impl<'a, G: Host> Uplink<'a, G> {
             self.release_unused();
             return Some(packet);
         }
+        let recent_leaves = &mut self.gateway.workers_mut().recent_leaves;
+        if matches!(packet, Packet::Connect { .. }) {
+            recent_leaves.remove(self.key, nsp);
+        } else if recent_leaves.contains(self.key, nsp, self.now) {
+            self.gateway.env().context.metrics.worker_dropped.of(WorkerDrop::Packet).inc();
+            warn_limited!("dropping a packet for a namespace that its client has just left");
+            return None;
+        }
         let owned = self.gateway.workers().connections.get(self.key);
         if owned.is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended()) {
             self.forward(packet);
@@ -88,6 +96,7 @@ impl<'a, G: Host> Uplink<'a, G> {
                 received.of(PacketType::Disconnect).inc();
                 if let Some(socket) = gateway.clients().socket_in(key, nsp) {
                     gateway.remove_socket(&socket, DisconnectReason::Left, self.now);
+                    gateway.workers_mut().recent_leaves.insert(key, socket_id::detach(nsp), self.now);
                 } else if gateway.workers().connections.get(key).is_some_and(|owned| owned.has_reserved(nsp)) {
                     // An ADMIT that is in flight would create a socket that the worker is about to remove, or take the
                     // reservation of the client's next CONNECT.

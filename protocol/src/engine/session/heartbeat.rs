@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - At most one ping is outstanding, and the next one is due a full interval after its pong.
-//! - An unsolicited pong is ignored, so a client that sends but never reads still times out.
+//! - A pong has as much time as on the reference server. There, an unsolicited pong restarts the interval, and the
+//!   first other packet after a ping restarts the timeout. The ping itself is never delayed.
 //! - A long upload delays the pong queued after it, so the ping is repeated while the upload makes progress.
 
 use std::time::{Duration, Instant};
@@ -12,45 +13,73 @@ use bytestring::ByteString;
 use super::{CloseReason, Phase, Session, SessionConfig};
 use crate::engine::{Packet, Revision};
 
-#[derive(Clone, Copy)]
-pub(super) enum Heartbeat {
-    /// The server sends its next ping at this time.
-    Idle(Instant),
-    /// A ping is outstanding, and its pong must arrive by this time.
-    AwaitingPong(Instant),
-    /// Engine.IO v3: the client's next ping must arrive by this time.
-    AwaitingPing(Instant),
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The server's next ping is not due yet.
+    Idle,
+    /// A ping is outstanding.
+    AwaitingPong,
+    /// A ping is outstanding, and another packet has restarted the wait for its pong.
+    Extended,
+    /// Engine.IO v3: the client pings.
+    AwaitingPing,
+}
+
+pub(super) struct Heartbeat {
+    stage: Stage,
+    /// When the stage ends, without `slack_ms`.
+    due: Instant,
+    /// How much later than usual the next pong may arrive. A `Duration` would enlarge every session.
+    slack_ms: u32,
 }
 
 impl Heartbeat {
     pub(super) fn new(revision: Revision, now: Instant, config: &SessionConfig) -> Heartbeat {
         match revision {
-            Revision::V4 => Heartbeat::Idle(now + config.ping_interval),
-            Revision::V3 => Heartbeat::AwaitingPing(now + config.ping_interval + config.ping_timeout),
+            Revision::V4 => Heartbeat::until(Stage::Idle, now + config.ping_interval),
+            Revision::V3 => Heartbeat::until(Stage::AwaitingPing, now + config.ping_interval + config.ping_timeout),
         }
+    }
+
+    fn until(stage: Stage, due: Instant) -> Heartbeat {
+        Heartbeat { stage, due, slack_ms: 0 }
     }
 
     /// Handles a ping from the client. Returns `false` if clients may not ping in this revision.
     pub(super) fn handle_ping(&mut self, now: Instant, config: &SessionConfig) -> bool {
-        match self {
-            Heartbeat::AwaitingPing(due) => {
-                *due = now + config.ping_interval + config.ping_timeout;
-                true
-            }
-            Heartbeat::Idle(_) | Heartbeat::AwaitingPong(_) => false,
+        let is_expected = self.stage == Stage::AwaitingPing;
+        if is_expected {
+            self.due = now + config.ping_interval + config.ping_timeout;
         }
+        is_expected
     }
 
     pub(super) fn handle_pong(&mut self, now: Instant, interval: Duration) {
-        match self {
-            Heartbeat::AwaitingPong(_) => *self = Heartbeat::Idle(now + interval),
-            Heartbeat::Idle(_) | Heartbeat::AwaitingPing(_) => {}
+        match self.stage {
+            Stage::AwaitingPong | Stage::Extended => *self = Heartbeat::until(Stage::Idle, now + interval),
+            Stage::Idle => self.postpone(now + interval),
+            Stage::AwaitingPing => {}
         }
     }
 
+    /// Handles any packet but a pong.
+    pub(super) fn handle_other_packet(&mut self, now: Instant, timeout: Duration) {
+        if self.stage == Stage::AwaitingPong {
+            self.stage = Stage::Extended;
+            self.postpone(now + timeout);
+        }
+    }
+
+    /// Gives the next pong as much time as if the stage ended at `end`.
+    fn postpone(&mut self, end: Instant) {
+        let slack_ms = u32::try_from(end.saturating_duration_since(self.due).as_millis()).unwrap_or(u32::MAX);
+        self.slack_ms = self.slack_ms.max(slack_ms);
+    }
+
     pub(super) fn poll_timeout(&self) -> Instant {
-        match self {
-            Heartbeat::Idle(due) | Heartbeat::AwaitingPong(due) | Heartbeat::AwaitingPing(due) => *due,
+        match self.stage {
+            Stage::Idle | Stage::AwaitingPing => self.due,
+            Stage::AwaitingPong | Stage::Extended => self.due + Duration::from_millis(self.slack_ms.into()),
         }
     }
 }
@@ -75,15 +104,16 @@ impl Session {
             return;
         }
         let deadline = now + self.config.ping_timeout;
-        match self.heartbeat {
-            Heartbeat::AwaitingPong(_) | Heartbeat::AwaitingPing(_) if !self.uploading => {
+        match self.heartbeat.stage {
+            Stage::AwaitingPong | Stage::Extended | Stage::AwaitingPing if !self.uploading => {
                 return self.finish(CloseReason::PingTimeout);
             }
-            Heartbeat::AwaitingPing(_) => self.heartbeat = Heartbeat::AwaitingPing(deadline),
+            Stage::AwaitingPing => self.heartbeat.due = deadline,
             // Send the ping that is due, or repeat it if an upload is delaying the pong. Repeating it also keeps the
             // client's own ping timeout from expiring.
-            Heartbeat::Idle(_) | Heartbeat::AwaitingPong(_) => {
-                self.heartbeat = Heartbeat::AwaitingPong(deadline);
+            stage @ (Stage::Idle | Stage::AwaitingPong | Stage::Extended) => {
+                let slack_ms = if stage == Stage::Idle { self.heartbeat.slack_ms } else { 0 };
+                self.heartbeat = Heartbeat { stage: Stage::AwaitingPong, due: deadline, slack_ms };
                 self.emit(Packet::Ping(ByteString::new()));
             }
         }
@@ -92,9 +122,9 @@ impl Session {
 
     /// When the outstanding ping was sent, if there is one.
     pub fn pinged_at(&self) -> Option<Instant> {
-        match &self.heartbeat {
-            Heartbeat::AwaitingPong(due) => due.checked_sub(self.config.ping_timeout),
-            Heartbeat::Idle(_) | Heartbeat::AwaitingPing(_) => None,
+        match self.heartbeat.stage {
+            Stage::AwaitingPong | Stage::Extended => self.heartbeat.due.checked_sub(self.config.ping_timeout),
+            Stage::Idle | Stage::AwaitingPing => None,
         }
     }
 }

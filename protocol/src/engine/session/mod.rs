@@ -40,6 +40,8 @@ use crate::sid::Sid;
 /// Maximum bytes buffered for a polling client, not counting the burst allowance and the message that crosses the
 /// limit. Beyond it the session is closed as a slow consumer.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
+/// How many POSTs of a tolerant session may overlap. A browser opens six connections to a host.
+const OVERLAPPING_POSTS_MAX: u8 = 6;
 
 // A node has thousands of sessions, so what an open WebSocket session does not need is boxed, here and in `Session`.
 enum Phase {
@@ -65,6 +67,7 @@ pub struct Session {
     heartbeat: Heartbeat,
     /// Whether part of a long message has arrived from the client since the last ping.
     uploading: bool,
+    is_tolerant: bool,
     polling: Polling,
     outputs: VecDeque<Output>,
 }
@@ -84,11 +87,19 @@ impl Session {
             candidate: None,
             heartbeat,
             uploading: false,
+            is_tolerant: false,
             polling: Polling::default(),
             outputs: VecDeque::new(),
         };
         session.emit(open);
         session
+    }
+
+    /// Accepts what python-engineio accepts beyond the protocol: aborted polls, POSTs that overlap or are empty, and a
+    /// client's ping on the WebSocket, which gets no reply. For polls that overlap, see
+    /// [`Session::release_overlapped_poll`].
+    pub fn tolerate_violations(&mut self) {
+        self.is_tolerant = true;
     }
 
     /// Handles a poll (a GET request). Its response is a later `Output::PollAnswer`.
@@ -120,11 +131,11 @@ impl Session {
     /// order of the two is undefined.
     pub fn handle_post_started(&mut self) -> Result<(), Refusal> {
         self.admit_request()?;
-        if self.polling.post_open {
+        if self.polling.open_posts >= if self.is_tolerant { OVERLAPPING_POSTS_MAX } else { 1 } {
             self.finish(CloseReason::TransportError);
             return Err(Refusal::EMPTY);
         }
-        self.polling.post_open = true;
+        self.polling.open_posts += 1;
         Ok(())
     }
 
@@ -135,8 +146,9 @@ impl Session {
     /// Respond to the request with the refusal. The session was already closed, or the body violated the protocol and
     /// closed it. No message is delivered from a body that fails to decode.
     pub fn handle_post(&mut self, body: Bytes, now: Instant) -> Result<(), Refusal> {
-        self.polling.post_open = false;
+        self.polling.end_post();
         match self.phase {
+            Phase::Open | Phase::Graceful(_) if self.is_tolerant && body.is_empty() => return Ok(()),
             Phase::Open | Phase::Graceful(_) => {}
             Phase::Closing(..) => return Ok(()),
             Phase::Closed(_) => return Err(Refusal::UNKNOWN_SID),
@@ -151,7 +163,7 @@ impl Session {
 
     /// Handles a POST whose body was incomplete or too large. The session stays open.
     pub fn handle_post_aborted(&mut self, _now: Instant) {
-        self.polling.post_open = false;
+        self.polling.end_post();
     }
 
     /// Handles a WebSocket that was opened with this session's id, which starts an upgrade from polling.
@@ -201,7 +213,7 @@ impl Session {
     pub fn handle_timeout(&mut self, now: Instant) {
         match &self.phase {
             Phase::Open => {}
-            Phase::Graceful(close) if close.deadline(self.polling.post_open) <= now => {
+            Phase::Graceful(close) if close.deadline(self.polling.open_posts > 0) <= now => {
                 return self.end_graceful_close(true, now);
             }
             Phase::Graceful(_) => {}
@@ -223,7 +235,7 @@ impl Session {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let own = match &self.phase {
             Phase::Open => self.heartbeat.poll_timeout(),
-            Phase::Graceful(close) => close.deadline(self.polling.post_open),
+            Phase::Graceful(close) => close.deadline(self.polling.open_posts > 0),
             Phase::Closing(_, deadline) => return Some(**deadline),
             Phase::Closed(_) => return None,
         };
@@ -305,6 +317,9 @@ impl Session {
     }
 
     fn handle_packet(&mut self, packet: Packet, now: Instant) -> Result<(), ()> {
+        if !matches!(packet, Packet::Pong(_)) {
+            self.heartbeat.handle_other_packet(now, self.config.ping_timeout);
+        }
         match packet {
             // Ignore packets that follow a close packet in the same body.
             _ if self.is_closed() => {}
@@ -314,6 +329,7 @@ impl Session {
             Packet::Ping(_) if self.heartbeat.handle_ping(now, &self.config) => {
                 self.emit_bounded(Packet::Pong(ByteString::new()));
             }
+            Packet::Ping(_) if self.is_tolerant && self.transport == Transport::WebSocket => {}
             Packet::Ping(_) => {
                 self.finish(CloseReason::TransportError);
                 return Err(());

@@ -43,9 +43,10 @@ impl Session {
         self.polling.buffer.iter().flat_map(|buffer| &buffer.packets).filter_map(Queued::memory)
     }
 
-    /// Handles a poll that the client aborted. Its response may be lost, so the session is closed.
+    /// Handles a poll that the client aborted. Its response may be lost, so the session is closed. After
+    /// [`Session::tolerate_violations`] it stays open, and the driver must close it if a response has been lost.
     pub fn handle_get_aborted(&mut self, _now: Instant) {
-        if std::mem::take(&mut self.polling.get_open) {
+        if std::mem::take(&mut self.polling.get_open) && !self.is_tolerant {
             self.finish(CloseReason::TransportError);
         }
     }
@@ -56,6 +57,16 @@ impl Session {
         if self.polling.has_idle_poll() {
             self.release_poll(&Packet::Noop);
         }
+    }
+
+    /// After [`Session::tolerate_violations`], completes the pending poll with a noop, so that a new one can take its
+    /// place. If this returns `true`, drain the outputs before `handle_get`.
+    pub fn release_overlapped_poll(&mut self) -> bool {
+        let overlaps = self.is_tolerant && self.polling.get_open;
+        if overlaps {
+            self.release_poll(&Packet::Noop);
+        }
+        overlaps
     }
 
     /// Takes the messages that were waiting for a poll when the session ended. Otherwise they are freed with the session.
@@ -85,7 +96,7 @@ pub(super) struct Polling {
     long_responses: bool,
     omits_close: bool,
     pub(super) get_open: bool,
-    pub(super) post_open: bool,
+    pub(super) open_posts: u8,
 }
 
 #[derive(Default)]
@@ -97,6 +108,10 @@ pub(super) struct Buffer {
 }
 
 impl Polling {
+    pub(super) fn end_post(&mut self) {
+        self.open_posts = self.open_posts.saturating_sub(1);
+    }
+
     pub(super) fn push(&mut self, packet: impl Into<Queued>) {
         let packet = packet.into();
         let (buffer, length) = (self.buffer.get_or_insert_default(), packet.encoded_len());

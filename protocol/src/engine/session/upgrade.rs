@@ -1,7 +1,8 @@
 //! The upgrade from polling to WebSocket. Until the upgrade completes, the WebSocket is called the candidate.
 //!
 //! Invariants:
-//! - The candidate may send only `2probe` and then `5`. Any failure closes the candidate but not the session.
+//! - The candidate may send only `2probe`, any number of times, and `5`. Any failure closes the candidate but not the
+//!   session.
 //! - Polling remains the transport until the `5` arrives.
 
 use std::time::{Duration, Instant};
@@ -36,13 +37,14 @@ impl Candidate {
 
     pub(super) fn handle_packet(&mut self, message: &Message, now: Instant) -> Step {
         let Message::Text(text) = message else { return Step::Refuse };
-        match (text.as_ref(), self.release_at) {
-            ("2probe", None) => {
-                self.release_at = Some(now);
+        match text.as_ref() {
+            "2probe" => {
+                self.release_at.get_or_insert(now);
                 Step::Reply(Packet::Pong("probe".into()))
             }
-            ("5", Some(_)) => Step::Switch,
-            (_, None | Some(_)) => Step::Refuse,
+            // The PHP and .NET clients send no probe.
+            "5" => Step::Switch,
+            _ => Step::Refuse,
         }
     }
 

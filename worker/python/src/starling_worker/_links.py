@@ -91,6 +91,7 @@ class Links:
             "standby": self._options.standby or closing,
             "pongs": self._options.recover,
             "interest": True,
+            "tolerant": True,
             "replay": True,
             "seq": 0,
             "number": self._published,

@@ -48,7 +48,12 @@ impl Fixture {
 
     fn websocket() -> (Fixture, StdStream) {
         let (server, client) = pair();
-        (Fixture::new(|gateway, session, now| gateway.open_websocket(session, server, None, Bytes::new(), now)), client)
+        (
+            Fixture::new(|gateway, session, now| {
+                gateway.open_websocket(session, server, None, false, Bytes::new(), now)
+            }),
+            client,
+        )
     }
 
     fn new(open: impl FnOnce(&mut Gateway, NewSession, Instant)) -> Fixture {
@@ -66,7 +71,7 @@ impl Fixture {
     /// Opens a WebSocket as the candidate for an upgrade.
     fn candidate(&mut self) -> (Rc<WireHandle>, StdStream) {
         let (server, client) = pair();
-        self.gateway.adopt_websocket(&self.sid, server, None, Bytes::new(), self.now);
+        self.gateway.adopt_websocket(&self.sid, server, None, false, Bytes::new(), self.now);
         (self.handle(), client)
     }
 

@@ -111,11 +111,30 @@ fn an_unsolicited_pong_does_not_delay_the_ping() {
 }
 
 #[test]
-fn a_message_does_not_count_as_a_pong() {
+fn an_unsolicited_pong_allows_an_interval_and_a_timeout_until_the_next() {
+    let mut rig = Rig::websocket();
+    for pause in [100, 499, 250, 499, 10, 290] {
+        rig.advance(pause);
+        rig.ws("3");
+    }
+    rig.advance(499);
+    assert!(!rig.session.is_closed());
+    rig.advance(1);
+    assert!(rig.session.is_closed());
+}
+
+#[test]
+fn only_the_first_message_after_a_ping_restarts_the_timeout() {
     let mut rig = Rig::websocket();
     rig.advance(300);
-    rig.ws("4hello");
-    rig.advance(200);
+    let pinged_at = rig.now;
+    for _ in 0..2 {
+        rig.advance(150);
+        rig.ws("4hello");
+    }
+    rig.advance(49);
+    assert_eq!((rig.session.is_closed(), rig.session.pinged_at()), (false, Some(pinged_at)));
+    rig.advance(1);
     assert!(rig.session.is_closed());
 }
 

@@ -6,6 +6,7 @@ mod heartbeat;
 mod polling;
 mod properties;
 mod settings;
+mod tolerance;
 mod upgrade;
 mod v3;
 

@@ -32,6 +32,27 @@ fn probe_and_upgrade_may_come_back_to_back_while_a_poll_waits() {
 }
 
 #[test]
+fn an_upgrade_needs_no_probe() {
+    let mut rig = Rig::polling();
+    rig.get();
+    rig.session.handle_websocket_opened(rig.now).unwrap();
+    rig.ws("5");
+    rig.ws("4a");
+    assert_eq!(rig.outputs(), [body("6"), Output::Upgraded, received("a")]);
+}
+
+#[test]
+fn a_repeated_probe_gets_a_reply_and_releases_no_poll_early() {
+    let mut rig = Rig::probing();
+    assert_eq!(rig.poll(), [body("6")]);
+    rig.get();
+    rig.ws("2probe");
+    assert_eq!(rig.outputs(), [probe_reply()]);
+    rig.ws("5");
+    assert_eq!(rig.outputs(), [body("6"), Output::Upgraded]);
+}
+
+#[test]
 fn the_probe_releases_a_waiting_poll_at_once() {
     let mut rig = Rig::polling();
     rig.get();
@@ -120,8 +141,8 @@ fn a_ping_that_waited_for_a_poll_goes_to_the_websocket() {
 
 #[test]
 fn any_other_packet_closes_only_the_candidate() {
-    let first = ["5", "2", "2prob", "2probe2", "3probe", "4hello", "0", "1", "6", "", "x"];
-    let then = ["2probe", "4hello", "1", "6", "5 ", ""];
+    let first = ["2", "2prob", "2probe2", "3probe", "4hello", "0", "1", "6", "", "x"];
+    let then = ["2", "4hello", "1", "6", "5 ", ""];
     let cases = first.map(|it| (Rig::polling as fn() -> Rig, it)).into_iter();
     for (rig, packet) in cases.chain(then.map(|it| (Rig::probing as fn() -> Rig, it))) {
         let mut rig = rig();
