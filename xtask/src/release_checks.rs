@@ -12,7 +12,10 @@ use clap::Args;
 pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
     ("compat", &["compat"]),
     ("long", &["test --long --keep-going"]),
-    ("stock", &["trial stock", "trial programs", "trial apps --modes start,run,line", "trial leave-redis"]),
+    (
+        "stock",
+        &["trial stock", "trial programs", "trial sequences", "trial apps --modes start,run,line", "trial leave-redis"],
+    ),
     (
         "upgrade",
         &["chaos upgrade", "chaos workers --upgrade", "chaos workers --upgrade --language python", "trial rollback"],

@@ -11,6 +11,7 @@ mod programs;
 mod reloads;
 mod rollback;
 mod scripts;
+mod sequences;
 mod soak;
 mod stock;
 mod store;
@@ -27,6 +28,8 @@ pub(crate) enum Trial {
     Stock(stock::Options),
     /// Run generated programs on stock servers with Redis, with Redis kept and on the mesh; fails on any difference.
     Programs(programs::Options),
+    /// Send generated orders of requests and packets to a stock server and a node, which must accept the same ones.
+    Sequences(sequences::Options),
     /// Deploy, kill and restart real applications behind a node; none may be worse off than on a stock server.
     #[command(disable_help_flag = true)]
     Apps(apps::Options),
@@ -99,6 +102,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Reloads(options) => reloads::command(options),
         Trial::Stock(options) => stock::command(options),
         Trial::Programs(options) => programs::command(options),
+        Trial::Sequences(options) => sequences::command(options),
         Trial::Apps(options) => apps::command(options),
         Trial::Journeys => journeys::command(),
         Trial::Instances(options) => instances::command(options),
