@@ -69,14 +69,16 @@ export class Comparison {
     return ["stock", "node"].filter((_, index) => outcomes[index].refusal);
   }
 
-  /** Compares generated sequences. Returns how many the stock server has confirmed, and those with a fault. */
+  /** Compares generated sequences. Prints each fault, and returns its seeds and how many sessions the stock server kept open. */
   async compareGenerated(seed, count) {
     const result = { confirmed: 0, failed: [] };
     for (let index = 0; index < count && result.failed.length < 10; index++) {
       const steps = generate(new Random(`${seed}.${index}`), this.#language === "python");
       const { stock, faults } = await this.compare(steps, STOCK_WAIT_MS);
       if (stock.log.includes("/last connect")) result.confirmed++;
-      if (faults.length > 0) result.failed.push(`sequence ${seed}.${index}: ${faults.join("; ")} in ${JSON.stringify(steps)}`);
+      if (faults.length === 0) continue;
+      result.failed.push(`${seed}.${index}`);
+      console.log(`sequence ${seed}.${index}: ${faults.join("; ")} in ${JSON.stringify(steps)}`);
     }
     return result;
   }

@@ -13,7 +13,6 @@ for (const language of values.language ? [values.language] : LANGUAGES) {
   try {
     await comparison.start();
     const { confirmed, failed } = await comparison.compareGenerated(values.seed, Number(values.sequences));
-    for (const line of failed) console.log(line);
     console.log(`${language}, seed ${values.seed}: the stock server kept ${confirmed} sessions open to the end; ${failed.length} failed`);
     if (failed.length > 0 || confirmed === 0) process.exitCode = 1;
   } finally {
