@@ -1,5 +1,5 @@
-//! `cargo xtask trial sequences`: runs `tests/workers/sequences/trial.mjs`, which sends generated orders of requests and
-//! packets to a stock server and to the same application under `starling start`.
+//! `cargo xtask trial sequences`: runs `tests/workers/sequences/trial.mjs`, which sends generated orders of requests
+//! and packets to a stock server and to the same application under `starling start`.
 //!
 //! Invariant: a binary that `STARLING_BIN` names is used as it is, and none is built.
 

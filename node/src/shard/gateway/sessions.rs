@@ -6,6 +6,7 @@
 //! - A connection's messages are processed in arrival order, even if they were delayed and its client has since left.
 //! - Input from a WebSocket counts only while that WebSocket belongs to the connection.
 
+mod deadlines;
 mod ending;
 
 use std::{rc::Rc, time::Instant};
@@ -21,7 +22,7 @@ use protocol::{
 };
 use tokio::sync::oneshot;
 
-use super::{Gateway, expiry, outgoing::Task};
+use super::{Gateway, outgoing::Task};
 use crate::{
     formats::conn_key::ConnKey,
     metrics::{DropReason, RejectReason, UpgradeResult},
@@ -33,7 +34,7 @@ use crate::{
         },
         message::reply,
         transport::{deflate::Window, poll_reply::PollReply, tcp::Tcp},
-        workers::{closing, mover},
+        workers::mover,
     },
     state::admission::NewSession,
     trace::{Actor, Cause},
@@ -369,39 +370,6 @@ impl Gateway {
                     self.clients.mark_dirty(key);
                 }
             }
-        }
-    }
-
-    /// When `socketio.connect_timeout` began for a connection, unless it has joined a namespace.
-    pub(crate) fn connecting_since(&self, key: ConnKey) -> Option<Instant> {
-        self.clients.get(key)?.connecting_since.as_deref().copied()
-    }
-
-    /// Checks each deadline of a connection: to connect, token expiry, delayed input, attachments and the heartbeat.
-    pub(super) fn handle_connection_timer(&mut self, key: ConnKey, now: Instant) {
-        let timeout = self.env.settings.config.socketio.connect_timeout;
-        let Some(connection) = self.clients.get_mut(key) else { return };
-        connection.limiter.free_if_idle(now);
-        if connection.connecting_since.take_if(|since| **since + timeout <= now).is_some() {
-            self.tally.rejected.push(RejectReason::ConnectTimeout);
-            return self.close(key, CloseReason::ConnectTimeout, now);
-        }
-        if expiry::check(&mut self.unicast(), key, now).is_err() {
-            return self.close(key, CloseReason::Unauthorized, now);
-        }
-        self.resume_input(key, now);
-        let Some(connection) = self.clients.get_mut(key) else { return };
-        if connection.limiter.assemble_by().is_some_and(|by| by <= now) {
-            self.tally.rejected.push(RejectReason::Assembly);
-            self.explain_close(key, RejectReason::Assembly.into());
-            return self.close(key, CloseReason::ParseError, now);
-        }
-        let graceful = connection.session.graceful_close_reason();
-        connection.session.handle_timeout(now);
-        // A polling session may now wait for a client that has not fetched the close packet. Its worker must not.
-        match graceful.filter(|_| !connection.session.is_closing_gracefully() && !connection.session.is_closed()) {
-            Some(reason) => closing::close(self, key, reason, now),
-            None => self.drive(key, now),
         }
     }
 

@@ -4,6 +4,8 @@
 //! - A connection belongs to one link at a time, or is held between two. Each link knows it by an id of its own.
 //! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse or release, and nothing after it.
 
+mod reasons;
+
 use std::{
     collections::VecDeque,
     sync::Arc,
@@ -15,6 +17,8 @@ use protocol::{engine::session::CloseReason, socketio::Packet};
 use serde_json::Value;
 use thin_vec::ThinVec;
 
+use self::reasons::is_caused_by_node;
+pub(super) use self::reasons::reason_text;
 use super::{
     claims::Claims,
     resume::{
@@ -448,27 +452,5 @@ impl Connections {
         if let Some(owned) = self.assigned(key).filter(|owned| !matches!(owned.ending, Some(Ending::Parking(_)))) {
             owned.link.queue(event(owned.id));
         }
-    }
-}
-
-/// Whether [`reason_text`] alone would hide the cause from the application.
-fn is_caused_by_node(reason: CloseReason) -> bool {
-    use CloseReason::{Draining, Overloaded, RateLimited, Rebalanced, SlowConsumer};
-    matches!(reason, Draining | Overloaded | RateLimited | Rebalanced | SlowConsumer)
-}
-
-/// The reason that Socket.IO passes to `disconnect` handlers.
-pub(super) fn reason_text(reason: CloseReason) -> &'static str {
-    match reason {
-        CloseReason::TransportClose | CloseReason::ClientClose | CloseReason::Draining | CloseReason::Rebalanced => {
-            "transport close"
-        }
-        CloseReason::TransportError
-        | CloseReason::SlowConsumer
-        | CloseReason::RateLimited
-        | CloseReason::Overloaded => "transport error",
-        CloseReason::PingTimeout => "ping timeout",
-        CloseReason::ParseError => "parse error",
-        CloseReason::ServerClose | CloseReason::ConnectTimeout | CloseReason::Unauthorized => "forced close",
     }
 }
