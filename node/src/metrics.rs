@@ -249,6 +249,9 @@ metrics! {
     worker_replays: By<ReplayResult, Counter> = "Joins of rooms that have a replay, by result";
     worker_gap_closes: By<WorkerGap, Counter> = "Connections of workers that were closed because they may have missed events";
     worker_operations_resent: Counter = "Operations that reached this node only because a worker resent them on a new link";
+    worker_cause_waits: Counter = "Times a link paused for operations of other senders that its own node had seen";
+    worker_cause_timeouts: Counter = "Times this node stopped waiting for the late operations of an instance";
+    worker_causes_skipped: Counter = "Times a link went on without such operations, because their sender was late or had no link";
     worker_order_cycles: Counter = "Times a shard found that the orders of two workers and their rooms contradict";
     held_bytes: Gauge = "Bytes of events held until an earlier event of the same socket has been handled";
     rooms: Gauge = "Rooms with a member on this node";

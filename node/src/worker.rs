@@ -12,6 +12,7 @@
 //! | `link` | One link's credit, load and lifetime |
 //! | `choice` | The worker for a new connection |
 //! | `continuity` | Whether a worker's new link continues its earlier one |
+//! | `causes` | Keeps an operation behind those of other senders that its node had seen |
 //! | `losses`, `notices` | The rooms of operations that cannot be sent again |
 //! | `tails`, `resend` | Each worker's last operations, for the nodes that it has not reached |
 //! | `clocks` | How far the peers' clocks are from this node's |
@@ -36,6 +37,7 @@
 
 pub(crate) mod admissions;
 pub(crate) mod batch;
+pub(crate) mod causes;
 pub(crate) mod census;
 pub(crate) mod choice;
 pub(crate) mod clocks;
@@ -75,7 +77,7 @@ pub(crate) mod user;
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
 /// The newest revision of the protocol. A link uses the frames that both of its ends know.
-pub(crate) const REVISION: u16 = 6;
+pub(crate) const REVISION: u16 = 7;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.
 pub(crate) const PUBLISH_ID_PREFIX: char = '\u{1}';

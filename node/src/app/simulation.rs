@@ -6,6 +6,7 @@
 //! | `world` | Runs a plan, and applies its faults |
 //! | `checks`, `link_checks` | What must hold during and after a run |
 //! | `ledger` | The events that were sent, and those that each session has received |
+//! | `causality` | Which events must precede which |
 //! | `rooms` | The rooms of the chat, and their members |
 //! | `faults` | Which clients a fault concerns, and for how long |
 //! | `worker_chat` | The application |
@@ -18,6 +19,7 @@
 
 mod backend;
 mod carrier_tests;
+mod causality;
 mod checks;
 mod client;
 mod config;
@@ -167,6 +169,11 @@ fn machines() {
 #[test]
 fn streams() {
     check(Scenario::Streams);
+}
+
+#[test]
+fn chains() {
+    check(Scenario::Chains);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::{
     shard::{context::Context, message::Message},
     worker::{
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
+        causes::Sender,
         link::Link,
         progress::Routed,
         room_index::{RoomIndex, ShardSet, Wildcard, bucket},
@@ -47,13 +48,19 @@ pub(super) struct Batches<'a> {
     unapplied: Unapplied,
     turn: Budget,
     deferred: Budget,
+    sender: Sender<'a>,
 }
 
 impl<'a> Batches<'a> {
-    pub(super) fn new(context: &'a Context, link: Arc<Link>) -> Batches<'a> {
+    pub(super) fn new(context: &'a Context, link: Arc<Link>, sender: Sender<'a>) -> Batches<'a> {
         let collected = context.shards.iter().map(|_| Collected::default()).collect();
         let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
-        Batches { context, link, collected, filled: Vec::new(), bytes: 0, unapplied: Unapplied::new(), turn, deferred }
+        let unapplied = Unapplied::new();
+        Batches { context, link, collected, filled: Vec::new(), bytes: 0, unapplied, turn, deferred, sender }
+    }
+
+    pub(super) fn sender(&mut self) -> &mut Sender<'a> {
+        &mut self.sender
     }
 
     /// Adds a command for one shard. A shard that does not exist has no connections, so the command is ignored.
@@ -114,6 +121,8 @@ impl<'a> Batches<'a> {
     pub(super) async fn take_share(&mut self, budget: &Budget, amount: usize) -> Share {
         if !budget.has(amount) {
             self.flush().await;
+            // The wait can last as long as a failover, which must not hold up the other links.
+            self.sender.set_busy(false);
         }
         budget.take(amount).await
     }
@@ -131,9 +140,14 @@ impl<'a> Batches<'a> {
     /// Passes the batches to the shards.
     pub(super) async fn flush(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
-        if self.filled.is_empty() {
-            return;
+        self.sender.begin_flush();
+        if !self.filled.is_empty() {
+            self.send(bytes).await;
         }
+        self.sender.end_flush();
+    }
+
+    async fn send(&mut self, bytes: usize) {
         let (memory, turn) = (self.deferred.take(bytes).await, self.turn.take(bytes).await);
         for shard in self.filled.drain(..) {
             let Collected { inputs, wildcard, .. } = &mut self.collected[shard];

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `outbox` | The bytes that wait for one peer, and when they are due |
 //! | `outlet` | Writes an outbox to its stream |
+//! | `stamper` | Names the operations of other senders that precede the worker's |
 //! | `task` | One carried link from its dial to its end |
 //!
 //! Invariants:
@@ -14,6 +15,7 @@
 
 mod outbox;
 mod outlet;
+mod stamper;
 mod task;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -22,7 +24,7 @@ use bytes::{Bytes, BytesMut};
 use mesh::NodeId;
 use smallvec::SmallVec;
 
-use self::{outlet::Outlet, task::Task};
+use self::{outlet::Outlet, stamper::Stamper, task::Task};
 use super::directory::Port;
 use crate::{
     runtime::clock,
@@ -32,7 +34,7 @@ use crate::{
         ProtocolError,
         command::Command,
         decode::decode,
-        envelope::{EndCause, Envelope},
+        envelope::{self, EndCause, Envelope},
         event::Event,
         link::Link,
         room_index::bucket,
@@ -60,6 +62,9 @@ pub(super) struct Carrier {
     outlets: BTreeMap<u32, Arc<Outlet>>,
     /// The newest frames for all links, which their outboxes will share.
     shared: Vec<u8>,
+    /// The length of the stamp with which those begin.
+    stamp_bytes: usize,
+    stamper: Stamper,
     /// Whether an outbox may have changed since the last flush.
     has_news: bool,
 }
@@ -69,7 +74,8 @@ impl Carrier {
     pub(super) fn of(node: &Node, home: &Arc<Link>, port: Port) -> Option<Carrier> {
         let mesh = node.context().mesh.clone().filter(|_| node.context().carries_links_of(home.hello()))?;
         let (node, home, outlets) = (node.clone(), home.clone(), BTreeMap::new());
-        Some(Carrier { node, mesh, home, port, outlets, shared: Vec::new(), has_news: false })
+        let stamper = Stamper::new(home.hello().source());
+        Some(Carrier { node, mesh, home, port, outlets, shared: Vec::new(), stamp_bytes: 0, stamper, has_news: false })
     }
 
     /// Takes the whole frames from `buffer`, passes on those for other nodes, and adds the rest to `own`.
@@ -77,6 +83,7 @@ impl Carrier {
     /// A broadcast is thus handed to QUIC before this node sends the acks that follow it.
     pub(super) fn forward(&mut self, buffer: &mut BytesMut, own: &mut Commands) -> Result<(), ProtocolError> {
         let result = self.sort(buffer, own);
+        self.stamper.end_read(self.node.context().workers.causes());
         if std::mem::take(&mut self.has_news) {
             self.flush();
         }
@@ -101,15 +108,18 @@ impl Carrier {
         match envelope {
             Envelope::Dial { link, node, buffer_max } => self.dial(link, node, buffer_max)?,
             Envelope::ToOne { link, volatile, frames } => {
+                self.stamp_before(link, &frames);
                 self.seal();
                 if let Some(outlet) = self.outlets.get(&link) {
                     outlet.with_outbox(|outbox| outbox.push_own(detached(frames), volatile));
                 }
             }
             Envelope::ToAll { volatile, with_carrier, frames } => {
+                self.stamp_all();
                 let mut rest = frames.clone();
                 while !rest.is_empty() {
                     let (before, command) = (rest.len(), decode(&mut rest)?.ok_or(ProtocolError::PartialFrame)?);
+                    self.stamper.note(&command);
                     self.note_recipients(&command);
                     own.extend(with_carrier.then(|| (command, before - rest.len())));
                 }
@@ -148,6 +158,24 @@ impl Carrier {
         Ok(())
     }
 
+    /// Puts a stamp before the first frames for all links in this read. The previous read has left none behind.
+    fn stamp_all(&mut self) {
+        let before = self.shared.len();
+        self.stamper.stamp_all(self.node.context().workers.causes(), &mut self.shared);
+        self.stamp_bytes += self.shared.len() - before;
+    }
+
+    /// Stamps the frames for one link, if they need that.
+    fn stamp_before(&mut self, link: u32, frames: &[u8]) {
+        if envelope::is_hello(frames) {
+            // Only the other links get this stamp. It names operations that the new link's node may never receive.
+            self.stamp_all();
+        } else if let Some(outlet) = self.outlets.get(&link).filter(|_| envelope::is_relay(frames)) {
+            let stamp = Bytes::from(self.stamper.stamp_one(self.node.context().workers.causes()));
+            outlet.with_outbox(|outbox| outbox.push_stamped(&stamp, stamp.len()));
+        }
+    }
+
     /// Makes a command due at each peer that may have recipients. Only a plain broadcast to rooms can wait.
     fn note_recipients(&self, command: &Command) {
         if matches!(command, Command::Position(_)) {
@@ -161,7 +189,8 @@ impl Carrier {
     /// Moves the newest frames for all links into the outboxes.
     fn seal(&mut self) {
         if !self.shared.is_empty() {
-            self.share(&Bytes::copy_from_slice(&self.shared), false);
+            let (frames, stamp_bytes) = (Bytes::copy_from_slice(&self.shared), std::mem::take(&mut self.stamp_bytes));
+            self.outlets.values().for_each(|outlet| outlet.with_outbox(|it| it.push_stamped(&frames, stamp_bytes)));
             self.shared.clear();
         }
     }

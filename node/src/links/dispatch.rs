@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Weak};
 
-use mesh::room::RoomKey;
+use mesh::{NodeId, room::RoomKey};
 use tokio::sync::{
     OwnedSemaphorePermit,
     mpsc::{UnboundedSender, unbounded_channel},
@@ -21,7 +21,8 @@ use crate::{
     worker::{
         ProtocolError,
         batch::{Input, JointReply, Share, Shared},
-        command::{Action, Broadcast, Command, Edit, Publish, Query, Target},
+        causes::{Sender, Stamp},
+        command::{Action, Broadcast, Command, Edit, Publish, Query, Start, Target},
         link::Link,
         tails::Tail,
     },
@@ -73,13 +74,24 @@ impl<'a> Dispatcher<'a> {
         edits: UnboundedSender<(Edit, Share)>,
         queries: UnboundedSender<(Query, Share)>,
     ) -> Dispatcher<'a> {
+        let sender = register(context, &link, link.hello().carrier.is_some());
+        Dispatcher::of(context, link, sender, edits, queries)
+    }
+
+    fn of(
+        context: &'a Context,
+        link: Arc<Link>,
+        sender: Sender<'a>,
+        edits: UnboundedSender<(Edit, Share)>,
+        queries: UnboundedSender<(Query, Share)>,
+    ) -> Dispatcher<'a> {
         let open_tail = || context.workers.tails().link(&link.hello().id, link.hello().position, clock::now());
         Dispatcher {
             context,
             tail: context.mesh.is_some().then(open_tail),
             replay: Some(&context.settings().config.replay).filter(|replay| replay.is_on()).cloned(),
             sample: Sample::new(&context.settings().config),
-            batches: Batches::new(context, link.clone()),
+            batches: Batches::new(context, link.clone(), sender),
             link,
             submitted: Budget::new(SUBMITTED_BYTES),
             joins: Budget::new(JOINS),
@@ -96,7 +108,8 @@ impl<'a> Dispatcher<'a> {
 
     /// For the link of emitters. A peer must not repeat their operations, which a retry may have put into another feed.
     pub(super) fn for_emitters(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
-        let dispatcher = Dispatcher::without_requests(context, link);
+        let sender = register(context, &link, true);
+        let dispatcher = Dispatcher::of(context, link, sender, unbounded_channel().0, unbounded_channel().0);
         Dispatcher { tail: dispatcher.tail.map(Tail::without_frames), sample: Sample::default(), ..dispatcher }
     }
 
@@ -107,6 +120,13 @@ impl<'a> Dispatcher<'a> {
 
     /// Handles a command whose frame has `bytes` bytes, or adds it to the batches of the shards that it concerns.
     pub(super) async fn dispatch(&mut self, command: Command, bytes: usize) -> Result<(), ProtocolError> {
+        self.batches.sender().set_busy(true);
+        // A stamp can come between a position and its frame.
+        if let Command::After(stamp) = command {
+            self.await_causes(stamp).await;
+            return Ok(());
+        }
+        let is_for_all = command.is_shared() || matches!(command, Command::BroadcastAck { .. });
         let (position, is_resent) = (std::mem::take(&mut self.position), std::mem::take(&mut self.is_resent));
         let is_visible = command.target().is_some();
         let is_repaired = command.is_shared() && position <= self.link.hello().position;
@@ -124,7 +144,36 @@ impl<'a> Dispatcher<'a> {
         if position > 0 {
             self.link.note_position(position, is_visible);
         }
+        if is_for_all {
+            self.batches.sender().collect(position);
+        }
         Ok(())
+    }
+
+    /// Pauses the link until the shards have been passed the operations that a stamp names.
+    async fn await_causes(&mut self, mut stamp: Stamp) {
+        let (context, sender) = (self.context, self.batches.sender());
+        // A stamp before the end of a resend could name the effects of the resent operations.
+        let is_resending = matches!(self.link.hello().start, Start::Continued { upto, .. } if sender.position() < upto);
+        if !sender.is_stamped() || is_resending || !context.workers.is_complete() {
+            return;
+        }
+        sender.retain_missing(&mut stamp, &context.metrics);
+        if !stamp.is_empty() {
+            // Another link may be waiting for what this one has collected.
+            self.batches.flush().await;
+            self.batches.sender().wait_for(stamp, &context.metrics).await;
+        }
+    }
+
+    /// Records that no input of the link waits behind the next commands.
+    pub(super) fn note_drained(&mut self) {
+        self.batches.sender().note_drained();
+    }
+
+    /// Names the node whose emitters the link serves.
+    pub(super) fn set_node(&mut self, node: NodeId) {
+        self.batches.sender().set_node(node);
     }
 
     /// The connection of a resent `EMIT` ended with its link, so the event goes to its socket at whichever worker.
@@ -184,7 +233,7 @@ impl<'a> Dispatcher<'a> {
             Command::Hello(_) => return Err(ProtocolError::Hello),
             Command::Envelope(_) => return Err(ProtocolError::NoCarrier),
             Command::Stalled(is_stalled) => link.silence().set_stalled(is_stalled),
-            Command::Ping | Command::Report { .. } => {}
+            Command::Ping | Command::Report { .. } | Command::After(_) => {}
             Command::Timings(timings) => faults::record(context, link, timings, batches),
             Command::Credit(bytes) => link.add_credit(bytes),
             Command::Relay { receiver, message } => {
@@ -238,6 +287,7 @@ impl<'a> Dispatcher<'a> {
     /// Passes the batches to the shards.
     pub(super) async fn flush(&mut self) {
         self.batches.flush().await;
+        self.batches.sender().set_busy(false);
     }
 
     /// Passes on what remains when the link has ended. The worker's next link does not repeat it.
@@ -258,7 +308,8 @@ impl<'a> Dispatcher<'a> {
         self.context.workers.journal().advance(self.link.hello().source(), position);
         self.tail.iter().for_each(|tail| tail.advance(position));
         self.batches.advance(position);
-        self.batches.flush().await;
+        self.batches.sender().collect(position);
+        self.flush().await;
         let unapplied = self.batches.unapplied();
         unapplied.shares_since(std::mem::replace(&mut self.reported_flushes, unapplied.next_flush()))
     }
@@ -273,4 +324,14 @@ impl<'a> Dispatcher<'a> {
             self.batches.push_shared(&Shared::Marker(publish));
         }
     }
+}
+
+/// Adds a link to the senders that stamps can name.
+fn register<'a>(context: &'a Context, link: &Link, is_stamped: bool) -> Sender<'a> {
+    let hello = link.hello();
+    let sender = context.workers.causes().link(hello.source(), link.reached().position(), is_stamped);
+    if let Some(node) = hello.carrier.or(hello.is_own.then_some(context.node)) {
+        sender.set_node(node);
+    }
+    sender
 }

@@ -26,7 +26,8 @@ pub(super) fn record(journal: &Journal, source: u64, position: u64, command: &mu
     if journal.is_enabled()
         && let Some((namespace, entry)) = entry_of(command)
     {
-        journal.append(namespace, if position > 0 { Entry { source, position, ..entry } } else { entry });
+        let numbered = |entry: Entry| Entry { source, position, time_us: journal.next_time(entry.time_us), ..entry };
+        journal.append(namespace, if position > 0 { numbered(entry) } else { entry });
     }
     if position > 0 && !matches!(command, Command::Connection(..) | Command::BroadcastAck { .. }) {
         journal.advance(source, position);

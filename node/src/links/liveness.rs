@@ -8,7 +8,10 @@ use std::{convert::Infallible, time::Duration};
 use mesh::NodeId;
 
 use crate::{
-    runtime::time::{IDLE_TICK, next_tick},
+    runtime::{
+        clock,
+        time::{IDLE_TICK, next_tick, sleep, until_tick},
+    },
     state::NodeState,
     trace::{Kind, Note},
     worker::{command::Hello, event::Event, link::Link},
@@ -19,6 +22,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval for a worker that only broadcasts to this node. The number of such links grows with the cluster.
 const FOREIGN_PING_INTERVAL: Duration = Duration::from_millis(500);
+/// A ping that is this late shows a stall of this node.
+const STALL_MIN: Duration = Duration::from_millis(40);
 /// A worker sends `PING` every 2 s.
 pub(super) const PING_MISSED_AFTER: Duration = Duration::from_secs(3);
 /// A worker that has been silent for this long gets new connections only if no other is responsive.
@@ -63,7 +68,13 @@ pub(super) async fn watch(node: &NodeState, link: &Link) -> Infallible {
     }
     loop {
         let interval = ping_interval(node, link.hello());
-        next_tick(if link.only_broadcasts() { interval.max(FOREIGN_PING_INTERVAL) } else { interval }).await;
+        let wait = until_tick(if link.only_broadcasts() { interval.max(FOREIGN_PING_INTERVAL) } else { interval });
+        let due = clock::now() + wait;
+        sleep(wait).await;
+        // This runs before the link's reader, in the same task.
+        if clock::now() >= due + STALL_MIN && node.carries_links_of(link.hello()) {
+            node.workers.causes().note_stall();
+        }
         link.send(Event::Ping);
     }
 }

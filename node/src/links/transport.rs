@@ -166,6 +166,9 @@ impl Reader {
     ) -> End {
         let mut since_yield = 0;
         loop {
+            if self.carrier.is_some() {
+                context.workers.causes().backlog_passed().await;
+            }
             let decoded = self.dispatch_buffered(dispatcher).await;
             // The commands before a malformed frame still take effect.
             dispatcher.flush().await;
@@ -184,6 +187,9 @@ impl Reader {
             match read {
                 Ok(bytes) => since_yield += bytes,
                 Err(end) => return end,
+            }
+            if !matches!(read, Ok(READ_BYTES)) && self.buffer.len() < self.buffer.capacity() {
+                dispatcher.note_drained();
             }
         }
     }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ConnId, VacateId,
+    causes::Stamp,
     envelope::Envelope,
     journal::{self, Park},
     losses::RoomRecord,
@@ -86,6 +87,8 @@ pub(crate) enum Command {
     Envelope(Envelope),
     /// From the carrier of a link: whether the worker misses its pings.
     Stalled(bool),
+    /// From the carrier of a link: the operations of other senders that precede the next frames.
+    After(Stamp),
 }
 
 impl Command {

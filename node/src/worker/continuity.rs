@@ -40,7 +40,7 @@ pub(crate) struct Reached {
 
 impl Reached {
     /// The position up to which the node has the operations for all nodes.
-    fn position(self) -> u64 {
+    pub(crate) fn position(self) -> u64 {
         self.last.max(self.shared)
     }
 }

@@ -159,6 +159,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         113 => report(fields)?,
         114..=117 => Command::Envelope(Envelope::decode(kind, fields)?),
         118 => Command::Stalled(fields.u8()? == 1),
+        119 => Command::After(fields.list(|it| Ok((it.source()?, it.u64()?)))?),
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
     }))

@@ -9,6 +9,8 @@ const VOLATILE: u8 = 1;
 const WITH_CARRIER: u8 = 2;
 const PING: u8 = 17;
 const INTEREST: u8 = 32;
+const HELLO: u8 = 65;
+const RELAY: u8 = 81;
 
 /// A worker's frame about its carried links. The worker chooses their numbers.
 #[derive(Debug)]
@@ -53,6 +55,16 @@ impl Envelope {
             _ => Envelope::HangUp { link: fields.u32()?, abort: fields.u8()? == 1 },
         })
     }
+}
+
+/// Whether these whole frames begin a link.
+pub(crate) fn is_hello(frames: &[u8]) -> bool {
+    frames.get(4) == Some(&HELLO)
+}
+
+/// Whether these whole frames begin with a message for another worker.
+pub(crate) fn is_relay(frames: &[u8]) -> bool {
+    frames.get(4) == Some(&RELAY)
 }
 
 /// Why a carried link has ended.

@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use protocol::{engine::Message, socketio::Encoded};
 use serde_json::{Value, value::RawValue};
 
-use super::{ConnId, VacateId, envelope::EndCause, route::RouteKey};
+use super::{ConnId, VacateId, causes::Cause, envelope::EndCause, route::RouteKey};
 
 /// One frame of a node.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +51,7 @@ pub(crate) enum Event<'a> {
     Ended { link: u32, cause: EndCause, message: &'a str },
     Dropped { link: u32, count: u32 },
     Stalled(bool),
+    After(&'a [Cause]),
 }
 
 /// A socket that a worker is to resume or recover.
@@ -142,6 +143,7 @@ impl Event<'_> {
             Event::Ended { link, cause, message } => frame.kind(44).u32(link).kind(cause as u8).str(message),
             Event::Dropped { link, count } => frame.kind(45).u32(link).u32(count),
             Event::Stalled(is_stalled) => frame.kind(118).flag(is_stalled),
+            Event::After(stamp) => frame.kind(119).causes(stamp),
         };
         let length = out.len() - start - 4;
         out[start..start + 4].copy_from_slice(&narrow(length).to_be_bytes());
@@ -191,6 +193,10 @@ impl Writer<'_> {
 
     fn numbers(&mut self, numbers: &[u32]) -> &mut Self {
         numbers.iter().fold(self.u32(narrow(numbers.len())), |frame, number| frame.u32(*number))
+    }
+
+    fn causes(&mut self, stamp: &[Cause]) -> &mut Self {
+        stamp.iter().fold(self.u32(narrow(stamp.len())), |frame, (source, position)| frame.u64(*source).u64(*position))
     }
 
     fn packet(&mut self, Encoded { head, attachments }: &Encoded) -> &mut Self {

@@ -49,6 +49,11 @@ impl Fields {
         if value < 1 << 53 { Ok(value) } else { Err(FieldError::Invalid("a number is not below 2^53")) }
     }
 
+    /// Reads the eight characters of a sender's id.
+    pub(super) fn source(&mut self) -> Result<u64> {
+        self.0.try_get_u64().map_err(|_| FieldError::Truncated)
+    }
+
     pub(super) fn conn(&mut self) -> Result<ConnId> {
         self.u64().map(ConnId)
     }

@@ -40,6 +40,8 @@ use crate::{
     formats::positions::Positions, logging::log_limit::warn_limited, policy::recovery::WorkerRetention, runtime::clock,
 };
 
+/// How far the time of an entry may be ahead of the clock.
+const LEAD_MAX_US: u64 = 1_000_000;
 /// A larger excerpt would not fit into a reply to a peer.
 const EXCERPT_BYTES_MAX: usize = 6 << 20;
 
@@ -76,6 +78,8 @@ pub(crate) struct Journal {
     /// How far the memory budget has lowered the limit below `BYTES_MAX`.
     withheld_bytes: AtomicUsize,
     evicted_bytes: AtomicU64,
+    /// The time of the last numbered entry.
+    last_us: AtomicU64,
 }
 
 impl Journal {
@@ -131,6 +135,13 @@ impl Journal {
     /// Extends a link's span to an operation that every node receives. Its entry must have been appended.
     pub(crate) fn advance(&self, source: u64, position: u64) {
         self.heads.advance(source, position);
+    }
+
+    /// The time for a numbered entry. It rises within a microsecond too, because a recovery merges the workers'
+    /// entries by time, and an effect must follow its cause. It follows a clock that was set back.
+    pub(crate) fn next_time(&self, now_us: u64) -> u64 {
+        let next = |last: u64| if (now_us..now_us + LEAD_MAX_US).contains(&last) { last + 1 } else { now_us };
+        self.last_us.fetch_update(Relaxed, Relaxed, |last| Some(next(last))).map_or(now_us, next)
     }
 
     pub(crate) fn append(&self, namespace: &str, entry: Entry) {

@@ -12,6 +12,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     admissions::Totals,
+    causes::Causes,
     clocks::Clocks,
     command::Hello,
     continuity::Continuity,
@@ -50,6 +51,7 @@ pub(crate) struct Registry {
     admitting: CancellationToken,
     continuity: Mutex<Continuity>,
     tails: Tails,
+    causes: Causes,
     clocks: Clocks,
     journal: Journal,
     reports: Mutex<Reports>,
@@ -92,6 +94,10 @@ impl Registry {
 
     pub(crate) fn tails(&self) -> &Tails {
         &self.tails
+    }
+
+    pub(crate) fn causes(&self) -> &Causes {
+        &self.causes
     }
 
     pub(crate) fn clocks(&self) -> &Clocks {

@@ -15,11 +15,11 @@ const EXTENDED = fileURLToPath(new URL("server", import.meta.url));
 const USERS_PER_INSTANCE = Number(process.env.USERS ?? 3);
 const BROKEN = "worker_carried_links_broken_total";
 
-/** Starts three instances with users. `prepare` gets each machine first, and may return changes to its release. */
-async function cluster(t, language, prepare = () => {}) {
+/** Starts instances with users. `prepare` gets each machine first, and may return changes to its release. */
+async function cluster(t, language, prepare = () => {}, size = 3) {
   const command = script(language, language === "node" ? EXTENDED : APPLICATION);
   const service = new Service({ command, env: OPEN_ADMIN_PORT }, { test: t });
-  const machines = await Promise.all([0, 1, 2].map(() => service.machine()));
+  const machines = await Promise.all(Array.from({ length: size }, () => service.machine()));
   const changes = await Promise.all(machines.map(prepare));
   await service.list(...machines);
   const instances = await Promise.all(machines.map((machine, at) => service.start(machine, changes[at]).ready()));
@@ -42,12 +42,20 @@ function linked(instance, { quic = 0, tcp = 0 }) {
   return waitFor(`the links of ${instance.url}`, holds, WAIT_MS);
 }
 
-const allOverQuic = (instances) => Promise.all(instances.map((instance) => linked(instance, { quic: 2 })));
+const allOverQuic = (instances) => Promise.all(instances.map((instance) => linked(instance, { quic: instances.length - 1 })));
 
 /** A sender for `load.emit`, which makes the application of an instance handle this event. */
 async function senderAt(instance, event) {
   const socket = await instance.connect({ auth: { rooms: [] } });
   return { name: `${event}-${instance.url}`, send: (room, args) => socket.emitWithAck(event, room, ...args) };
+}
+
+/** A client that records the ids of its events in a room of its own. */
+async function member(instance) {
+  const [socket, ids] = [await instance.connect({ auth: { rooms: ["table"] } }), []];
+  socket.on("event", (_kind, id) => ids.push(id));
+  const has = (count) => waitFor(`${count} events at ${instance.url}`, () => ids.length >= count, WAIT_MS);
+  return { socket, ids, has, send: (event, id, ...args) => socket.emitWithAck(event, "table", "move", id, ...args) };
 }
 
 async function assertNothingLost(load, users) {
@@ -125,4 +133,41 @@ test("the other instances notice a stalled process, get its last broadcasts, and
   // Silence would end the link with the reason `timeout`.
   await waitFor("the end of the killed instance's link", async () => (await closed()) === 2, WAIT_MS);
   assert.equal(await metric(healthy, BROKEN), 0);
+});
+
+test("a stalled instance handles serverSideEmit after its cause", async (t) => {
+  const { instances } = await cluster(t, "node");
+  await allOverQuic(instances);
+  const members = await Promise.all(instances.map(member));
+  const moves = ["request", "relay", "request", "request", "relay", "request", "request", "relay"];
+  await instances[2].pause();
+  for (const [id, event] of moves.entries()) {
+    // A message between workers is no cause, so the same player goes on after one.
+    const player = [0, 1, 1, 0, 1, 1, 0, 1][id];
+    await members[player].send(event, id);
+    await members[1 - player].has(id + 1);
+  }
+  await instances[2].resume();
+  await members[2].has(moves.length);
+  const follows = (effect) => members[2].ids.indexOf(effect) > members[2].ids.indexOf(effect - 1);
+  assert.deepEqual([1, 4, 7].map(follows), [true, true, true], `${members[2].ids}`);
+});
+
+test("a node gives up its wait for a cause that cannot reach it, and closes nothing", async (t) => {
+  const { instances, load } = await cluster(t, "node");
+  await allOverQuic(instances);
+  const [cause, effect, bystander] = await Promise.all(instances.map(member));
+  const { machine } = instances[2];
+  const chain = `chain input { type filter hook input priority 0; ip saddr ${instances[0].machine.address} drop; }`;
+  assert.equal((await machine.run(["nft", `table ip cut { ${chain}; }`])).code, 0);
+  await cause.send("request", 1);
+  await effect.has(1);
+  await effect.send("request", 2);
+  await bystander.has(1);
+  await machine.run(["nft", "delete table ip cut"]);
+  await bystander.has(2);
+  assert.deepEqual([bystander.ids, await metric(instances[2], "worker_cause_timeouts_total")], [[2, 1], 1]);
+  assert.match(instances[2].program.output, /broadcasts are late/);
+  for (const user of load.users) user.request(LOBBY);
+  await assertNothingLost(load);
 });

@@ -69,10 +69,10 @@ export class Comparison {
     return others.flatMap((actual, n) => differenceOf(stock, actual, this.#deployments[n + 1].mode) ?? []).join("\n");
   }
 
-  /** Throws if one of the programs of a seed differs. @param {{ seed: number, count: number, replacesInstance?: boolean }} search */
-  async search({ seed, count, replacesInstance = false }) {
-    const lanes = replacesInstance ? 1 : Math.min(LANES, count);
-    const arbitrary = programs(this.#language, replacesInstance);
+  /** Throws if one of the programs of a seed differs. @param {{ seed: number, count: number, special?: import("./generate.mjs").Special }} search */
+  async search({ seed, count, special }) {
+    const lanes = special ? 1 : Math.min(LANES, count);
+    const arbitrary = programs(this.#language, special);
     const searches = Array.from({ length: lanes }, (_, lane) => this.#searchLane(arbitrary, lane, seed * LANES + lane, Math.ceil((count - lane) / lanes)));
     const reports = (await Promise.all(searches)).filter(Boolean);
     if (reports.length > 0) throw new Error(`${this.#language} differs from stock servers with seed ${seed}.\n\n${reports.join("\n\n")}`);

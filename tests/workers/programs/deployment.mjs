@@ -14,6 +14,11 @@ import { INSTANCES, LANES, namespaceIn, STORED } from "./values.mjs";
  */
 
 const cwd = fileURLToPath(new URL(".", import.meta.url));
+/**
+ * A stall ends by then, also if a turn of its chain waits for the stalled instance. After a longer loss, the senders'
+ * retransmissions can be further apart than a node waits for a cause.
+ */
+const STALL_MS = { pause: 400, loss: 150 };
 const NAMESPACES = Array.from({ length: LANES }, (_, lane) => [namespaceIn(lane, "/"), namespaceIn(lane, "/other")]).join();
 
 /** Resolves when a client has received a barrier, or is disconnected. @param {Socket} socket @param {number} number */
@@ -80,6 +85,35 @@ export class Deployment {
     const barriers = [...clients, ...this.#slots.map(({ control }) => control)].map((socket) => passed(socket, number));
     const [reply] = await Promise.all([this.#slots[slot].control.emitWithAck(name, { ...request, number }), ...barriers]);
     return reply;
+  }
+
+  /**
+   * Lets the other two instances take turns while one stalls. Each turn begins when both have the effects of the previous one.
+   * Returns the replies when all effects have reached every instance and these clients.
+   * @param {number} stalled @param {"pause" | "loss"} fault @param {[name: string, request: object][]} turns @param {Socket[]} clients
+   */
+  async chain(stalled, fault, turns, clients) {
+    const running = this.#slots.filter((_, slot) => slot !== stalled).map(({ control }) => control);
+    const [replies, barriers] = [[], []];
+    const endStall = await this.#stall(this.#slots[stalled].instance.machine, fault);
+    for (const [turn, [name, request]] of turns.entries()) {
+      const number = ++this.#barriers;
+      barriers.push(...[...clients, this.#slots[stalled].control].map((socket) => passed(socket, number)));
+      const arrivals = running.map((control) => passed(control, number));
+      replies.push(await running[turn % running.length].emitWithAck(name, { ...request, number }));
+      await Promise.all(arrivals);
+    }
+    await Promise.all([endStall(), ...barriers]);
+    return replies;
+  }
+
+  /** Returns the function that ends the fault. @param {import("../../support/machines.mjs").Machine} machine @param {"pause" | "loss"} fault */
+  async #stall(machine, fault) {
+    await (fault === "pause" ? machine.signal("STOP") : machine.block(this.mode === "mesh" ? "udp" : "tcp"));
+    let ended;
+    const end = () => (ended ??= fault === "pause" ? machine.signal("CONT") : machine.unblock());
+    setTimeout(end, STALL_MS[fault]).unref();
+    return end;
   }
 
   /** Starts a successor that makes the calls of `startup`. Returns the function that stops its predecessor. @param {number} slot @param {object} startup */

@@ -9,8 +9,9 @@ import { below, eventName, FAMILIES, INSTANCES, payload, STORED, userId, USERS }
  * @typedef {{ op: string } & Record<string, any>} Operation A call that server.mjs or server.py makes.
  * @typedef {{ step: string } & Record<string, any>} Step What session.mjs does before it lets the instances settle.
  * @typedef {{ users: Record<string, any>[], steps: Step[] }} Program
+ * @typedef {"replace" | "chain"} Special A step that concerns a whole instance, so that its program runs alone.
  * @typedef {import("./values.mjs").Family} Family
- * @typedef {Record<"joinable" | "inHandler" | "alone" | "inJob" | "atBoot" | "atListening", fc.Arbitrary<any>>} Vocabulary
+ * @typedef {Record<"joinable" | "inHandler" | "alone" | "inJob" | "inChain" | "atBoot" | "atListening", fc.Arbitrary<any>>} Vocabulary
  */
 
 /** @param {fc.Arbitrary<any>} item @param {number} minLength @param {number} maxLength */
@@ -60,6 +61,7 @@ function nodeVocabulary({ shared = [], empty = [], local = [] }) {
     // A stock server drops a volatile event that directly follows another one.
     alone: op("emit", { ...target, event: fc.constant("volatile"), args: fc.constant([]), volatile: fc.constant(true) }),
     inJob: detached,
+    inChain: detached,
     atBoot: detached,
     atListening: weighted([2, detached], [1, query]),
   };
@@ -84,13 +86,20 @@ function pythonVocabulary({ shared = [] }) {
     // the arguments, and the Redis manager cannot pass on one with bytes.
     alone: op("call", { sid: userId, ...event }).filter((call) => !JSON.stringify(call).includes('"bytes"')),
     inJob: op("emit", { ...target, ...event }),
+    inChain: detached,
     atBoot: detached,
     atListening: detached,
   };
 }
 
-/** @param {Vocabulary} vocabulary @param {boolean} replacesInstance @param {fc.Arbitrary<string>} transport @returns {fc.Arbitrary<Program>} */
-function programOf({ joinable, inHandler, alone, inJob, atBoot, atListening }, replacesInstance, transport) {
+/** Another process's operation can pass a stored event, so only the last turn of a chain has one. @param {{ operations: Operation[] }[]} turns */
+function storingLast(turns) {
+  const unstored = (/** @type {Operation} */ call) => (call.op === "emit" ? { ...call, to: call.to.map((room) => (room === STORED ? "a" : room)) } : call);
+  return turns.map((turn, n) => (n < turns.length - 1 ? { ...turn, operations: turn.operations.map(unstored) } : turn));
+}
+
+/** @param {Vocabulary} vocabulary @param {Special | undefined} special @param {fc.Arbitrary<string>} transport @returns {fc.Arbitrary<Program>} */
+function programOf({ joinable, inHandler, alone, inJob, inChain, atBoot, atListening }, special, transport) {
   const [user, instance] = [below(USERS), below(INSTANCES)];
   const arrival = { instance, namespace: mostly("/", "/other"), transport, rooms: list(joinable, 0, 3) };
   const ordinary = weighted(
@@ -106,14 +115,18 @@ function programOf({ joinable, inHandler, alone, inJob, atBoot, atListening }, r
     atListening: list(atListening, 0, 3),
     stream: fc.shuffledSubarray(["a", STORED]),
   });
-  const steps = replacesInstance ? fc.tuple(list(ordinary, 0, 2), replacement, list(ordinary, 0, 5)).map((parts) => parts.flat()) : list(ordinary, 1, 10);
+  const turn = weighted([5, fc.record({ by: fc.constant("act"), operations: list(inChain, 1, 2) })], [1, fc.record({ by: fc.constant("job"), operations: list(inJob, 1, 2) })]);
+  const chain = step("chain", { instance, fault: mostly("pause", "loss"), turns: list(turn, 3, 8).map(storingLast) });
+  const around = (/** @type {fc.Arbitrary<Step>} */ middle, /** @type {number} */ after) =>
+    fc.tuple(list(ordinary, 0, 2), middle, list(ordinary, 0, after)).map((parts) => parts.flat());
+  const steps = special ? { replace: around(replacement, 5), chain: around(chain, 1) }[special] : list(ordinary, 1, 10);
   return fc.record({ steps, users: list(fc.record(arrival), USERS, USERS) });
 }
 
-/** @param {string} language @param {boolean} replacesInstance @returns {fc.Arbitrary<Program>} */
-export function programs(language, replacesInstance) {
+/** @param {string} language @param {Special} [special] @returns {fc.Arbitrary<Program>} */
+export function programs(language, special) {
   const vocabularies = FAMILIES[language].map(language === "node" ? nodeVocabulary : pythonVocabulary);
-  const over = (/** @type {fc.Arbitrary<string>} */ transport) => fc.oneof(...vocabularies.map((each) => programOf(each, replacesInstance, transport)));
+  const over = (/** @type {fc.Arbitrary<string>} */ transport) => fc.oneof(...vocabularies.map((each) => programOf(each, special, transport)));
   if (language === "node") return over(mostly("websocket", "polling"));
   // A stock python-engineio encodes a binary broadcast once, and so breaks the recipients that have another transport.
   return weighted([7, over(fc.constant("websocket"))], [1, over(fc.constant("polling"))]);

@@ -25,8 +25,20 @@ const newInstance = (join, ...queries) => ({
   steps: [{ step: "replace", instance: 2, atBoot: [emit("a"), join, emit("b")], atListening: [emit(STORED), emit(), ...queries], stream: ["a", STORED] }],
 });
 
+/** Each call follows the effects of the previous one, while the instance of user 0 is paused. */
+function chain(join, leave) {
+  const numbered = (room, n) => ({ ...emit(room), args: [n] });
+  const calls = [numbered("a", 0), join, numbered("b", 2), numbered("a", 3), numbered("b", 4), leave, numbered("b", 6), numbered(STORED, 7)];
+  const turns = calls.map((call, n) => ({ by: n === 3 ? "job" : "act", operations: [call] }));
+  return { users: [at(2, "a", STORED), at(0, "a"), at(1, "a")], steps: [{ step: "chain", instance: 2, fault: "pause", turns }] };
+}
+
 const REGRESSIONS = {
   node: {
+    "a stalled instance applies causes before their effects": chain(
+      { op: "socketsJoin", to: [id(0)], rooms: ["b"] },
+      { op: "socketsLeave", to: [id(0)], rooms: ["b"] },
+    ),
     "an operation for an offline user passes over the rooms with the text of undefined and null": {
       users: [0, 1].map((instance) => at(instance, "undefined", "null", "\0null")),
       steps: [
@@ -53,6 +65,7 @@ const REGRESSIONS = {
     ),
   },
   python: {
+    "a stalled instance applies causes before their effects": chain({ op: "enter_room", sid: id(0), room: "b" }, { op: "leave_room", sid: id(0), room: "b" }),
     "a string is not the room of a number": {
       users: [at(0, 7), at(0, "python:7"), at(1, 7), at(1)],
       steps: [act({ op: "enter_room", sid: id(3), room: "python:7" }), ...toEach(7, "python:7")],
@@ -76,7 +89,8 @@ for (const language of LANGUAGES) {
 
     test("generated programs behave as on stock servers", async () => {
       await comparison.search({ seed: 1, count: 40 });
-      await comparison.search({ seed: 1, count: 1, replacesInstance: true });
+      await comparison.search({ seed: 1, count: 1, special: "replace" });
+      await comparison.search({ seed: 1, count: 5, special: "chain" });
       assert.ok(comparison.totals.events > comparison.totals.programs);
     });
 

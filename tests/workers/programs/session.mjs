@@ -45,7 +45,7 @@ export class Session {
   /** @type {Map<string, string>} for each socket id, a name that is the same in all deployments */
   #names = new Map();
 
-  /** @param {import("./deployment.mjs").Deployment} deployment @param {number} lane Only lane 0 can replace an instance. */
+  /** @param {import("./deployment.mjs").Deployment} deployment @param {number} lane Only lane 0 can replace or stall an instance. */
   constructor(deployment, lane) {
     this.#lane = lane;
     this.#deployment = deployment;
@@ -82,6 +82,11 @@ export class Session {
         return void user.socket.disconnect();
       case "replace":
         return this.#replace(step);
+      case "chain": {
+        const namespace = namespaceIn(this.#lane, "/");
+        const turns = step.turns.map(({ by, operations }) => [by, this.#withIds({ namespace, operations })]);
+        return (await this.#deployment.chain(step.instance, step.fault, turns, this.#clientsIn(namespace))).flat();
+      }
       default:
         throw new Error(`${step.step} is not a step`);
     }
@@ -127,8 +132,12 @@ export class Session {
 
   /** @param {number} instance @param {string} name @param {{ namespace: string }} request */
   #request(instance, name, request) {
-    const clients = this.#users.filter(({ namespace }) => namespace === request.namespace).map(({ socket }) => socket);
-    return this.#deployment.request(instance, name, this.#withIds(request), clients);
+    return this.#deployment.request(instance, name, this.#withIds(request), this.#clientsIn(request.namespace));
+  }
+
+  /** @param {string} namespace */
+  #clientsIn(namespace) {
+    return this.#users.filter((user) => user.namespace === namespace).map(({ socket }) => socket);
   }
 
   /** @param {string} what @param {() => unknown} action @param {boolean} [readsRooms] */

@@ -19,6 +19,10 @@ pub(crate) struct Options {
     /// Programs in each language. One in twenty also replaces an instance.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
     programs: u32,
+    /// Further programs with a chain of causes and effects beside a stalled instance [default: half as many].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
+    chains: Option<u32>,
     /// Generates the programs of an earlier run [default: a random seed].
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]

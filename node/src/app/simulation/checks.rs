@@ -51,6 +51,9 @@ pub(super) fn nothing_was_needless(plan: &Plan, network: &Network, ledger: &Ledg
             ("forced handovers", sum(|it| it.worker_handovers_forced.get())),
         ]);
     }
+    if plan.features.causal {
+        counts.push(("waits for a cause that timed out", sum(|it| it.worker_cause_timeouts.get())));
+    }
     if plan.scenario == Scenario::Deploys {
         let lost_sessions = if plan.features.recover { ledger.lost_sessions() } else { 0 };
         counts.extend([

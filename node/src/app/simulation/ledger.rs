@@ -8,6 +8,7 @@ use std::{
 use mesh::Table;
 
 use super::{
+    causality::Causality,
     faults::{FEED_TIMEOUT, Faults, Process},
     plan::{Features, Ms},
     rooms::{self, EVERYONE, HISTORY_ROOM, Stay, Stays},
@@ -77,6 +78,7 @@ pub(super) struct Ledger {
     table: Arc<Table>,
     /// When each node last ended. Its clients still read its last responses in that step.
     ended_at: BTreeMap<usize, Ms>,
+    causality: Causality,
     events: Vec<Event>,
     sessions: Vec<Session>,
     trace: Vec<(Ms, String)>,
@@ -97,6 +99,7 @@ impl Ledger {
             features,
             table,
             ended_at: BTreeMap::new(),
+            causality: Causality::default(),
             events,
             sessions,
             trace,
@@ -115,6 +118,14 @@ impl Ledger {
     /// Returns the number of a new event.
     pub(super) fn send(&mut self, source: Source, room: &str) -> usize {
         self.note(format!("{source:?} sends {} to {room:?}", self.events.len()));
+        let is_broadcast = self.sessions.iter().all(|session| session.socket != room);
+        // In a causal run no worker is replaced, so each has the number of its node.
+        if let Source::Worker(node) | Source::Emitter(node, _) = source
+            && self.features.causal
+            && is_broadcast
+        {
+            self.causality.send(self.events.len(), node, !self.features.history);
+        }
         let (room, witnesses) = (room.to_owned(), BTreeSet::new());
         self.events.push(Event { source, room, sent: self.now, is_in_doubt: false, witnesses });
         self.events.len() - 1
@@ -215,15 +226,18 @@ impl Ledger {
         let is_late = self.now > event.sent.max(session.connected_at) + DELAY_MAX;
         // A publish that has timed out can still be committed.
         let is_ordered = !(event.is_in_doubt && event.source == Source::Api);
+        let effect = session.received.keys().find(|effect| self.causality.is_cause(number, **effect));
         let problem = match self.received_from(index, number) {
             _ if !self.stays.of(&session.socket).iter().any(selects) => "outside its rooms".to_owned(),
             Some((later, _)) if later == number => "twice".to_owned(),
             Some((later, _)) if is_ordered => format!("after {later}"),
+            _ if effect.is_some() => format!("after its effect {effect:?}"),
             _ if is_late && !may_be_late => "late as a bystander".to_owned(),
             Some(_) | None => {
                 if self.ended_at.get(&session.node) != Some(&self.now) {
                     self.events[number].witnesses.insert(session.node);
                 }
+                self.causality.deliver(number, session.node, self.events.len());
                 self.sessions[index].received.insert(number, self.now);
                 return Ok(());
             }

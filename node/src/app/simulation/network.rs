@@ -55,6 +55,8 @@ struct Path {
     is_closed: bool,
     /// When `is_down` was last right.
     confirmed: Ms,
+    /// Until then, it delivers nothing.
+    delayed_until: Ms,
     in_flight: Vec<Sent>,
     replies: Vec<(oneshot::Receiver<Bytes>, ReplySender)>,
     /// The streams that the sending node has opened. Each has both directions.
@@ -102,6 +104,10 @@ impl Network {
 
     pub(super) fn stall_streams(&mut self, index: usize, until: Ms) {
         self.hosts[index].streams_stalled_until = until.max(self.hosts[index].streams_stalled_until);
+    }
+
+    pub(super) fn delay_path(&mut self, from: usize, to: usize, until: Ms) {
+        self.paths.get_mut(&(from, to)).unwrap().delayed_until = until;
     }
 
     pub(super) fn break_streams(&mut self, index: usize) {
@@ -174,12 +180,14 @@ impl Network {
                 self.announce(index, now);
             }
         }
-        for ((from, to), path) in self.paths.iter_mut().filter(|((from, to), _)| reachable[*from] && reachable[*to]) {
+        let prompt = self.paths.iter_mut().filter(|(_, path)| path.delayed_until <= now);
+        for ((from, to), path) in prompt.filter(|((from, to), _)| reachable[*from] && reachable[*to]) {
             path.deliver(id(*from), self.hosts[*to].node.as_mut().unwrap());
         }
         let passing = self
             .paths
             .iter()
+            .filter(|(_, path)| path.delayed_until <= now)
             .filter(|((from, to), _)| self.passes_streams(*from, now) && self.passes_streams(*to, now));
         passing.flat_map(|(_, path)| &path.streams).for_each(Transit::deliver);
         for (from, host) in self.hosts.iter_mut().enumerate().filter(|(_, host)| host.stopped_until <= now) {

@@ -49,10 +49,11 @@ pub(super) enum Scenario {
     Drains,
     Machines,
     Streams,
+    Chains,
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 10] = [
+    pub(super) const ALL: [Scenario; 11] = [
         Scenario::Deploys,
         Scenario::Resets,
         Scenario::Pauses,
@@ -63,6 +64,7 @@ impl Scenario {
         Scenario::Machines,
         Scenario::Mixed,
         Scenario::Streams,
+        Scenario::Chains,
     ];
 
     pub(super) fn name(self) -> String {
@@ -94,8 +96,11 @@ impl Scenario {
             (Scenario::Streams, 1) if rng.index(2) == 0 => (Incident::BreakStreams { node }, 0),
             (Scenario::Streams, 1) => (Incident::StallStreams { node }, BRIEF_STALL),
             (Scenario::Streams, _) => (Incident::StallStreams { node }, rng.within(1_000..8_000)),
-            // `Streams` is the last scenario, and concerns only carried links.
-            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len() - 1)].incident(layout, rng),
+            (Scenario::Chains, 0) => (Incident::Freeze { node }, rng.within(300..800)),
+            (Scenario::Chains, 1) => (Incident::Stall { node }, rng.within(300..800)),
+            (Scenario::Chains, _) => (Incident::DelayPath { from: rng.index(2) * (NODES - node), to: node }, 150),
+            // The last two scenarios concern only carried links.
+            (Scenario::Mixed, _) => Scenario::ALL[rng.index(Scenario::ALL.len() - 2)].incident(layout, rng),
         }
     }
 }
@@ -171,6 +176,11 @@ pub(super) enum Incident {
     StallStreams {
         node: usize,
     },
+    /// One node's packets for another wait, as they do until a lost one is sent again.
+    DelayPath {
+        from: usize,
+        to: usize,
+    },
     /// The streams from and to a node break with a part of what is in flight.
     BreakStreams {
         node: usize,
@@ -197,6 +207,7 @@ impl Incident {
             | Incident::PauseWorker { .. }
             | Incident::CrashWorker { .. }
             | Incident::StallStreams { .. }
+            | Incident::DelayPath { .. }
             | Incident::BreakStreams { .. }
             | Incident::Overflow { .. } => None,
         }
@@ -243,6 +254,8 @@ pub(super) struct Features {
     pub(super) only_udp: bool,
     /// A carrier's queue for a peer overflows in a stall.
     pub(super) small_buffer: bool,
+    /// No fault is long enough to let an effect overtake its cause.
+    pub(super) causal: bool,
 }
 
 impl Features {
@@ -253,7 +266,8 @@ impl Features {
         let (announcements, short_history) = (rng.index(2) == 0, scenario == Scenario::Pauses && rng.index(2) == 0);
         let short_timeout = matches!(scenario, Scenario::Pauses | Scenario::Mixed);
         let mut links = Rng(!rng.0);
-        let (layout, carried) = if scenario == Scenario::Streams {
+        let route_by = route_by && scenario != Scenario::Chains;
+        let (layout, carried) = if matches!(scenario, Scenario::Streams | Scenario::Chains) {
             (Layout::Start, true)
         } else {
             (layout, layout == Layout::Start && links.index(4) > 0)
@@ -274,6 +288,7 @@ impl Features {
             carried,
             only_udp,
             small_buffer,
+            causal: scenario == Scenario::Chains,
         }
     }
 }

@@ -119,6 +119,10 @@ impl World {
             self.ledger.note_node_end(node);
             self.end_application(node, now);
         }
+        if self.plan.features.causal && self.traffic.contains(&now) {
+            let worker = self.plan.rng.index(self.workers.len());
+            self.workers[worker].emit(rooms::EVERYONE, &mut self.ledger);
+        }
         if self.traffic.contains(&now) && self.plan.rng.within(0..EVENT_INTERVAL) < length {
             self.send_event();
         }
@@ -224,6 +228,7 @@ impl World {
                 self.note_stream_fault(node, until);
                 self.network.stall_streams(node, until);
             }
+            Incident::DelayPath { from, to } => self.network.delay_path(from, to, until),
             Incident::BreakStreams { node } => {
                 self.note_stream_fault(node, until);
                 self.network.break_streams(node);

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use mesh::NodeId;
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, oneshot},
     task::JoinSet,
@@ -16,7 +17,7 @@ use tokio::{
 
 use super::{
     storing::{self, Job},
-    wire::Header,
+    wire::{Header, Origin},
 };
 use crate::{
     links::{absence, dispatch::Dispatcher},
@@ -154,7 +155,14 @@ impl Applier<'_> {
     /// Applies batches until the feed is silent, or until one follows a gap. Returns that one.
     async fn apply_from(&mut self, mut batch: Batch, link: &Arc<Link>) -> Option<Batch> {
         let mut dispatcher = Dispatcher::for_emitters(self.context, link.clone());
+        // The batches that were queued together count as one read.
+        let mut queued = 0;
         while batch.header.place.after <= self.position {
+            if queued == 0 {
+                queued = 1 + self.queue.len();
+                dispatcher.note_drained();
+            }
+            queued -= 1;
             self.apply(batch, &mut dispatcher).await;
             batch = timeout(UNLINK_AFTER, self.queue.recv()).await.ok()??;
         }
@@ -167,6 +175,10 @@ impl Applier<'_> {
         if header.place.after == self.position && !operations.is_empty() {
             if let Some(predecessor) = predecessor {
                 let _ = timeout(PREDECESSOR_TIMEOUT, predecessor.applied()).await;
+            }
+            if let Some(Origin { node, stamp }) = header.origin {
+                dispatcher.set_node(NodeId(node));
+                dispatcher.dispatch_at(0, Command::After(stamp), 0).await;
             }
             for (index, (command, bytes)) in operations.into_iter().enumerate() {
                 self.position += 1;

@@ -26,7 +26,7 @@ use super::{
     outbox::{self, Delivery, Outbox, Outcome},
     recent::Recent,
     storing::{self, Job},
-    wire::{self, ChunkReply, Header, Request, Summary, WINDOW_MAX},
+    wire::{self, ChunkReply, Header, Origin, Request, Summary, WINDOW_MAX},
 };
 use crate::{
     formats::maps::HashMap,
@@ -35,6 +35,7 @@ use crate::{
     runtime::{clock, random, time::next_tick},
     shard::context::Context,
     worker::{
+        causes::Version,
         command::Command,
         emitted::{self, BatchId, Input, Operations, Place, Submission},
     },
@@ -85,6 +86,8 @@ struct Hub {
     context: Arc<Context>,
     /// The place of the next batch in this node's feed.
     next: Place,
+    /// What the stamps of that feed have covered.
+    stamped: Version,
     /// When this node began to admit clients.
     admitting_us: Option<u64>,
     open: Arc<Semaphore>,
@@ -102,9 +105,9 @@ impl Hub {
         // The key of a feed is the text of a worker's id.
         let letters = random::unique().to_be_bytes().map(|byte| (if byte < 128 { b'a' } else { b'A' }) + byte % 26);
         let next = Place { feed: u64::from_be_bytes(letters), after: 0, after_us: 0 };
-        let (admitting_us, recent, feeds, heads, outboxes, streams, tasks) = Default::default();
+        let (stamped, admitting_us, recent, feeds, heads, outboxes, streams, tasks) = Default::default();
         let open = Arc::new(Semaphore::new(OPEN_BYTES as usize));
-        Hub { context, next, admitting_us, open, recent, feeds, heads, outboxes, streams, tasks }
+        Hub { context, next, stamped, admitting_us, open, recent, feeds, heads, outboxes, streams, tasks }
     }
 
     fn accept(&mut self, Submission { id, place, frames, operations, done }: Submission) {
@@ -116,14 +119,17 @@ impl Hub {
             return;
         }
         let place = earlier.unwrap_or(self.next);
-        if earlier.is_none() && !operations.is_empty() {
+        // A batch that is sent again may already have effects, which a new stamp would name.
+        let is_new = earlier.is_none() && !operations.is_empty();
+        let origin = is_new.then(|| self.stamp());
+        if is_new {
             self.next = Place { after: place.after + operations.len() as u64, after_us: clock::wall_us(), ..place };
         }
         let to_store = operations.iter().enumerate().filter_map(|(index, (command, bytes))| {
             Some((index, (place.after + 1 + index as u64, storing::stored(&self.context, command)?.clone(), *bytes)))
         });
         let (stored, messages): (Vec<_>, Vec<_>) = to_store.unzip();
-        let (count, header) = (stored.len(), Header { stored, ..Header::new(Some(id), place) });
+        let (count, header) = (stored.len(), Header { stored, origin, ..Header::new(Some(id), place) });
         let at_peers = self.forward(&header, &frames);
         if earlier.is_none() {
             self.recent.note_own(id, place, operations.len());
@@ -150,6 +156,12 @@ impl Hub {
             let _ = done.send(problems.into_iter().collect());
             drop(share);
         });
+    }
+
+    fn stamp(&mut self) -> Origin {
+        let stamp;
+        (stamp, self.stamped) = self.context.workers.causes().stamp(self.next.feed, self.stamped);
+        Origin { node: self.context.node.0, stamp }
     }
 
     /// Handles a peer's request. Dropping the responder refuses it.

@@ -11,7 +11,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     state::{NodeState, peer_call},
-    worker::emitted::{BatchId, KIND, Place},
+    worker::{
+        causes::Stamp,
+        emitted::{BatchId, KIND, Place},
+    },
 };
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,11 +48,21 @@ pub(super) struct Header {
     /// When a stream begins: the last batches of the sender's feed. Nodes up to 0.5.0 ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) latest: Vec<Summary>,
+    /// Absent for a heartbeat and for a batch that is sent again. Nodes up to 0.6.0 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) origin: Option<Origin>,
+}
+
+/// The node that has accepted a batch, and the operations of other senders that it had seen.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Origin {
+    pub(super) node: u16,
+    pub(super) stamp: Stamp,
 }
 
 impl Header {
     pub(super) fn new(id: Option<BatchId>, place: Place) -> Header {
-        Header { id, place, stored: Vec::new(), latest: Vec::new() }
+        Header { id, place, stored: Vec::new(), latest: Vec::new(), origin: None }
     }
 }
 

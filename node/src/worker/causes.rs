@@ -1,0 +1,229 @@
+//! Keeps an operation behind its *causes*, which are the operations that its own node had passed on before it.
+//!
+//! A node puts a [`Stamp`] before the operations of its workers and emitters. A node that lacks one of the stamp's
+//! positions pauses that link. The shards thus receive causes before their effects, and need not know about stamps.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `table` | The positions of all senders, and which of them a link must wait for |
+//! | `allowance` | How long one instance's late operations may delay the others |
+//! | `backlog` | Lets the other instances' operations go first after a stall |
+//!
+//! Invariants:
+//! - An operation is stamped before any node counts it as seen, so the stamps form no cycle.
+//! - A wait only delays, and for a bounded time. It never drops an operation or ends a link.
+
+mod allowance;
+mod backlog;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    pin::pin,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use mesh::NodeId;
+
+use self::{backlog::QUIET, table::Table};
+use crate::{
+    logging::log_limit::warn_limited,
+    metrics::Metrics,
+    runtime::{
+        clock,
+        time::{next_tick, sleep},
+    },
+};
+
+/// The first revision of the protocol in which a node accepts `AFTER`.
+pub(crate) const STAMP_REVISION: u16 = 7;
+
+/// How often a paused link charges the senders that it waits for.
+const TICK: Duration = Duration::from_millis(10);
+/// The most that one tick counts, so that a pause of this node blames no sender.
+const CHARGE_MAX: Duration = Duration::from_millis(30);
+/// A link may fall this far behind without a charge, because a healthy sender holds some frames.
+const FREE_LAG: Duration = Duration::from_millis(10);
+/// The longest wait at one stamp. Only a sender whose link is busy can cause it.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The `source` of a sender, and the position of one of its operations for all nodes.
+pub(crate) type Cause = (u64, u64);
+/// The causes that are new since the previous stamp on the same link.
+pub(crate) type Stamp = Vec<Cause>;
+
+/// Marks what an earlier stamp has covered.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Version(u64);
+
+/// What this node has of each sender. All threads share it.
+#[derive(Debug, Default)]
+pub(crate) struct Causes(Mutex<Table>);
+
+impl Causes {
+    /// Adds a link whose operations follow `position`. They are `stamped` if a carrier or a feed has sent them.
+    pub(crate) fn link(&self, source: u64, position: u64, is_stamped: bool) -> Sender<'_> {
+        self.table().link(source, position, clock::now());
+        let (collected, passed, lag) = (position, position, Duration::ZERO);
+        Sender { causes: self, source, is_stamped, collected, passed, is_busy: false, lag }
+    }
+
+    /// Records that a client of this node can know a sender's operations up to `position`.
+    pub(crate) fn note_seen(&self, source: u64, position: u64) {
+        self.table().note_seen(source, position, clock::now());
+    }
+
+    /// The stamp for the next operations of the sender `own`, and the version that it covers.
+    pub(crate) fn stamp(&self, own: u64, since: Version) -> (Stamp, Version) {
+        self.table().stamp(own, since, clock::now())
+    }
+
+    /// Records that this node has just been stalled.
+    pub(crate) fn note_stall(&self) {
+        self.table().backlog_mut().note_stall(clock::now());
+    }
+
+    /// Completes when this node's own worker may go on. After a stall, the other instances' backlog comes first.
+    pub(crate) async fn backlog_passed(&self) {
+        let Some(until) = self.table().backlog_mut().precedes_until(clock::now()) else { return };
+        while clock::now() < until && self.table().backlog_mut().precedes_until(clock::now()).is_some() {
+            sleep(QUIET).await;
+        }
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One link's entry in [`Causes`]. Nothing waits for its sender once this is dropped.
+pub(crate) struct Sender<'a> {
+    causes: &'a Causes,
+    source: u64,
+    /// Whether stamps may name its operations. Those on a socket can arrive before their own node has stamped them.
+    is_stamped: bool,
+    /// The positions of the last operations for all nodes that were read, and that the shards have been sent.
+    collected: u64,
+    passed: u64,
+    is_busy: bool,
+    /// How long the link has waited since it last had all its input.
+    lag: Duration,
+}
+
+impl Sender<'_> {
+    pub(crate) fn is_stamped(&self) -> bool {
+        self.is_stamped
+    }
+
+    pub(crate) fn position(&self) -> u64 {
+        self.collected
+    }
+
+    /// Names the sender's instance, whose senders share one allowance.
+    pub(crate) fn set_node(&self, node: NodeId) {
+        self.causes.table().set_node(self.source, node);
+    }
+
+    /// Sets whether the link has input to work on. A delay is then not the fault of its sender.
+    pub(crate) fn set_busy(&mut self, is_busy: bool) {
+        if std::mem::replace(&mut self.is_busy, is_busy) != is_busy {
+            self.causes.table().set_busy(self.source, is_busy, self.is_stamped, clock::now());
+        }
+    }
+
+    /// Records that the link has read all that has arrived. Until then its waits add up, however short each is.
+    pub(crate) fn note_drained(&mut self) {
+        self.lag = Duration::ZERO;
+    }
+
+    /// Records that the next flush includes the operations up to `position`.
+    pub(crate) fn collect(&mut self, position: u64) {
+        self.collected = self.collected.max(position);
+    }
+
+    /// Must precede a flush, after which a client can react at once.
+    pub(crate) fn begin_flush(&self) {
+        if self.is_stamped && self.collected > self.passed {
+            self.causes.note_seen(self.source, self.collected);
+        }
+    }
+
+    /// Must follow a flush. It releases the links that wait for these operations.
+    pub(crate) fn end_flush(&mut self) {
+        if self.collected > self.passed {
+            self.passed = self.collected;
+            self.causes.table().note_passed(self.source, self.passed);
+        }
+    }
+
+    /// Removes the causes that the link need not wait for.
+    pub(crate) fn retain_missing(&self, stamp: &mut Stamp, metrics: &Metrics) {
+        if !stamp.is_empty() {
+            let skipped = self.causes.table().retain_missing(stamp, clock::now());
+            metrics.worker_causes_skipped.inc_by(skipped);
+        }
+    }
+
+    /// Completes when the shards have been sent these causes, or their senders are excused.
+    pub(crate) async fn wait_for(&mut self, mut stamp: Stamp, metrics: &Metrics) {
+        metrics.worker_cause_waits.inc();
+        let (mut length, mut tick) = (Duration::ZERO, pin!(next_tick(TICK)));
+        loop {
+            let since = clock::now();
+            let (advanced, late) = {
+                let mut table = self.causes.table();
+                metrics.worker_causes_skipped.inc_by(table.retain_missing(&mut stamp, since));
+                // Created under the lock, so that it misses no change.
+                let Some(advanced) = stamp.first().and_then(|(source, _)| table.advanced(*source)) else { return };
+                (advanced, table.late_senders(&stamp))
+            };
+            tokio::select! {
+                biased;
+                () = &mut tick => tick.set(next_tick(TICK)),
+                () = advanced => {}
+            }
+            let waited = CHARGE_MAX.min(clock::now() - since);
+            length += waited;
+            let mut overdue = self.charge(late, waited);
+            if length >= WAIT_MAX {
+                overdue.extend(stamp.first().map(|(source, _)| *source));
+            }
+            overdue.into_iter().for_each(|source| self.excuse(source, metrics));
+        }
+    }
+
+    /// Charges the `late` senders for a wait that ends now. Returns those whose allowance is used up.
+    fn charge(&mut self, mut late: Vec<u64>, waited: Duration) -> Vec<u64> {
+        let free = FREE_LAG.checked_sub(self.lag);
+        self.lag += waited;
+        if self.lag <= FREE_LAG {
+            return Vec::new();
+        }
+        let (mut table, now) = (self.causes.table(), clock::now());
+        if free.is_some() {
+            table.backlog_mut().begin(now);
+        }
+        let since = now.checked_sub(waited.saturating_sub(free.unwrap_or_default())).unwrap_or(now);
+        late.retain(|source| table.charge(*source, since, now));
+        late
+    }
+
+    fn excuse(&self, source: u64, metrics: &Metrics) {
+        if self.causes.table().excuse(source, clock::now()) {
+            metrics.worker_cause_timeouts.inc();
+            warn_limited!(
+                sender = %source.to_be_bytes().escape_ascii(),
+                "an instance's broadcasts are late, so the events that they have caused can overtake them for a while"
+            );
+        }
+    }
+}
+
+impl Drop for Sender<'_> {
+    fn drop(&mut self) {
+        self.set_busy(false);
+        self.causes.table().unlink(self.source, clock::now());
+    }
+}

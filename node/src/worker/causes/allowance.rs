@@ -1,0 +1,41 @@
+//! Limits how long the late operations of one instance delay those of the others. It reads no clock.
+//!
+//! Invariant: time counts once, however many links wait.
+
+use std::time::{Duration, Instant};
+
+const BUDGET: Duration = Duration::from_millis(250);
+/// The budget grows by one part in so many of the time without a wait.
+const REFILL_DIVISOR: u32 = 10;
+const EXCUSED_FOR: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Allowance {
+    spent: Duration,
+    charged_at: Option<Instant>,
+    excused_until: Option<Instant>,
+}
+
+impl Allowance {
+    /// Charges a wait that has lasted from `since` until `now`. Returns whether the budget is used up.
+    pub(super) fn charge(&mut self, since: Instant, now: Instant) -> bool {
+        let charged_at = self.charged_at.replace(now).unwrap_or(since);
+        let refill = since.saturating_duration_since(charged_at) / REFILL_DIVISOR;
+        let waited = now.saturating_duration_since(since.max(charged_at));
+        self.spent = self.spent.saturating_sub(refill) + waited;
+        self.spent >= BUDGET
+    }
+
+    /// Returns false if the instance was excused already.
+    pub(super) fn excuse(&mut self, now: Instant) -> bool {
+        let is_new = !self.is_excused(now);
+        if is_new {
+            self.excused_until = Some(now + EXCUSED_FOR);
+        }
+        is_new
+    }
+
+    pub(super) fn is_excused(&self, now: Instant) -> bool {
+        self.excused_until.is_some_and(|until| now < until)
+    }
+}

@@ -1,0 +1,52 @@
+//! Decides when this node's own workers yield to the links of other instances. It reads no clock.
+//!
+//! After a stall those links have a backlog, and pause for each other while they work it off. A new operation of this
+//! instance would overtake it. An idle node's timers are too rare to show a short stall, so each silence counts as one.
+//!
+//! Invariant: a worker yields for at most [`PRECEDENCE`] at a time, and not at all while operations arrive steadily.
+
+use std::time::{Duration, Instant};
+
+/// A shorter silence of all links is no stall.
+const STALL_MIN: Duration = Duration::from_millis(20);
+const PRECEDENCE: Duration = Duration::from_millis(50);
+/// The backlog has ended when no link has been busy for this long.
+pub(super) const QUIET: Duration = Duration::from_millis(1);
+/// After a stall, the first packets reach their links within this time.
+const RECEIVE_TIME: Duration = Duration::from_millis(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    busy_links: usize,
+    /// When a link last began or finished a read.
+    active_at: Option<Instant>,
+    unread_until: Option<Instant>,
+    precedes_until: Option<Instant>,
+}
+
+impl Backlog {
+    pub(super) fn note_link(&mut self, is_busy: bool, now: Instant) {
+        if self.active_at.replace(now).is_none_or(|at| now >= at + STALL_MIN) {
+            self.begin(now);
+        }
+        self.busy_links = if is_busy { self.busy_links + 1 } else { self.busy_links.saturating_sub(1) };
+    }
+
+    /// Lets the links go first for a while.
+    pub(super) fn begin(&mut self, now: Instant) {
+        self.precedes_until = Some(now + PRECEDENCE);
+    }
+
+    /// Takes a stall that a timer has shown. The packets of the other nodes may still wait in the kernel.
+    pub(super) fn note_stall(&mut self, now: Instant) {
+        self.begin(now);
+        self.unread_until = Some(now + RECEIVE_TIME);
+    }
+
+    /// The end of the links' precedence, if they are working off a backlog.
+    pub(super) fn precedes_until(&self, now: Instant) -> Option<Instant> {
+        let is_active = self.busy_links > 0 || self.active_at.is_some_and(|at| now < at + QUIET);
+        let may_be_unread = self.unread_until.is_some_and(|until| now < until);
+        self.precedes_until.filter(|until| (is_active || may_be_unread) && now < *until)
+    }
+}
