@@ -20,6 +20,7 @@
 //! | `reach` | Reports the instances that some workers cannot reach |
 //! | `machines` | Ends the links of workers whose machine is gone |
 //! | `absence` | Fetches from other nodes what a worker without a link has not sent to this one |
+//! | `pauses` | Reports a gap for the workers that have vanished during a pause of this node |
 //! | `stand_in` | Passes the shards the position of a worker without a link |
 //! | `directory` | The admin addresses and the workers of all nodes |
 //! | `emitters` | The broadcasts of processes without clients |
@@ -40,6 +41,7 @@ mod faults;
 mod journaling;
 mod liveness;
 pub(crate) mod machines;
+pub(crate) mod pauses;
 pub(crate) mod presence_use;
 mod queries;
 mod quic;

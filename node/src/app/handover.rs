@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    config::Drain,
+    config::{Drain, StoreKind},
     runtime::clock,
     shard::{
         context::Context,
@@ -106,7 +106,7 @@ impl HandoverWait {
                 sleep(POLL).await;
                 continue;
             };
-            return give_up(unfinished, handover).map(|()| false);
+            return give_up(unfinished, handover, context.settings().config.store.kind).map(|()| false);
         }
     }
 
@@ -120,12 +120,17 @@ impl HandoverWait {
     }
 }
 
-fn give_up(unfinished: Unfinished, Handover { held, at_risk, .. }: Handover) -> anyhow::Result<()> {
+fn give_up(unfinished: Unfinished, Handover { held, at_risk, .. }: Handover, store: StoreKind) -> anyhow::Result<()> {
     let reason = unfinished.as_str();
     tracing::error!(left = held, single_copy = at_risk, reason, "not all slots were handed over in time");
+    let outcome = if store == StoreKind::Memory {
+        "it has no disk, so any stored events that the other nodes lack end with it"
+    } else {
+        "keep its data directory and start it again"
+    };
     anyhow::ensure!(
         at_risk == 0,
-        "{reason}, and this node has the only complete copy of the history of {at_risk} slots: keep its data directory and start it again"
+        "{reason}, and this node has the only complete copy of the history of {at_risk} slots: {outcome}"
     );
     anyhow::ensure!(
         unfinished != Unfinished::GraceOver,

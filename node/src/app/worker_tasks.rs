@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::{
-    links::{absence, emitters::hub, machines, presence_use::PresenceUse, reach, readiness, vetting::Vetting},
+    links::{absence, emitters::hub, machines, pauses, presence_use::PresenceUse, reach, readiness, vetting::Vetting},
     shard::{
         context::Context,
         workers::{audit, journals},
@@ -25,6 +25,7 @@ pub(super) async fn run(context: &Arc<Context>) {
     tokio::join!(
         readiness::watch(context),
         absence::watch(context),
+        pauses::watch(context),
         hub::run(context),
         audit::run(context),
         machines::watch(context),

@@ -79,9 +79,14 @@ async fn compare(context: &Context, serving_since: Instant) -> bool {
     }
     let gaps = context.workers.continuity().review(&reports, began);
     for (sender, position) in gaps {
-        replay(context, Hello { start: Start::Gap, ..hello(&sender, position) }, Vec::new());
+        report_gap(context, &sender, position);
     }
     is_settled
+}
+
+/// Closes all clients, which may have missed operations of an absent sender up to `position`.
+pub(super) fn report_gap(context: &Context, sender: &str, position: u64) {
+    replay(context, Hello { start: Start::Gap, ..hello(sender, position) }, Vec::new());
 }
 
 /// Takes the peers' heads of one sender, and returns whether this node was behind.

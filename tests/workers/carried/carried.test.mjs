@@ -171,3 +171,17 @@ test("a node gives up its wait for a cause that cannot reach it, and closes noth
   for (const user of load.users) user.request(LOBBY);
   await assertNothingLost(load);
 });
+
+test("a node that was paused while its only peer stopped closes the clients that may have missed events", async (t) => {
+  const { instances } = await cluster(t, "node", undefined, 2);
+  await allOverQuic(instances);
+  const [paused, leaving] = instances;
+  const [reader, writer] = await Promise.all(instances.map(member));
+  await paused.pause();
+  for (let id = 0; id < 20; id++) await writer.send("padded", id, 100_000);
+  await leaving.stop();
+  await paused.resume();
+  await waitFor("the disconnect", () => reader.socket.disconnected, WAIT_MS);
+  assert.ok((await metric(paused, 'worker_gap_closes_total{cause="link"}')) > 0);
+  assert.doesNotMatch(leaving.program.output, /data directory/);
+});

@@ -28,7 +28,7 @@ use crate::{
 
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "worker-audit";
-const TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
 /// The reply can have a few MiB.
 const TAIL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two counts of all keys, and the same while a key appears in two workers.

@@ -1,0 +1,117 @@
+//! Reports a gap for the senders that have vanished while this node was paused, if no peer knows what they had sent.
+//!
+//! An instance that stops does not wait for a silent node, and takes its last operations along. `absence` fetches them
+//! from a *witness*, which is a peer that has been running since before the pause. A cluster of two has none left.
+//!
+//! Invariant: a node that has not been paused reports no gap here, so the loss of a machine closes no bystander.
+
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use mesh::RequestError;
+
+use super::{
+    absence,
+    directory::{self, Peer},
+};
+use crate::{
+    logging::log_limit::warn_limited,
+    runtime::{clock, time::next_tick},
+    shard::{context::Context, workers::audit},
+    worker::{link::Link, tails::Head},
+};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The other nodes stop waiting for one that has been silent for this long.
+const PAUSE_MIN: Duration = Duration::from_millis(1_500);
+/// After a pause, the mesh reaches a running peer again within this time.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Watches for pauses of this node. Never returns.
+pub(crate) async fn watch(context: &Context) {
+    if context.mesh.is_none() || !context.settings().config.workers.enabled {
+        return pending().await;
+    }
+    context.workers.completed().await;
+    let mut doubt: Option<Doubt> = None;
+    loop {
+        let (peers, links) = (directory::peers(context), context.workers.links());
+        let (began, began_ms) = (clock::now(), clock::wall_ms());
+        let limit = if doubt.is_some() { PAUSE_MIN + audit::TIMEOUT } else { PAUSE_MIN };
+        if let Some(doubt) = &mut doubt {
+            doubt.consult(context).await;
+        }
+        next_tick(INTERVAL).await;
+        // The monotonic clock stands still while a virtual machine is suspended.
+        let elapsed = (clock::now() - began).max(Duration::from_millis(clock::wall_ms().saturating_sub(began_ms)));
+        if elapsed >= limit && !peers.is_empty() {
+            doubt.get_or_insert_with(|| Doubt::new(peers)).add(links.into_iter().chain(context.workers.links()));
+        } else if let Some(doubt) = &mut doubt {
+            doubt.expire(context);
+        }
+        doubt.take_if(|doubt| doubt.senders.is_empty());
+    }
+}
+
+/// The senders of which this node may lack operations since a pause.
+struct Doubt {
+    witnesses: Vec<Peer>,
+    /// By id, each with its last link.
+    senders: BTreeMap<String, Arc<Link>>,
+    /// When the pause ended, or a witness last replied.
+    since: Instant,
+}
+
+impl Doubt {
+    fn new(witnesses: Vec<Peer>) -> Doubt {
+        Doubt { witnesses, senders: BTreeMap::new(), since: clock::now() }
+    }
+
+    fn add(&mut self, links: impl Iterator<Item = Arc<Link>>) {
+        self.senders.extend(links.filter(|link| !link.hello().is_own).map(|link| (link.hello().id.clone(), link)));
+        self.since = clock::now();
+    }
+
+    /// Clears the senders of which this node has as much as the witnesses.
+    async fn consult(&mut self, context: &Context) {
+        let running = directory::peers(context).into_iter().filter(|peer| self.witnesses.contains(peer));
+        let replies = join_all(running.map(|peer| audit::heads(context, peer.0))).await;
+        for link in context.workers.links() {
+            self.senders.entry(link.hello().id.clone()).and_modify(|last| *last = link);
+        }
+        // For a peer that keeps no tails, `absence` compares the positions of its workers instead.
+        if replies.iter().any(|reply| matches!(reply, Ok(_) | Err(RequestError::Refused))) {
+            let heads: Vec<Head> = replies.into_iter().flatten().flatten().collect();
+            self.senders.retain(|id, link| heads.iter().any(|head| head.sender == *id && lacks(context, link, head)));
+            self.since = clock::now();
+        }
+    }
+
+    /// Decides without a witness. A sender that responds on a link has resent what this node lacked.
+    fn expire(&mut self, context: &Context) {
+        if clock::now() < self.since + WITNESS_TIMEOUT {
+            return;
+        }
+        self.senders.retain(|id, link| {
+            if context.workers.continuity().is_linked(id) {
+                return link.has_ended() || link.silence().has_missed_ping();
+            }
+            warn_limited!(
+                worker = id,
+                "a worker has vanished while this node was paused, and no peer knows its broadcasts"
+            );
+            // The position beyond the last known one keeps a session from recovering across the gap.
+            absence::report_gap(context, id, link.reached().position() + 1);
+            false
+        });
+    }
+}
+
+fn lacks(context: &Context, link: &Link, head: &Head) -> bool {
+    link.reached().position() < head.visible && !context.workers.continuity().has_passed(&head.sender, head.visible - 1)
+}
