@@ -84,7 +84,7 @@ for (const language of LANGUAGES) {
     assert.match((await instances[0].command(["status"])).output, /links between instances: 6 over QUIC, 0 over TCP/);
   });
 
-  test(`${language}: when UDP is cut under load, the links move to TCP and lose nothing`, async (t) => {
+  test(`${language}: when UDP is cut under load, the links move to TCP and back, and lose nothing`, async (t) => {
     const { instances, load } = await cluster(t, language);
     const [cut, ...others] = instances;
     await allOverQuic(instances);
@@ -97,6 +97,9 @@ for (const language of LANGUAGES) {
     await cut.machine.block("udp");
     await linked(cut, { tcp: 2 });
     for (const instance of others) await linked(instance, { quic: 1, tcp: 1 });
+    await cut.machine.unblock();
+    await allOverQuic(instances);
+    await load.served();
     await assertNothingLost(load);
     assert.match(cut.program.output, /a firewall may block UDP/);
   });

@@ -60,6 +60,7 @@ class MeshNode extends MockNode {
       destroy: (cause = 0) => report(44, (frame) => frame.u8(cause).str("no mesh link")) && this.#streams.delete(id),
     };
     this.#streams.set(id, stream);
+    peer.onDial?.();
     if (peer.hasUdp) report(41, (frame) => frame.u32(6));
     else stream.destroy(1);
   }
@@ -87,12 +88,38 @@ test("a process has one socket, writes each broadcast once, and pings only its o
   assert.deepEqual([acks.value, ids.value], [[0, 1, 2, 3], ["peer1", "peer2", "peer3"]]);
 });
 
-test("a node that the mesh does not reach gets a socket and keeps it", async (t) => {
+test("a node that the mesh does not reach gets a socket until the mesh returns", async (t) => {
   const { io, far, counts, sockets, warnings } = await meshCluster(t, 3, { hasUdp: false });
-  far.hasUdp = true;
   io.emit("event");
-  await advance(3000);
-  assert.deepEqual([sockets(), counts(KIND.hello), counts(KIND.broadcast), warnings], [[1, 0, 1], [1, 1, 1], [1, 1, 1], []]);
+  await advance(5000);
+  assert.deepEqual([sockets(), counts(KIND.hello), counts(KIND.broadcast)], [[1, 0, 1], [1, 1, 1], [1, 1, 1]]);
+  const calls = [];
+  far.hasUdp = true;
+  far.onDial = () => calls.length === 0 && calls.push(fetchAcks(io), fetchIds(io));
+  await advance(6000);
+  assert.deepEqual([sockets(), counts(KIND.hello), counts(KIND.broadcast), warnings], [[1, 0, 0], [1, 1, 2], [1, 1, 1], []]);
+  assert.deepEqual(calls, [{ value: [0, 1, 2] }, { value: ["peer1", "peer2"] }]);
+});
+
+test("a socket with clients stays when the mesh returns", async (t) => {
+  const { io, far, counts, sockets } = await meshCluster(t, 3, { hasUdp: false });
+  await connectClients(io, far, 1);
+  far.hasUdp = true;
+  await advance(5000);
+  assert.deepEqual([sockets(), counts(KIND.hello), io.sockets.sockets.size], [[1, 0, 1], [1, 1, 1], 1]);
+});
+
+test("each return that does not last doubles the wait for the next", async (t) => {
+  const { far, sockets } = await meshCluster(t);
+  const seconds = [];
+  for (let round = 0; round < 4; round++) {
+    far.link.setSilent(true);
+    await advance(500);
+    let ms = 0;
+    for (; sockets()[2] === 1; ms += 250) await advance(250);
+    seconds.push(Math.floor(ms / 1000));
+  }
+  assert.deepEqual(seconds, [1, 2, 4, 8]);
 });
 
 test("a node that joins the mesh while its socket connects is carried", async (t) => {

@@ -20,6 +20,7 @@ from starling_worker._wire import (
     text,
     u8,
     u32,
+    u64,
 )
 from starling_worker._worker import Worker
 from test_core import OPTIONS, PUBLISH, SYNC
@@ -158,13 +159,43 @@ def test_input_causes_no_search_for_nodes(mock, monkeypatch):
     assert mock.worker.new_links() == []
 
 
-def test_a_node_that_the_mesh_does_not_reach_gets_a_socket_and_keeps_it(mock, caplog):
+def test_a_node_that_the_mesh_does_not_reach_gets_a_socket_until_the_mesh_returns(mock, caplog):
+    mock.no_udp.add(3)
+    mock.run().server.emit("event")
+    assert mock.run(ticks=20).transports() == ([1, 3], [2])
+    mock.no_udp.clear()
+    assert mock.run(ticks=20).transports() == ([1], [2, 3])
+    mock.server.emit("event")
+    assert mock.run().kinds(3, HELLO, BROADCAST) == [HELLO, BROADCAST] * 2
+    assert caplog.text == ""
+
+
+def test_a_socket_with_clients_stays_when_the_mesh_returns(mock):
     mock.no_udp.add(3)
     mock.run().no_udp.clear()
-    mock.server.emit("event")
+    handshake = {"method": "GET", "url": "/socket.io/?EIO=4", "headers": [], "address": "127.0.0.1", "secure": False}
+    opening = frame(3, u64(1), document({**handshake, "transport": "websocket", "protocol": 4}))
+    mock.worker.receive(mock.sockets[3], opening)
     assert mock.run(ticks=20).transports() == ([1, 3], [2])
-    assert all(mock.kinds(node, HELLO, BROADCAST) == [HELLO, BROADCAST] for node in mock.received)
-    assert caplog.text == ""
+
+
+def test_a_socket_stays_while_it_may_bring_an_ack(mock):
+    mock.no_udp.add(3)
+    mock.run().no_udp.clear()
+    requests = mock.worker._links.requests
+    requests.expect_ack(1 << 20, lambda _: None, time.monotonic())
+    assert mock.run(ticks=20).transports() == ([1, 3], [2])
+    requests.forget_ack(1 << 20)
+    assert mock.run(ticks=2).transports() == ([1], [2, 3])
+
+
+def test_each_return_that_does_not_last_doubles_the_wait_for_the_next(mock):
+    seconds = []
+    for _ in range(4):
+        mock.run().set_silent(3, True)
+        mock.run(ticks=3)
+        seconds.append(next(tick for tick in range(100) if 3 not in mock.run(ticks=1).sockets) // 4)
+    assert seconds == [1, 2, 4, 8]
 
 
 def test_a_node_that_joins_the_mesh_while_its_socket_connects_is_carried(mock):

@@ -96,6 +96,12 @@ export class Backlog {
     this.#receivers.set(node, { confirmed: this.#confirmedBy(node), until: this.#ticks + ABSENT_TICKS_MAX });
   }
 
+  /** Whether every operation that the node has not confirmed is still here. */
+  canResend(node: Node): boolean {
+    this.#seal();
+    return this.#dropped.visible <= this.#confirmedBy(node).last;
+  }
+
   /** Whether the node has not confirmed the last operation of a kind. */
   lacks(node: Node, kind: keyof Mark): boolean {
     return this.#positions.mark[kind] > this.#confirmedBy(node).last;

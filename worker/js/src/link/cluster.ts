@@ -27,6 +27,7 @@ import { Interruptions } from "./interruptions.js";
 import { Link, nextRequest } from "./link.js";
 import { holdMs } from "./output.js";
 import { Positions } from "./positions.js";
+import { Returns } from "./returns.js";
 import { onTick, tickCount } from "./ticks.js";
 import type { Transport } from "./transport.js";
 
@@ -87,6 +88,7 @@ export class Cluster {
   readonly #handler: ClusterHandler;
   readonly #views = new Map<Link, View>();
   readonly #connector: Connector;
+  readonly #returns: Returns;
   readonly #discovery: Discovery;
   readonly #stopped = new AbortController();
   #fanout = new Fanout([]);
@@ -103,6 +105,7 @@ export class Cluster {
     this.#handler = handler;
     this.backlog = new Backlog(this.positions, options.bufferMax);
     this.#connector = new Connector(options, () => this.home, this.#stopped.signal);
+    this.#returns = new Returns(this.#connector, this.backlog);
     this.#discovery = new Discovery(options.seeds, this.#stopped.signal, {
       views: this.#views,
       isInterrupted: (node) => this.interruptions.has(node),
@@ -329,6 +332,9 @@ export class Cluster {
     if (tickCount() % TIMINGS_TICKS === 0) for (const link of this.links) link.timings?.report();
     this.interruptions.tick();
     this.backlog.tick();
+    for (const [link, { node, ready }] of this.home ? this.#views : []) {
+      if (ready && node !== undefined && !link.isCarried && link !== this.home) this.#returns.tick(link, node);
+    }
     if (this.backlog.isConfirmationDue) {
       // Until a node has listed the others, its confirmation would drop what they need.
       for (const [link, view] of this.#views) if (!view.settle) this.#confirm(link, view);
@@ -434,7 +440,8 @@ export class Cluster {
     }
     if (members.length === 1 && (!link.responsive || reason.code === "overflow")) this.positions.lostOnlyNode();
     if (settle) settle(reason);
-    else if (!this.#discovery.hasRetired(members.find((member) => member.node === node))) this.#warn(reason);
+    else if (!link.wasReplaced && !this.#discovery.hasRetired(members.find((member) => member.node === node)))
+      this.#warn(reason);
     this.#handler.closed(link);
     // A node delivers a resent EMIT only if an operation for all nodes follows it.
     if (link.continues && this.positions.mark.last > this.positions.shared) this.sendPark(frames.emptyPark());

@@ -1,6 +1,6 @@
 // Chooses the transport of each new link: a carried one if the home node can open it, and otherwise a socket.
 //
-// Invariant: a link that responds keeps its transport, because a new link closes the clients of the old one.
+// Invariant: only a stalled link gives way to a socket, because a new link closes the clients of the old one.
 
 import { messageOf } from "../errors.js";
 import { sleep } from "../timers.js";
@@ -16,7 +16,7 @@ import type { Transport } from "./transport.js";
 
 /** The time between attempts at a carried link while a socket does not connect. */
 const CARRY_AGAIN_MS = 500;
-/** How long a socket waits for the stalled link that it replaces to close. */
+/** How long a transport waits for the link that it replaces to close. */
 const SPARE_MS = 3000;
 
 type Node = Member["node"] | undefined;
@@ -39,7 +39,7 @@ export class Connector {
   readonly #home: () => Link | undefined;
   readonly #stopped: AbortSignal;
   readonly #stalled = new Set<Link>();
-  /** The sockets that replace stalled links. */
+  /** The transports that replace links. */
   readonly #spares = new Map<Node, Connected>();
 
   constructor(options: ConnectorOptions, home: () => Link | undefined, stopped: AbortSignal) {
@@ -93,6 +93,19 @@ export class Connector {
       }
     }
     this.#stalled.delete(link);
+  }
+
+  /** Resolves to undefined if the home node cannot carry a link to that node now. */
+  async dialCarried(node: Member["node"]): Promise<Transport | undefined> {
+    const outcome = await this.#carry(node);
+    return isTransport(outcome) ? outcome : undefined;
+  }
+
+  /** Ends a link with a socket of its own. The next `connect` returns the carried transport. */
+  replace(link: Link, carried: Connected): void {
+    if (this.#stopped.aborted) return carried.transport.destroy();
+    void this.#offer(carried);
+    link.giveWay();
   }
 
   async #offer(spare: Connected): Promise<void> {

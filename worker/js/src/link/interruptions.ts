@@ -1,4 +1,5 @@
-// The carried links that have ended while their nodes may be running. A new link usually follows within a second.
+// The carried or replaced links that have ended while their nodes may be running. A new link usually follows within a
+// second.
 
 import type { Member } from "../wire/inbound.js";
 import { ABSENT_TICKS_MAX } from "./absences.js";
@@ -19,7 +20,7 @@ export class Interruptions {
   }
 
   unlinked(node: Node, link: Link): void {
-    if (!link.isCarried || !link.mayBeRunning) return;
+    if (!(link.isCarried || link.wasReplaced) || !link.mayBeRunning) return;
     link.successor = new Promise((replace) => this.#byNode.set(node, { link, replace }));
   }
 

@@ -78,6 +78,8 @@ export class Link {
   #welcomed = false;
   #wasEnded = false;
   #wasDismissed = false;
+  #wasReplaced = false;
+  #hasHadClients = false;
   #lastTurn: NodeJS.Immediate | undefined;
   /** The frames that were read, of which the first `#handled` are done. */
   readonly #inbox: NodeFrame[] = [];
@@ -163,7 +165,18 @@ export class Link {
 
   /** After the end of the link, whether the node may still have its clients. */
   get mayBeRunning(): boolean {
-    return !this.#wasEnded && (this.#wasDismissed || !this.responsive);
+    return !this.#wasEnded && (this.#wasDismissed || this.#wasReplaced || !this.responsive);
+  }
+
+  /** Whether this worker has ended the link for a carried one. */
+  get wasReplaced(): boolean {
+    return this.#wasReplaced;
+  }
+
+  /** Whether the link is open, has never had a client, and has no request or frame in progress. */
+  get isUnused(): boolean {
+    const isIdle = this.#requests.size === 0 && this.#inbox.length === 0;
+    return this.#transport.isOpen && !this.#wasEnded && !this.#hasHadClients && isIdle;
   }
 
   /** Whether this worker has ended the link in order, so that the node and its clients are still there. */
@@ -283,6 +296,12 @@ export class Link {
     this.whenSilent(() => this.#transport.destroy());
   }
 
+  /** Ends the link at once, because a carried one is ready to continue it. */
+  giveWay(): void {
+    this.#wasReplaced = true;
+    this.fail("link_lost", "a link over QUIC replaces it");
+  }
+
   /** Ends the link at once. The first reason is the one that is reported. */
   fail(code: StarlingError["code"], reason: string): void {
     this.#failure ??= new StarlingError(code, `the link to ${this.name} ended: ${reason}`);
@@ -375,6 +394,7 @@ export class Link {
   #handle(frame: NodeFrame): boolean {
     this.#welcomed ||= frame.kind === "welcome";
     this.#wasDismissed ||= frame.kind === "error";
+    this.#hasHadClients ||= frame.kind === "open";
     try {
       if (frame.kind === "welcome") this.#transport.expectPings?.(frame.body.settings.ping_ms ?? 0);
       if ("request" in frame) this.#requests.get(frame.request)?.(frame);

@@ -121,6 +121,11 @@ class Backlog:
     def unlinked(self, node: object) -> None:
         self._receivers[node] = _Receiver(self._confirmed_by(node), self._ticks + _ABSENT_TICKS)
 
+    def can_resend(self, node: object) -> bool:
+        """Whether every operation that the node has not confirmed is still here."""
+        self.seal()
+        return self._dropped.visible <= self._confirmed_by(node).last
+
     def lacks_any(self, node: object) -> bool:
         return self._last > self._confirmed_by(node).last
 

@@ -1,6 +1,6 @@
 """Opens the links to the other nodes of a worker whose own node carries links, and replaces those that stall."""
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 from ._attempts import Attempt, Probe
 from ._carrier import UNREACHABLE, CarriedLink, Carrier
@@ -8,6 +8,8 @@ from ._errors import StarlingError
 from ._incoming import Ended, Envelope, FromOne
 from ._link import AVOID_TICKS, Link
 from ._options import Address, Options
+
+RETURNED = "returned"
 
 
 class Connector:
@@ -19,15 +21,21 @@ class Connector:
         self._carrier: Carrier | None = None
         self._attempts: dict[Address, Attempt] = {}
         self._probes: dict[CarriedLink, Probe] = {}
-        self._replacements: list[Link] = []
+        # By the link that each replaces.
+        self._replacements: dict[Link, Link] = {}
         self._unopened: list[Link] = []
 
     @property
     def is_busy(self) -> bool:
         return bool(self._attempts or self._probes or self._replacements)
 
+    @property
+    def carrier(self) -> Carrier | None:
+        """That of the home link, while it is open."""
+        return self._carrier if self._carrier and self._carrier.home.failure is None else None
+
     def start_carrying(self, home: Link) -> None:
-        if self._open_carrier() is None:
+        if self.carrier is None:
             self._carrier = Carrier(home, self._options)
 
     def attempt(self, address: Address, node: object) -> bool:
@@ -63,15 +71,20 @@ class Connector:
                 self._probes.pop(link).end()
             elif replacement := probe.advance():
                 del self._probes[link]
-                self._replacements.append(replacement)
+                self._replacements[link] = replacement
                 link.fail(StarlingError("timeout", "it has stalled over QUIC, and a link over TCP replaces it"))
 
-    def take_outcomes(self) -> Iterator[Link]:
+    def replace(self, link: Link, carried: CarriedLink) -> None:
+        """Ends a link with a socket of its own, for a carried one that awaits its `HELLO`."""
+        self._replacements[link] = carried
+        link.fail(StarlingError(RETURNED, "a link over QUIC replaces it"))
+
+    def take_outcomes(self, links: Container[Link]) -> Iterator[Link]:
         """One link for each finished attempt. The caller must greet it before it takes the next, unless it failed."""
-        while self._replacements:
-            yield self._replacements.pop()
+        for replaced in [link for link in self._replacements if link not in links]:
+            yield self._replacements.pop(replaced)
         for address, attempt in [*self._attempts.items()]:
-            if link := attempt.advance(self._open_carrier()):
+            if link := attempt.advance(self.carrier):
                 self._attempts.pop(address).end(link)
                 yield link
 
@@ -89,10 +102,7 @@ class Connector:
         while self._probes:
             self._probes.popitem()[1].end()
         while self._replacements:
-            self._replacements.pop().fail(StarlingError("closed", "the worker has stopped"))
-
-    def _open_carrier(self) -> Carrier | None:
-        return self._carrier if self._carrier and self._carrier.home.failure is None else None
+            self._replacements.popitem()[1].fail(StarlingError("closed", "the worker has stopped"))
 
     def _open_socket(self, address: Address) -> Link:
         self._unopened.append(Link(address, self._options))

@@ -3,13 +3,14 @@
 import time
 from collections.abc import Callable
 
-from ._connector import Connector
+from ._connector import RETURNED, Connector
 from ._discovery import Discovery
 from ._errors import StarlingError
 from ._link import Link
 from ._links import Links
 from ._options import Options
 from ._outages import Outages
+from ._returns import Returns
 from ._wire import Json
 
 
@@ -30,11 +31,13 @@ class Dialing:
         self._greet = greet
         self._report = report
         self._outages = Outages()
+        self._returns = Returns(links, self.connector)
         # The search visits every node, so it runs only after a change and at the ticks while a node has no link.
         self._must_search = True
 
     def new_links(self) -> list[Link]:
         """The links that need a socket now."""
+        self._returns.advance()
         if not (self._must_search or self.connector.is_busy) or not self._outages.settle(self.discovery.unlinked()):
             return []
         self._must_search = False
@@ -42,7 +45,7 @@ class Dialing:
         links = [Link(at, self._options) for at in due if not self.connector.attempt(at, self.discovery.node_at(at))]
         for link in links:
             self._add(link)
-        for link in self.connector.take_outcomes():
+        for link in self.connector.take_outcomes([*self._links]):
             if link.failure:
                 self._note_failure(link)
             else:
@@ -57,6 +60,7 @@ class Dialing:
     def tick(self) -> None:
         self._must_search |= bool(self.discovery.unlinked()) or not any(link.ready for link in self._links)
         self.connector.tick()
+        self._returns.tick()
 
     def on_welcome(self, link: Link, settings: Json) -> None:
         link.expect_pings(settings.get("ping_ms", 0) / 1000)
@@ -82,6 +86,6 @@ class Dialing:
         self._greet(link, is_linked and self._outages.is_partial(self.discovery.node_at(link.address)))
 
     def _note_failure(self, link: Link) -> None:
-        if link.failure:
+        if link.failure and link.failure.code != RETURNED:
             self._report(link, link.failure)
         self.discovery.link_ended(link, time.monotonic())

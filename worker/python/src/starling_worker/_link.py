@@ -55,6 +55,7 @@ class Link:
         self.resumes = False
         self.recovers = False
         self.draining = False
+        self.has_had_clients = False
         self.interest = Interest()
         self.takes_timings = False
         self.urgent = True

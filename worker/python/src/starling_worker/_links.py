@@ -141,6 +141,12 @@ class Links:
         """Whether a node that may be running has no link, and has not confirmed all broadcasts."""
         return any(map(self._backlog.lacks_visible, self._members - {link.node for link in self._links if link.ready}))
 
+    def is_replaceable(self, link: Link) -> bool:
+        """Whether a new link could take the place of this one without any loss."""
+        is_steady = self._is_dialing and link.ready and link.continues and not (link.silent or link.draining)
+        is_unused = not (link.has_had_clients or self.requests.awaits(link, time.monotonic()))
+        return is_steady and is_unused and self._backlog.can_resend(link.reached)
+
     def stop_keeping(self) -> None:
         """Gives up the operations that wait for a new link, because the worker opens no more."""
         if self._is_dialing:

@@ -17,6 +17,8 @@ OnAck = Callable[[Packet], object]
 
 # python-socketio keeps a callback forever, but a node needs a limit for a client of another worker.
 ACK_SECONDS = 600
+# The default timeout of `call`. A later ack is not worth keeping a link for, because most never arrive.
+_PROMPT_ACK_SECONDS = 60
 
 LINK_LOST = "link_lost"
 
@@ -79,6 +81,12 @@ class Requests:
         for key in [key for key, (_, until) in self._replies.items() if key[0] is link and until <= reached]:
             on_reply, _ = self._replies.pop(key)
             on_reply(StarlingError(LINK_LOST, f"the node at {link.address} did not reply"))
+
+    def awaits(self, link: Link, now: float) -> bool:
+        """Whether a reply or the ack of a recent event may arrive on this link."""
+        newest = next(reversed(self._acks.values()), None)
+        awaits_ack = newest is not None and now < newest[0] - ACK_SECONDS + _PROMPT_ACK_SECONDS
+        return awaits_ack or any(of is link for of, _ in self._replies)
 
     def expect_ack(self, request: int, on_ack: OnAck, now: float, count: int = 1) -> None:
         self._acks[request] = (now + ACK_SECONDS, on_ack, count)

@@ -39,6 +39,7 @@ from ._incoming import (
     FromOne,
     Grant,
     InterestChange,
+    Open,
     Reply,
     Silence,
     Status,
@@ -429,6 +430,9 @@ class Worker:
     def _handle(self, link: Link, frame: Frame) -> list[Job]:
         match frame:
             case Data():
+                return self._dispatcher.receive(link, frame)
+            case Open():
+                link.has_had_clients = True
                 return self._dispatcher.receive(link, frame)
             case Welcome():
                 self._welcome(link, frame.details)

@@ -1,0 +1,69 @@
+// Moves a link that has fallen back to a socket into the home link again, because only carried links keep causal order.
+//
+// Invariant: a socket ends only when its carried link is open, and nothing on it could be lost. It has never had a
+// client, no request awaits a response on it, and the backlog has all that its node has not confirmed.
+
+import type { Member } from "../wire/inbound.js";
+import type { Backlog } from "./backlog.js";
+import type { Connector } from "./connector.js";
+import type { Link } from "./link.js";
+import { tickCount } from "./ticks.js";
+
+/** The time before the first dial: 1 s. It doubles, up to about 4 min, while the carried links do not last. */
+const WAIT_TICKS = { first: 4, max: 1024 };
+/** A carried link has lasted if it did not fall back for this long: 1 min. */
+const LASTING_TICKS = 240;
+/** Each dial that fails adds a second to the time before the next, up to 10 s. */
+const RETRY_TICKS = { step: 4, max: 40 };
+
+type Node = Member["node"];
+
+interface Attempt {
+  /** The tick of the next dial. */
+  due: number;
+  failures: number;
+  readonly wait: number;
+}
+
+export class Returns {
+  readonly #connector: Connector;
+  readonly #backlog: Backlog;
+  readonly #attempts = new WeakMap<Link, Attempt>();
+  /** The last return to each node, and the wait before it. */
+  readonly #recent = new Map<Node, { tick: number; wait: number }>();
+
+  constructor(connector: Connector, backlog: Backlog) {
+    this.#connector = connector;
+    this.#backlog = backlog;
+  }
+
+  /** Takes each link with a socket of its own, except the home link, once per tick. */
+  tick(link: Link, node: Node): void {
+    const attempt = this.#attempts.get(link) ?? this.#begin(link, node);
+    if (tickCount() >= attempt.due && this.#isReplaceable(link, node)) void this.#dial(link, node, attempt);
+  }
+
+  #begin(link: Link, node: Node): Attempt {
+    for (const [other, { tick }] of this.#recent) if (tickCount() - tick >= LASTING_TICKS) this.#recent.delete(other);
+    const wait = Math.min(2 * (this.#recent.get(node)?.wait ?? 0), WAIT_TICKS.max) || WAIT_TICKS.first;
+    const attempt = { due: tickCount() + wait, failures: 0, wait };
+    this.#attempts.set(link, attempt);
+    return attempt;
+  }
+
+  async #dial(link: Link, node: Node, attempt: Attempt): Promise<void> {
+    attempt.due = Infinity;
+    const transport = await this.#connector.dialCarried(node);
+    if (transport && this.#isReplaceable(link, node)) {
+      this.#recent.set(node, { tick: tickCount(), wait: attempt.wait });
+      return this.#connector.replace(link, { transport, reached: node });
+    }
+    transport?.destroy();
+    attempt.failures = transport ? 1 : attempt.failures + 1;
+    attempt.due = tickCount() + Math.min(attempt.failures * RETRY_TICKS.step, RETRY_TICKS.max);
+  }
+
+  #isReplaceable(link: Link, node: Node): boolean {
+    return link.isUnused && link.responsive && link.continues && !link.draining && this.#backlog.canResend(node);
+  }
+}
