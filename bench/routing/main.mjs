@@ -4,6 +4,7 @@
 // The cost of an event excludes what the same processes take when they are idle.
 
 import { parseArgs } from "node:util";
+import { installed } from "../../tests/support/installed.mjs";
 import { isolate } from "../../tests/support/machines.mjs";
 import { pause } from "../../tests/support/wait.mjs";
 import { median } from "../statistics.mjs";
@@ -11,7 +12,7 @@ import { countLossAtKills } from "./kills.mjs";
 import { saturate } from "./saturation.mjs";
 import { ALL, ONE, Side, SYSTEMS } from "./side.mjs";
 
-const DEFAULTS = { application: "node", sizes: "3,12", rounds: "5", bytes: "100", workers: "8", kills: "10" };
+const DEFAULTS = { application: "node", sizes: "3,12", rounds: "5", bytes: "100", workers: "8", kills: "10", senders: "1", against: "" };
 const { values } = parseArgs({ options: Object.fromEntries(Object.entries(DEFAULTS).map(([name, value]) => [name, { type: "string", default: value }])) });
 const [rounds, bytes, workers, kills] = [values.rounds, values.bytes, values.workers, values.kills].map(Number);
 const [EVENTS, GAP_MS, IDLE_MS, SETTLE_MS] = [150, 10, 10_000, 3000];
@@ -21,9 +22,10 @@ const WARM_UP_EVENTS = values.application === "node" ? 3000 : 100;
 /** Returns the rows of the table for clusters of this size. @param {number} size @returns {Promise<string[]>} */
 async function compare(size) {
   const sides = Object.keys(SYSTEMS).map((system) => new Side(system, values.application, size));
+  if (values.against) sides.splice(1, 0, new Side("QUIC", values.application, size, installed({ program: values.against })));
   sides.unshift(new Side("QUIC", values.application, 1));
   try {
-    for (const side of sides) await side.start();
+    for (const side of sides) await side.start(Number(values.senders));
     for (const side of sides) await side.send({ room: ALL, events: WARM_UP_EVENTS, gapMs: 0, bytes });
     const slices = sides.map(() => ({ [ALL]: [], [ONE]: [] }));
     for (let round = 0; round < rounds; round++) {
@@ -49,7 +51,7 @@ function row(side, slices, idle) {
   const forBoth = (/** @type {(room: string) => string} */ figure) => [ALL, ONE].map(figure).join(" / ");
   const cells = [
     side.size,
-    side.size > 1 ? side.system : "none",
+    side.size > 1 ? side.name : "none",
     // Python uses `send`, which the kernel does not count as a write.
     values.application === "node" ? perEvent(ALL, "writes").toFixed(1) : "–",
     (1000 * perEvent(ALL, "senderMs")).toFixed(0),

@@ -29,19 +29,22 @@ const proc = (pid, file) => readFileSync(`/proc/${pid}/${file}`, "utf8");
 
 export class Side {
   #service;
-  /** @type {import("socket.io-client").Socket} */
-  #sender;
+  /** @type {import("socket.io-client").Socket[]} */
+  #senders = [];
   /** @type {number[]} in milliseconds */
   #delays = [];
 
-  /** @param {keyof SYSTEMS} system @param {keyof APPLICATIONS} application @param {number} size */
-  constructor(system, application, size) {
+  /** @param {keyof SYSTEMS} system @param {keyof APPLICATIONS} application @param {number} size
+   * @param {string} [starling] another build, as a result of `installed` */
+  constructor(system, application, size, starling) {
     this.system = system;
     this.size = size;
-    this.#service = new Service({ ...SYSTEMS[system], command: APPLICATIONS[application] });
+    this.name = starling ? `${system}, other build` : system;
+    this.#service = new Service({ ...SYSTEMS[system], command: APPLICATIONS[application], starling });
   }
 
-  async start() {
+  /** @param {number} [senders] how many instances take turns at sending */
+  async start(senders = 1) {
     if (this.#service.release.mode === "stock") await this.#service.startRedis();
     while (this.#service.instances.length < this.size) await this.#service.addMany(Math.min(3, this.size - this.#service.instances.length));
     await this.#service.healthy();
@@ -51,15 +54,16 @@ export class Side {
       const member = await instance.connect({ auth: { rooms: instance === instances.at(-1) ? [ALL, ONE] : [ALL] } });
       member.on("event", (_kind, sentAt) => this.#delays.push(performance.now() - sentAt));
     }
-    this.#sender = await instances[0].connect({ auth: { rooms: [] } });
+    for (const instance of instances.slice(0, senders)) this.#senders.push(await instance.connect({ auth: { rooms: [] } }));
   }
 
-  /** Sends events through the first instance, and returns the median time of their deliveries. Fails if one is lost.
+  /** Sends events, and returns the median time of their deliveries. Fails if one is lost.
    * @param {{ room: string, events: number, gapMs: number, bytes: number }} load */
   async send({ room, events, gapMs, bytes }) {
     this.#delays = [];
     for (let sent = 0; sent < events; sent++) {
-      await Promise.all([this.#sender.emitWithAck("padded", room, "bench", performance.now(), bytes), gapMs && pause(gapMs)]);
+      const sender = this.#senders[sent % this.#senders.length];
+      await Promise.all([sender.emitWithAck("padded", room, "bench", performance.now(), bytes), gapMs && pause(gapMs)]);
     }
     const owed = events * (room === ALL ? this.size : 1);
     await until(() => this.#delays.length === owed, WAIT_MS, () => `${owed} deliveries on ${this.system}, but got ${this.#delays.length}`);

@@ -144,6 +144,13 @@ pub(crate) struct Routing {
     /// The processes of each instance in the measurement at saturation; 0 omits it.
     #[arg(long, default_value_t = 8)]
     workers: u32,
+    /// The instances that take turns at sending. With several, each event has a stamp.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    senders: u32,
+    /// The absolute path of another `starling` binary, which gets a cluster of its own over QUIC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
+    against: Option<String>,
 }
 
 /// Options of `cargo xtask trial default-limits`.
