@@ -17,7 +17,16 @@ fn guarded() -> Findings {
 fn a_handshake_has_a_stable_encoding_and_arrives_unchanged() {
     let ends = Ends { remote: "[::ffff:192.0.2.7]:4711".parse().unwrap(), local: "[::1]:80".parse().unwrap() };
     let remote = RemoteAddr { address: "192.0.2.7".parse().unwrap(), secure: true, ends: Some(ends) };
-    let (sent, session) = (request("", &[("cookie", "a=1"), ("cookie", "b=é")]), SessionConfig::default());
+    let sent = request("", &[("cookie", "a=1"), ("cookie", "b=é")]);
+    let session = SessionConfig {
+        ping_interval: Duration::from_secs(25),
+        ping_timeout: Duration::from_secs(20),
+        upgrade_timeout: Duration::from_secs(10),
+        max_payload: 1_000_000,
+        packets_per_payload: 16,
+        websocket_upgrade: true,
+        polling_close_wait: Duration::from_secs(1),
+    };
     let first = FirstRequest { findings: guarded(), ..FirstRequest::new(remote, &sent, &session) };
     let golden = r#"{"handshake":{"peer":"192.0.2.7","secure":true,"ends":["[::ffff:192.0.2.7]:4711","[::1]:80"],
         "target":"/socket.io/?EIO=4&transport=polling&t=a","headers":[["cookie","a=1"],["cookie","b=Ã©"]],
