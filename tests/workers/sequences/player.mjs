@@ -157,7 +157,9 @@ export class Player {
 
   /** `done` resolves to the response, or to nothing if the connection fails. */
   #request(method, body, headers) {
-    const sent = request(this.#url("polling"), { method, headers, agent: false, timeout: WAIT_MS });
+    // python-engineio refuses a POST only after a poll has fetched its close packet.
+    const timeout = body === undefined ? WAIT_MS : this.#waitMs;
+    const sent = request(this.#url("polling"), { method, headers, agent: false, timeout });
     if (!headers) sent.end(body);
     this.#cleanUps.push(() => sent.destroy());
     const read = async ([response]) => ({ status: response.statusCode, body: (await response.toArray()).join("") });
