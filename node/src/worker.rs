@@ -5,7 +5,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `command`, `decode` | The frames that a worker sends, and their decoder |
+//! | `command`, `verdict`, `decode` | The frames that a worker sends, and their decoder |
 //! | `event` | Encodes the frames that a node sends |
 //! | `envelope` | The frames of carried links |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
@@ -72,6 +72,7 @@ pub(crate) mod route;
 pub(crate) mod tails;
 pub(crate) mod timings;
 pub(crate) mod user;
+pub(crate) mod verdict;
 
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";

@@ -29,8 +29,8 @@ use crate::{
     trace::{Actor, Cause},
     worker::{
         ConnId,
-        command::{Acceptance, Verdict},
         route::RouteKey,
+        verdict::{Acceptance, Verdict},
     },
 };
 

@@ -387,20 +387,12 @@ impl Gateway {
         &mut self.clients
     }
 
-    pub(crate) fn session_moves_mut(&mut self) -> &mut SessionMoves {
-        &mut self.session_moves
-    }
-
     pub(crate) fn deflater(&self) -> &Deflater {
         self.rooms.deflater()
     }
 
     pub(crate) fn pending_mut(&mut self) -> &mut PendingRequests {
         &mut self.pending
-    }
-
-    pub(crate) fn overload_mut(&mut self) -> &mut Overload {
-        &mut self.overload
     }
 
     fn members(&self) -> Members<'_> {

@@ -18,12 +18,13 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use super::{
     ConnId,
     census::{Census, Holdings},
-    command::{Action, Broadcast, Bulk, BulkAction, Change, Handled, HandoverReply, Publish, Range, Target, Verdict},
+    command::{Action, Broadcast, Bulk, BulkAction, Change, Handled, HandoverReply, Publish, Range, Target},
     event::Event,
     exception::Exception,
     external::Addressees,
     link::{Link, LinkId},
     room_index::Wildcard,
+    verdict::Verdict,
 };
 
 /// A share of a link's budget. It is returned when the last shard drops it.

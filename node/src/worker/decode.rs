@@ -16,8 +16,8 @@ use serde::Deserialize;
 use super::{
     ProtocolError, VacateId,
     command::{
-        Acceptance, Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Findings, Handled,
-        HandoverReply, Hello, Publish, Query, QueryKind, Target, Verdict,
+        Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Handled, HandoverReply, Hello, Publish,
+        Query, QueryKind, Target,
     },
     envelope::Envelope,
     fields::{FieldError, Fields},
@@ -27,6 +27,7 @@ use super::{
     rooms::room_or_namespace,
     route::RouteKey,
     user::{self, User},
+    verdict::{Acceptance, Findings, Verdict},
 };
 
 /// The largest `length` of a frame.

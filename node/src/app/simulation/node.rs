@@ -43,7 +43,7 @@ use crate::{
         workers::host::Host as _,
     },
     state::{Mesh, admission, health::Condition, simulated_stream::Transit},
-    worker::{command::Verdict, route::RouteKey},
+    worker::{route::RouteKey, verdict::Verdict},
 };
 
 /// The address of a machine. Nothing is ever sent to it.

@@ -200,7 +200,7 @@ pub(crate) async fn relay_websocket(
     struct Open<'a>(&'a Rc<Shard>, usize, RelayCause);
     impl Drop for Open<'_> {
         fn drop(&mut self) {
-            self.0.with(|gateway| gateway.overload_mut().remove_forwarded(self.1));
+            self.0.with(|gateway| gateway.remove_relay(self.1));
             self.0.context().metrics.forwarded_upgrades.dec();
             self.0.context().metrics.session_moves.open_relays.of(self.2).dec();
         }
@@ -210,7 +210,7 @@ pub(crate) async fn relay_websocket(
     metrics.session_moves.relayed.of(cause).inc();
     metrics.session_moves.open_relays.of(cause).inc();
     let _carrying = shard.context().shutdown.carried().websocket();
-    let _open = Open(&shard, shard.with(|gateway| gateway.overload_mut().add_forwarded(sid)), cause);
+    let _open = Open(&shard, shard.with(|gateway| gateway.add_relay(sid)), cause);
     relay::run(&pipe, client).await;
 }
 

@@ -21,7 +21,7 @@ use crate::{
     },
     shard::session_moves::Movable,
     state::{NodeState, admission::NewSession, peer_call::json},
-    worker::command::{Acceptance, Findings},
+    worker::verdict::{Acceptance, Findings},
 };
 
 /// The handshake must fit into one frame of a pipe.

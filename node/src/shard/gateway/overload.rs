@@ -124,11 +124,11 @@ impl Overload {
     }
 
     /// Registers a WebSocket that this node forwards to its session's node. Returns the id for `remove_forwarded`.
-    pub(crate) fn add_forwarded(&mut self, sid: Sid) -> usize {
+    pub(super) fn add_forwarded(&mut self, sid: Sid) -> usize {
         self.forwarded.insert(ForwardedWebSocket { sid, is_shed: false })
     }
 
-    pub(crate) fn remove_forwarded(&mut self, id: usize) {
+    pub(super) fn remove_forwarded(&mut self, id: usize) {
         self.forwarded.try_remove(id);
     }
 

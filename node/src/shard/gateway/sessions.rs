@@ -8,6 +8,7 @@
 
 mod deadlines;
 mod ending;
+mod remote;
 
 use std::{rc::Rc, time::Instant};
 

@@ -22,9 +22,9 @@ use crate::{
     shard::connection::Connection,
     worker::{
         ConnId,
-        command::Verdict,
         event::{Event, Restore},
         link::{Link, LinkId},
+        verdict::Verdict,
     },
 };
 

@@ -35,8 +35,9 @@ use crate::{
     worker::{
         ConnId,
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
-        command::{Action, HandoverReply, Verdict},
+        command::{Action, HandoverReply},
         link::{Link, LinkId},
+        verdict::Verdict,
     },
 };
 

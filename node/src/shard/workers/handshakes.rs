@@ -16,10 +16,10 @@ use crate::{
     shard::env::Env,
     worker::{
         ConnId, choice,
-        command::Verdict,
         event::Event,
         link::{Link, LinkId},
         route::RouteKey,
+        verdict::Verdict,
     },
 };
 

@@ -26,10 +26,10 @@ use crate::{
     trace::Cause,
     worker::{
         ConnId,
-        command::Verdict,
         event::{Event, Restore},
         link::{Link, LinkId},
         route::RouteKey,
+        verdict::Verdict,
     },
 };
 

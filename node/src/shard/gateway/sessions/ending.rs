@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use protocol::{engine::session::CloseReason, sid::Sid};
+use protocol::engine::session::CloseReason;
 
 use super::Gateway;
 use crate::{
@@ -78,28 +78,6 @@ impl Gateway {
             self.tally.rejected.push(RejectReason::Memory);
             self.close(key, reason, now);
         }
-    }
-
-    /// Sheds a session whose WebSocket passes through a node that is draining.
-    pub(crate) fn shed_forwarded(&mut self, sid: &Sid, now: Instant) {
-        if let Some(key) = self.clients.find_session(sid) {
-            self.shed(key, CloseReason::Draining, now);
-        }
-    }
-
-    /// Whether a session is open, and has nothing that its client must fetch.
-    pub(crate) fn is_idle_session(&self, sid: &Sid) -> bool {
-        let connection = self.clients.find_session(sid).and_then(|key| self.clients.get(key));
-        connection.is_some_and(|it| !it.session.is_closed() && it.session.buffered_bytes() == 0)
-    }
-
-    /// Removes a session that has had no request, because its client has one on another node. The client stays
-    /// connected, so neither the trace nor the counters get a disconnect.
-    pub(crate) fn discard_session(&mut self, sid: &Sid, now: Instant) {
-        let Some(key) = self.clients.find_session(sid) else { return };
-        let Some(removed) = self.clients.remove(key) else { return };
-        closing::detach(self, key, CloseReason::TransportClose, now);
-        self.env.context.metrics.connections.of(removed.session.transport().into()).dec();
     }
 
     /// Handles the end of a session, after its last input.

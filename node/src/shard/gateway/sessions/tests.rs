@@ -50,7 +50,7 @@ impl Fixture {
         let (server, client) = pair();
         (
             Fixture::new(|gateway, session, now| {
-                gateway.open_websocket(session, server, None, false, Bytes::new(), now)
+                gateway.open_websocket(session, server, None, false, Bytes::new(), now);
             }),
             client,
         )

@@ -1,0 +1,45 @@
+//! The sessions whose WebSocket has reached another node than their handshake. They move, or they are relayed.
+
+use std::time::Instant;
+
+use protocol::{engine::session::CloseReason, sid::Sid};
+
+use super::Gateway;
+use crate::shard::{session_moves::SessionMoves, workers::closing};
+
+impl Gateway {
+    pub(crate) fn session_moves_mut(&mut self) -> &mut SessionMoves {
+        &mut self.session_moves
+    }
+
+    /// Registers a WebSocket that this node relays, so that a drain ends it. Returns the id for `remove_relay`.
+    pub(crate) fn add_relay(&mut self, sid: Sid) -> usize {
+        self.overload.add_forwarded(sid)
+    }
+
+    pub(crate) fn remove_relay(&mut self, id: usize) {
+        self.overload.remove_forwarded(id);
+    }
+
+    /// Sheds a session whose WebSocket passes through a node that is draining.
+    pub(crate) fn shed_forwarded(&mut self, sid: &Sid, now: Instant) {
+        if let Some(key) = self.clients.find_session(sid) {
+            self.shed(key, CloseReason::Draining, now);
+        }
+    }
+
+    /// Whether a session is open, and has nothing that its client must fetch.
+    pub(crate) fn is_idle_session(&self, sid: &Sid) -> bool {
+        let connection = self.clients.find_session(sid).and_then(|key| self.clients.get(key));
+        connection.is_some_and(|it| !it.session.is_closed() && it.session.buffered_bytes() == 0)
+    }
+
+    /// Removes a session that has had no request, because its client has one on another node. The client stays
+    /// connected, so neither the trace nor the counters get a disconnect.
+    pub(crate) fn discard_session(&mut self, sid: &Sid, now: Instant) {
+        let Some(key) = self.clients.find_session(sid) else { return };
+        let Some(removed) = self.clients.remove(key) else { return };
+        closing::detach(self, key, CloseReason::TransportClose, now);
+        self.env.context.metrics.connections.of(removed.session.transport().into()).dec();
+    }
+}
