@@ -18,7 +18,7 @@ import { alternate, printTable, ratio, spread } from "./rounds.mjs";
 
 /** The pause of every journey. A hold lasts for its mean, so that each user sends about one message. */
 const [THINK, HOLD] = ['"1s..3s"', "hold 2s"];
-/** A node expects an upgrade only from user agents that it knows. nginx also hashes this header for sticky sessions. */
+/** nginx hashes this header for sticky sessions. */
 const BROWSER = '{ User-Agent = "Mozilla/5.0 (user {user})" }';
 const IDLE_MS = 2000;
 const WARM_UP = { users: 30, think: '"30ms"', holdsMax: 200 };

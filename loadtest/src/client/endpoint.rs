@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::request::Extras;
+use super::request::{Extras, USER_AGENT};
 
 /// The path of Engine.IO, unless the server is configured otherwise.
 pub(crate) const DEFAULT_PATH: &str = "/socket.io/";
@@ -55,8 +55,8 @@ impl Endpoint {
         let sid = sid.map(|sid| format!("&sid={sid}")).unwrap_or_default();
         let target = format!("{path}?EIO=4&transport={transport}{sid}");
         match &self.extras {
-            Some(extras) => extras.request_start(method, &target, &[("Host", host)]),
-            None => format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\n"),
+            Some(extras) => extras.request_start(method, &target, &[("Host", host), ("User-Agent", USER_AGENT)]),
+            None => format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\n"),
         }
     }
 

@@ -6,6 +6,8 @@ use super::ClientError;
 use super::cookies::Cookies;
 use super::http::{self, Head};
 
+/// A node recognizes this name as that of a client which upgrades at once, and which handles close frames.
+pub(super) const USER_AGENT: &str = "loadtest";
 /// What must be encoded in a value inside a URL or a form.
 const IN_VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// What cannot appear in a request line.
@@ -94,7 +96,7 @@ impl Call {
     pub(crate) fn new(request: Request, host: &str) -> Call {
         let body = request.body.as_ref().map_or("", |(_, body)| body);
         let length = body.len().to_string();
-        let mut headers = vec![("Host", host), ("Connection", "close"), ("Accept", "*/*"), ("User-Agent", "loadtest")];
+        let mut headers = vec![("Host", host), ("Connection", "close"), ("Accept", "*/*"), ("User-Agent", USER_AGENT)];
         headers.extend(request.body.as_ref().map(|(kind, _)| ("Content-Type", *kind)));
         if request.method != "GET" || !body.is_empty() {
             headers.push(("Content-Length", &length));

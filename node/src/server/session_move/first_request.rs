@@ -26,9 +26,9 @@ use crate::{
 
 /// The handshake must fit into one frame of a pipe.
 const BYTES_MAX: usize = 16 << 10;
-/// Parts of the user agents of browsers, Node.js, Android and iOS. Their clients open the WebSocket together with
-/// their first requests. Others wait for the replies to those, so holding them would only delay the client.
-const UPGRADE_AT_ONCE: [&str; 4] = ["mozilla/", "node", "okhttp", "cfnetwork"];
+/// Parts of the user agents of browsers, Node.js, Android, iOS and `loadtest`. Their clients open the WebSocket together
+/// with their first requests. Others wait for the replies to those, so holding them would only delay the client.
+const UPGRADE_AT_ONCE: [&str; 5] = ["mozilla/", "node", "okhttp", "cfnetwork", "loadtest"];
 /// The parameters that Engine.IO itself puts into a query.
 const ENGINE_PARAMETERS: [&str; 4] = ["EIO", "transport", "t", "b64"];
 /// Parts of the names of headers that may carry a one-time ticket.
