@@ -7,6 +7,7 @@ import { createHash } from "node:crypto";
 import { IncomingMessage } from "node:http";
 import type { Socket } from "node:net";
 import { types } from "node:util";
+import { OF_PROCESS } from "../hosts/middleware.js";
 import { takeRandom } from "../random.js";
 import type { Findings } from "../wire/outbound.js";
 import type { EngineRequest } from "./request.js";
@@ -17,11 +18,8 @@ export const UNGUARDED: Findings = { digest: "", guarded: false, once: false };
 const CLASS_DEPTH = 2;
 const PLAIN_DEPTH = 8;
 const VALUES_MAX = 10_000;
-/** What Node.js puts on every request, and the process's own objects of Express and express-session. */
-const NOT_FOUND_BY_GUARDS = new Set([
-  ...Reflect.ownKeys(new IncomingMessage(undefined as unknown as Socket)),
-  ...["res", "sessionID", "sessionStore", "_startAt", "_startTime"],
-]);
+/** What Node.js puts on every request, and what belongs to the process. */
+const IGNORED = new Set([...Reflect.ownKeys(new IncomingMessage(undefined as unknown as Socket)), ...OF_PROCESS]);
 
 class Incomparable extends Error {}
 
@@ -45,7 +43,7 @@ class Outline {
   #values = 0;
 
   ofRequest(request: EngineRequest): unknown {
-    const added = Reflect.ownKeys(request).filter((key) => !NOT_FOUND_BY_GUARDS.has(key));
+    const added = Reflect.ownKeys(request).filter((key) => !IGNORED.has(key));
     // Each process draws its own id for a visitor without a session.
     const sessionId = dataOf(request, "sessionID");
     const isKnown = typeof sessionId === "string" && request.headers.cookie?.includes(sessionId);

@@ -69,7 +69,10 @@ def digest(before: Mapping[str, Any], after: Mapping[str, Any], variables: Mappi
     outline = _Outline()
     try:
         changes = {
-            part: [{str(key): outline.of(value, 1) for key, value in changed.items() if key not in _OF_PROCESS}, removed]
+            part: [
+                {str(key): outline.of(value, 1) for key, value in changed.items() if key not in _OF_PROCESS},
+                removed,
+            ]
             for part, (changed, removed) in _additions.changes(before, after).items()
         }
         # Tracing agents keep their spans in context variables.

@@ -8,7 +8,6 @@ from collections.abc import Collection
 
 from ._wire import (
     Json,
-    Json,
     Packet,
     Target,
     blob,
