@@ -101,7 +101,7 @@ test("a forwarded WebSocket ends in the same way, whichever of its two instances
   const cluster = { STARLING_CLUSTER: apps.map(meshOf).join(), STARLING_SECRET: randomBytes(32).toString("hex") };
   for (const app of apps) {
     edit(app, CHAT);
-    start(app, [], { ...cluster, STARLING_CLUSTER__MESH_LISTEN: meshOf(app) });
+    start(app, [], { ...cluster, STARLING_CLUSTER__MESH_LISTEN: meshOf(app), STARLING_CLUSTER__MOVE_SESSIONS: "never" });
   }
   await Promise.all(apps.map((app) => linked(app)));
   const [stopping, staying] = apps;
