@@ -171,8 +171,9 @@ fn check_repeatable<B>(request: &Request<B>, findings: &Findings) -> Result<(), 
 }
 
 fn upgrades_at_once<B>(request: &Request<B>) -> bool {
-    let agent = request.headers().get(header::USER_AGENT).map(|agent| String::from_utf8_lossy(agent.as_bytes()));
-    agent.is_some_and(|agent| UPGRADE_AT_ONCE.iter().any(|part| agent.to_ascii_lowercase().contains(part)))
+    let Some(agent) = request.headers().get(header::USER_AGENT) else { return false };
+    let agent = String::from_utf8_lossy(agent.as_bytes()).to_ascii_lowercase();
+    UPGRADE_AT_ONCE.iter().any(|part| agent.contains(part))
 }
 
 #[cfg(test)]
