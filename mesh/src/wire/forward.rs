@@ -58,12 +58,12 @@ impl<'a> CompressedUpgrade<'a> {
 
     /// Encodes the head.
     pub fn encode(&self) -> Bytes {
-        bincode::encode_to_vec((Self::TAG, self.window_bits, self.sid), config()).unwrap_or_default().into()
+        encode_tagged(Self::TAG, (self.window_bits, self.sid))
     }
 
     /// Decodes a head. Returns `None` if it is of another kind, or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<CompressedUpgrade<'a>> {
-        let (window_bits, sid) = decode_whole(bytes.strip_prefix(&[Self::TAG])?).ok()?;
+        let (window_bits, sid) = decode_tagged(Self::TAG, bytes)?;
         Some(CompressedUpgrade { window_bits, sid })
     }
 }
@@ -88,12 +88,12 @@ impl<'a> BareUpgrade<'a> {
 
     /// Encodes the head.
     pub fn encode(&self) -> Bytes {
-        bincode::encode_to_vec((Self::TAG, self.sid), config()).unwrap_or_default().into()
+        encode_tagged(Self::TAG, self.sid)
     }
 
     /// Decodes a head. Returns `None` if it is of another kind, or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<BareUpgrade<'a>> {
-        decode_whole(bytes.strip_prefix(&[Self::TAG])?).ok().map(BareUpgrade::new)
+        decode_tagged(Self::TAG, bytes).map(BareUpgrade::new)
     }
 }
 
@@ -117,13 +117,23 @@ impl<'a> MoveRequest<'a> {
 
     /// Encodes the head.
     pub fn encode(&self) -> Bytes {
-        bincode::encode_to_vec((Self::TAG, self.sid), config()).unwrap_or_default().into()
+        encode_tagged(Self::TAG, self.sid)
     }
 
     /// Decodes a head. Returns `None` if it is of another kind, or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<MoveRequest<'a>> {
-        decode_whole(bytes.strip_prefix(&[Self::TAG])?).ok().map(MoveRequest::new)
+        decode_tagged(Self::TAG, bytes).map(MoveRequest::new)
     }
+}
+
+/// Encodes a head that is not an [`Errand`]: its tag, and then its fields.
+fn encode_tagged(tag: u8, fields: impl Encode) -> Bytes {
+    bincode::encode_to_vec((tag, fields), config()).unwrap_or_default().into()
+}
+
+/// Decodes the fields of a head with this tag.
+fn decode_tagged<'a, T: BorrowDecode<'a, ()>>(tag: u8, bytes: &'a [u8]) -> Option<T> {
+    decode_whole(bytes.strip_prefix(&[tag])?).ok()
 }
 
 /// A reply from the node that has the session.
