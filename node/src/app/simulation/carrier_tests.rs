@@ -1,6 +1,7 @@
 //! The rules of carried links that the chat cannot show, because it sends evenly and the nodes repair its gaps.
 
 use serde_json::json;
+use tokio::sync::oneshot;
 
 use super::{
     frames::{self, Frame},
@@ -12,7 +13,12 @@ use super::{
 };
 use crate::{
     runtime::{clock, simulated},
-    worker::REVISION,
+    shard::context::Context,
+    worker::{
+        REVISION,
+        emitted::{self, BatchId, Input, Place, Submission},
+        event::Event,
+    },
 };
 
 const WORKER: &str = "worker01";
@@ -20,6 +26,8 @@ const HOME: LinkId = (0, 0);
 const CARRIED: LinkId = (1, 0);
 /// This many frames fill the window of a stream several times.
 const BURST: u32 = 400;
+/// A sender whose operations never reach node 1.
+const UNREACHABLE: u64 = 7;
 
 /// A worker of node 0 with a carried link to node 1.
 struct Scene {
@@ -28,10 +36,17 @@ struct Scene {
     now: Ms,
     own_replies: Vec<u32>,
     peer_replies: Vec<u32>,
+    /// The first frames of the carried link, if they are more than a `HELLO`.
+    opening: Option<Vec<u8>>,
 }
 
 impl Scene {
     fn new() -> Scene {
+        Scene::prepared(|_| {})
+    }
+
+    /// Calls `prepare` before the carried link opens.
+    fn prepared(prepare: impl FnOnce(&mut Scene)) -> Scene {
         simulated::begin(0, clock::now());
         let (mut network, mut links) = (Network::new(Plan::new(Scenario::Streams, 0).features), Links::default());
         network.step(0);
@@ -40,15 +55,50 @@ impl Scene {
         links.open(HOME, Transport::Direct(node.accept_link(HOME.0)), hello());
         links.transports.set_home(HOME);
         links.send(HOME, &Frame::new(frames::DIAL).u32(1).u32(1).u64(1 << 20));
-        let mut scene = Scene { network, links, now: 0, own_replies: Vec::new(), peer_replies: Vec::new() };
-        (0..30).for_each(|_| scene.step(10));
+        let (own_replies, peer_replies, opening) = Default::default();
+        let mut scene = Scene { network, links, now: 0, own_replies, peer_replies, opening };
+        prepare(&mut scene);
+        scene.settle();
         scene
+    }
+
+    fn settle(&mut self) {
+        (0..30).for_each(|_| self.step(10));
+    }
+
+    fn context(&self, (node, _): LinkId) -> &Context {
+        &self.network.node(node).unwrap().context
+    }
+
+    /// Makes node 0 pass on an operation that node 1 lacks.
+    fn pass_cause(&self, position: u64) {
+        let mut sender = self.context(HOME).workers.causes().link(UNREACHABLE, 0, true);
+        sender.collect(position);
+        sender.begin_flush();
+    }
+
+    /// How often node 1 has paused a link for a cause by the time that all frames have arrived.
+    fn waits(&mut self) -> u64 {
+        self.settle();
+        self.context(CARRIED).metrics.worker_cause_waits.get()
+    }
+
+    /// Submits a job's batch with one broadcast to node 0. It has a `place` if another node has accepted it before.
+    fn submit(&self, number: u64, place: Option<Place>) {
+        let mut frames = Vec::new();
+        Frame::broadcast(EVERYONE, 0).encode(&mut frames);
+        let (id, operations) = (BatchId { emitter: 1, number }, emitted::operations(&frames).unwrap());
+        let submission = Submission { id, place, frames: frames.into(), operations, done: oneshot::channel().0 };
+        self.context(HOME).workers.emitted().send(Input::Emitter(submission));
     }
 
     fn step(&mut self, length: Ms) {
         for (kind, mut fields) in self.links.transports.exchange(HOME, self.now).into_iter().flatten() {
             if kind == frames::DIALLED {
-                self.links.open(CARRIED, Transport::Carried(1), hello());
+                match self.opening.take() {
+                    Some(opening) => self.links.transports.open(CARRIED, Transport::Carried(1), opening),
+                    None => self.links.open(CARRIED, Transport::Carried(1), hello()),
+                }
             } else if kind == frames::REPLY {
                 self.own_replies.push(fields.u32());
             } else if kind == frames::FROM_ONE {
@@ -63,7 +113,7 @@ impl Scene {
 
     /// Returns the function that counts the broadcasts that the peer has received, also after the link's end.
     fn received(&self) -> impl Fn() -> u64 + use<> {
-        let link = self.network.node(CARRIED.0).unwrap().context.workers.links().remove(0);
+        let link = self.context(CARRIED).workers.links().remove(0);
         move || link.reached().last
     }
 
@@ -121,4 +171,46 @@ fn a_node_that_shuts_down_waits_for_a_slow_peer() {
 fn a_slow_peer_delays_a_shutdown_by_at_most_three_seconds() {
     let waited = Scene::new().shut_down_after_burst(300);
     assert!((2_700..=3_000).contains(&waited), "{waited} ms");
+}
+
+#[test]
+fn a_new_link_waits_only_for_causes_that_follow_its_hello() {
+    let mut scene = Scene::prepared(|scene| scene.pass_cause(1));
+    scene.links.broadcast(EVERYONE, 0);
+    assert_eq!((scene.waits(), scene.received()()), (0, 1));
+    scene.pass_cause(2);
+    scene.links.broadcast(EVERYONE, 1);
+    assert_eq!(scene.waits(), 1);
+}
+
+#[test]
+fn a_stamp_counts_only_after_the_resend_has_ended() {
+    let mut hello = hello();
+    hello["position"] = 2.into();
+    hello["backlog"] = json!({"after": 0, "lost": 0});
+    let resend = |position, out: &mut Vec<u8>| {
+        Event::After(&vec![(UNREACHABLE, position)]).encode(out);
+        Frame::new(frames::RESENT).u64(position).encode(out);
+        Frame::broadcast(EVERYONE, 0).encode(out);
+    };
+    let mut opening = Vec::new();
+    Frame::new(frames::HELLO).str(&hello.to_string()).encode(&mut opening);
+    resend(1, &mut opening);
+    let mut scene = Scene::prepared(|scene| scene.opening = Some(opening));
+    for (position, waits) in [(2, 0), (3, 1)] {
+        let mut frames = Vec::new();
+        resend(position, &mut frames);
+        scene.links.transports.send_home(&Frame::new(frames::TO_ONE).u32(1).u8(0).bytes(&frames));
+        assert_eq!(scene.waits(), waits, "at position {position}");
+    }
+}
+
+#[test]
+fn a_batch_that_is_sent_again_gets_no_new_stamp() {
+    let mut scene = Scene::new();
+    scene.pass_cause(1);
+    scene.submit(1, Some(Place { feed: u64::from_be_bytes(*b"deadfeed"), after: 0, after_us: 0 }));
+    assert_eq!(scene.waits(), 0);
+    scene.submit(2, None);
+    assert_eq!(scene.waits(), 1);
 }
