@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
 
 /// The commit of the latest release.
-pub(crate) const LATEST: &str = "ec53480";
+pub(crate) const LATEST: &str = "2cfbe22";
 
 /// The folder in which [`build`] exports this commit.
 pub(crate) fn tree(commit: &str) -> PathBuf {

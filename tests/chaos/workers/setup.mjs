@@ -37,6 +37,7 @@ export const LEVELS = {
 
 /** Only a `complete` release has `recover`, presence and handovers of keys. The Node.js workers of the others use socket.io's own option. */
 export const RELEASES = {
+  "2cfbe22": { canResume: true, complete: true, hasStart: true },
   ec53480: { canResume: true, complete: true, hasStart: true },
   "2c923f3": { canResume: true, complete: true },
   bae7c4d: { canResume: true, complete: true },
