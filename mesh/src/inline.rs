@@ -145,7 +145,9 @@ impl Shared {
     }
 
     fn wake_host(&self) {
-        lock(&self.host).wake_by_ref();
+        // The woken thread may run at once, and would block on the lock when it registers again.
+        let host = lock(&self.host).clone();
+        host.wake();
     }
 }
 

@@ -44,7 +44,7 @@ pub(crate) mod machines;
 pub(crate) mod pauses;
 pub(crate) mod presence_use;
 mod queries;
-mod quic;
+pub(crate) mod quic;
 pub(crate) mod reach;
 pub(crate) mod readiness;
 mod repeated;

@@ -121,8 +121,8 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
             let other_input = async {
                 tokio::select! {
                     biased;
+                    () = packets.listen() => {}
                     () = inbox.filled() => {}
-                    () = packets.ready() => {}
                     () = readers.ready() => {}
                     () = &mut timer => {}
                 }

@@ -3,6 +3,7 @@
 //! The carrier opens the stream with a [`Head`]. The peer replies with its revision of the protocol, or resets it.
 
 use std::{
+    cell::Cell,
     io,
     net::SocketAddr,
     pin::Pin,
@@ -33,6 +34,15 @@ const MESH_WAIT: Duration = Duration::from_millis(500);
 const START_WAIT: Duration = Duration::from_secs(2);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+thread_local! {
+    static HAS_READ: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this thread has read a carried link since the last call.
+pub(crate) fn take_has_read() -> bool {
+    HAS_READ.take()
+}
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -110,8 +120,12 @@ impl Stream for QuicStream {}
 impl AsyncRead for QuicStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        if read.is_ready() || self.exit.as_mut().is_some_and(|exit| exit.poll_unpin(cx).is_pending()) {
+        if read.is_ready() {
+            HAS_READ.set(true);
             return read;
+        }
+        if self.exit.as_mut().is_some_and(|exit| exit.poll_unpin(cx).is_pending()) {
+            return Poll::Pending;
         }
         self.exit = None;
         Poll::Ready(Ok(()))

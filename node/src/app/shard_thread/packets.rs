@@ -1,13 +1,15 @@
 //! A shard's share in receiving the packets of other nodes.
 //!
 //! A slot belongs to the same shard on every node that has as many shards, so the reply to a frame usually returns to
-//! the shard that handled the frame. That shard therefore waits for the next packet itself.
+//! the shard that handled the frame. That shard therefore waits for the next packet itself. So does a shard whose thread
+//! has read a carried link, because the next packet is likely to continue that link.
 
 use std::{collections::VecDeque, future::pending};
 
 use mesh::Receiver;
 
 use crate::{
+    links::quic,
     shard::message::{Message, PeerMessage},
     state::Mesh,
 };
@@ -30,16 +32,19 @@ impl Packets {
     }
 
     pub(super) fn prepare_sleep(&mut self) {
-        if let (true, Some(receiver)) = (std::mem::take(&mut self.has_frames), &mut self.receiver) {
+        let expects_packet = std::mem::take(&mut self.has_frames) | quic::take_has_read();
+        if let (true, Some(receiver)) = (expects_packet, &mut self.receiver) {
             receiver.volunteer();
         }
     }
 
-    /// Completes when `receive` has work. Cancel safe.
-    pub(super) async fn ready(&mut self) {
-        match &mut self.receiver {
-            Some(receiver) => receiver.ready().await,
-            None => pending().await,
+    /// Receives while the shard sleeps, so that only a packet that fills its mailbox costs a turn. Never completes.
+    /// Cancel safe.
+    pub(super) async fn listen(&mut self) {
+        let Some(receiver) = &mut self.receiver else { return pending().await };
+        loop {
+            receiver.ready().await;
+            receiver.receive(false);
         }
     }
 
