@@ -66,6 +66,13 @@ impl Scene {
         (0..30).for_each(|_| self.step(10));
     }
 
+    /// Goes on until node 1 admits clients. Before that it ignores stamps.
+    fn admitting(mut self) -> Scene {
+        self.settle();
+        assert!(self.context(CARRIED).workers.is_complete());
+        self
+    }
+
     fn context(&self, (node, _): LinkId) -> &Context {
         &self.network.node(node).unwrap().context
     }
@@ -175,7 +182,7 @@ fn a_slow_peer_delays_a_shutdown_by_at_most_three_seconds() {
 
 #[test]
 fn a_new_link_waits_only_for_causes_that_follow_its_hello() {
-    let mut scene = Scene::prepared(|scene| scene.pass_cause(1));
+    let mut scene = Scene::prepared(|scene| scene.pass_cause(1)).admitting();
     scene.links.broadcast(EVERYONE, 0);
     assert_eq!((scene.waits(), scene.received()()), (0, 1));
     scene.pass_cause(2);
@@ -196,7 +203,7 @@ fn a_stamp_counts_only_after_the_resend_has_ended() {
     let mut opening = Vec::new();
     Frame::new(frames::HELLO).str(&hello.to_string()).encode(&mut opening);
     resend(1, &mut opening);
-    let mut scene = Scene::prepared(|scene| scene.opening = Some(opening));
+    let mut scene = Scene::prepared(|scene| scene.opening = Some(opening)).admitting();
     for (position, waits) in [(2, 0), (3, 1)] {
         let mut frames = Vec::new();
         resend(position, &mut frames);
@@ -207,7 +214,7 @@ fn a_stamp_counts_only_after_the_resend_has_ended() {
 
 #[test]
 fn a_batch_that_is_sent_again_gets_no_new_stamp() {
-    let mut scene = Scene::new();
+    let mut scene = Scene::new().admitting();
     scene.pass_cause(1);
     scene.submit(1, Some(Place { feed: u64::from_be_bytes(*b"deadfeed"), after: 0, after_us: 0 }));
     assert_eq!(scene.waits(), 0);
