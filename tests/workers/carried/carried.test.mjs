@@ -138,24 +138,6 @@ test("the other instances notice a stalled process, get its last broadcasts, and
   assert.equal(await metric(healthy, BROKEN), 0);
 });
 
-test("a stalled instance handles serverSideEmit after its cause", async (t) => {
-  const { instances } = await cluster(t, "node");
-  await allOverQuic(instances);
-  const members = await Promise.all(instances.map(member));
-  const moves = ["request", "relay", "request", "request", "relay", "request", "request", "relay"];
-  await instances[2].pause();
-  for (const [id, event] of moves.entries()) {
-    // A message between workers is no cause, so the same player goes on after one.
-    const player = [0, 1, 1, 0, 1, 1, 0, 1][id];
-    await members[player].send(event, id);
-    await members[1 - player].has(id + 1);
-  }
-  await instances[2].resume();
-  await members[2].has(moves.length);
-  const follows = (effect) => members[2].ids.indexOf(effect) > members[2].ids.indexOf(effect - 1);
-  assert.deepEqual([1, 4, 7].map(follows), [true, true, true], `${members[2].ids}`);
-});
-
 test("a node gives up its wait for a cause that cannot reach it, and closes nothing", async (t) => {
   const { instances, load } = await cluster(t, "node");
   await allOverQuic(instances);

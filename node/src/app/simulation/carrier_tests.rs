@@ -54,7 +54,7 @@ impl Scene {
         node.supervise(WORKER);
         links.open(HOME, Transport::Direct(node.accept_link(HOME.0)), hello());
         links.transports.set_home(HOME);
-        links.send(HOME, &Frame::new(frames::DIAL).u32(1).u32(1).u64(1 << 20));
+        links.send(HOME, &dial());
         let (own_replies, peer_replies, opening) = Default::default();
         let mut scene = Scene { network, links, now: 0, own_replies, peer_replies, opening };
         prepare(&mut scene);
@@ -137,6 +137,10 @@ impl Scene {
     }
 }
 
+fn dial() -> Frame {
+    Frame::new(frames::DIAL).u32(1).u32(1).u64(1 << 20)
+}
+
 fn hello() -> serde_json::Value {
     json!({"id": WORKER, "window": 1 << 20, "revision": REVISION})
 }
@@ -203,7 +207,12 @@ fn a_stamp_counts_only_after_the_resend_has_ended() {
     let mut opening = Vec::new();
     Frame::new(frames::HELLO).str(&hello.to_string()).encode(&mut opening);
     resend(1, &mut opening);
-    let mut scene = Scene::prepared(|scene| scene.opening = Some(opening)).admitting();
+    let mut scene = Scene::new().admitting();
+    scene.links.send(HOME, &Frame::new(frames::HANG_UP).u32(1).u8(1));
+    scene.settle();
+    scene.opening = Some(opening);
+    scene.links.send(HOME, &dial());
+    assert_eq!(scene.waits(), 0);
     for (position, waits) in [(2, 0), (3, 1)] {
         let mut frames = Vec::new();
         resend(position, &mut frames);
@@ -219,5 +228,13 @@ fn a_batch_that_is_sent_again_gets_no_new_stamp() {
     scene.submit(1, Some(Place { feed: u64::from_be_bytes(*b"deadfeed"), after: 0, after_us: 0 }));
     assert_eq!(scene.waits(), 0);
     scene.submit(2, None);
+    assert_eq!(scene.waits(), 1);
+}
+
+#[test]
+fn a_message_for_another_worker_waits_for_its_causes() {
+    let mut scene = Scene::new().admitting();
+    scene.pass_cause(1);
+    scene.links.send(CARRIED, &Frame::new(frames::RELAY).str("worker02").bytes(b"message"));
     assert_eq!(scene.waits(), 1);
 }
