@@ -8,13 +8,14 @@ import { installed } from "../../tests/support/installed.mjs";
 import { isolate } from "../../tests/support/machines.mjs";
 import { pause } from "../../tests/support/wait.mjs";
 import { median } from "../statistics.mjs";
+import { measureFaults } from "./faults.mjs";
 import { countLossAtKills } from "./kills.mjs";
 import { saturate } from "./saturation.mjs";
 import { ALL, ONE, Side, SYSTEMS } from "./side.mjs";
 
-const DEFAULTS = { application: "node", sizes: "3,12", rounds: "5", bytes: "100", workers: "8", kills: "10", senders: "1", against: "" };
+const DEFAULTS = { application: "node", sizes: "3,12", rounds: "5", bytes: "100", workers: "8", kills: "10", faults: "3", senders: "1", against: "" };
 const { values } = parseArgs({ options: Object.fromEntries(Object.entries(DEFAULTS).map(([name, value]) => [name, { type: "string", default: value }])) });
-const [rounds, bytes, workers, kills] = [values.rounds, values.bytes, values.workers, values.kills].map(Number);
+const [rounds, bytes, workers, kills, faults] = [values.rounds, values.bytes, values.workers, values.kills, values.faults].map(Number);
 const [EVENTS, GAP_MS, IDLE_MS, SETTLE_MS] = [150, 10, 10_000, 3000];
 /** Node.js compiles a function only after many calls. */
 const WARM_UP_EVENTS = values.application === "node" ? 3000 : 100;
@@ -22,7 +23,7 @@ const WARM_UP_EVENTS = values.application === "node" ? 3000 : 100;
 /** Returns the rows of the table for clusters of this size. @param {number} size @returns {Promise<string[]>} */
 async function compare(size) {
   const sides = Object.keys(SYSTEMS).map((system) => new Side(system, values.application, size));
-  if (values.against) sides.splice(1, 0, new Side("QUIC", values.application, size, installed({ program: values.against })));
+  if (other) sides.splice(1, 0, new Side("QUIC", values.application, size, other));
   sides.unshift(new Side("QUIC", values.application, 1));
   try {
     for (const side of sides) await side.start(Number(values.senders));
@@ -66,6 +67,7 @@ function row(side, slices, idle) {
 }
 
 await isolate();
+const other = values.against ? installed({ program: values.against }) : undefined;
 const COLUMNS = [
   "Instances", "Links", "Sender: writes", "Sender: µs", "Idle sender: ms/s", "Sender: threads",
   "All: µs", "Delivery: ms", "All idle: ms/s", "Idle instance: packets/s",
@@ -75,4 +77,5 @@ console.log(`| ${COLUMNS.join(" | ")} |\n|${"---|".repeat(COLUMNS.length)}`);
 for (const size of values.sizes.split(",").filter(Boolean)) console.log((await compare(Number(size))).join("\n"));
 if (workers > 0) await saturate({ workers, rounds, bytes });
 if (kills > 0) await countLossAtKills({ kills, bytes });
+if (faults > 0) await measureFaults({ rounds: faults, other });
 process.exit(0);

@@ -128,7 +128,7 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
             scripts::run("bench/replay.mjs", options)
         }
         Trial::Storm(options) => install::worker_js().and_then(|_| scripts::run("bench/storm.mjs", options)),
-        Trial::Routing(options) => scripts::run_on_machines("bench/routing/main.mjs", options),
+        Trial::Routing(options) => scripts::routing(options),
         Trial::Costs(options) => scripts::costs(options),
         Trial::Idle(options) => idle::command(options),
         Trial::Backend(options) => backend::command(options),

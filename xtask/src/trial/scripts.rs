@@ -35,6 +35,12 @@ pub(crate) fn run_on_machines(name: &str, options: &impl Serialize) -> Result<bo
     run_prepared(script.env("WORKER_PYTHON", install::worker_python()?), options)
 }
 
+/// `cargo xtask trial routing`
+pub(crate) fn routing(options: &Routing) -> Result<bool> {
+    install::delay_line()?;
+    run_on_machines("bench/routing/main.mjs", options)
+}
+
 /// `cargo xtask trial costs`
 pub(crate) fn costs(options: &Costs) -> Result<bool> {
     install::programs(&[("nginx", "nginx")])?;
