@@ -13,6 +13,7 @@ export type ErrorCode =
   | "adapter_replaced"
   | "direct_connection"
   | "guard_skipped"
+  | "limited_to_process"
   | "no_clients"
   | "overflow"
   | "volatile_dropped"

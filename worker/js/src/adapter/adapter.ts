@@ -20,6 +20,7 @@ import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
 import { isProcessOnly, namesOf, roomsNamed } from "../wire/room_names.js";
 import type { Broadcaster } from "./broadcaster.js";
+import type { LastCalls } from "./last_calls.js";
 import { LazyPromise } from "./lazy.js";
 import type { Migration } from "./migration.js";
 import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
@@ -37,6 +38,7 @@ export interface Services {
   cluster: Cluster;
   engine: Engine;
   broadcaster: Broadcaster;
+  lastCalls: LastCalls;
   peers: Peers;
   recovery: LegacyRecovery | undefined;
   sessions: Sessions;
@@ -183,7 +185,9 @@ export class StarlingAdapter extends Adapter {
 
   override disconnectSockets(options: BroadcastOptions, close: boolean): void {
     options = this.#scoped(options);
-    if (!options.flags?.local) this.#sendBulk(frames.bulkDisconnect(targetOf(this.nsp.name, options), close));
+    const { lastCalls, peers } = this.#services;
+    const isLocal = options.flags?.local || lastCalls.isLocal(options, peers.count > 0);
+    if (!isLocal) this.#sendBulk(frames.bulkDisconnect(targetOf(this.nsp.name, options), close));
     for (const socket of this.select(options)) socket.disconnect(close);
   }
 
@@ -191,7 +195,10 @@ export class StarlingAdapter extends Adapter {
     options = this.#scoped(options);
     const local: unknown[] = this.select(options);
     if (options.flags?.local) return local;
-    return local.concat(await this.#request("fetchSockets", targetOf(this.nsp.name, options), options.flags?.timeout));
+    const noteResult = this.#services.lastCalls.beginFetch(options);
+    const remote = await this.#request("fetchSockets", targetOf(this.nsp.name, options), options.flags?.timeout);
+    noteResult(remote);
+    return local.concat(remote);
   }
 
   /** The rooms of all workers' sockets, as with the Redis adapter. */

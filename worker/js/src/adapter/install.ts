@@ -71,6 +71,11 @@ export class Adapters {
     for (const { adapter } of this.#namespaces.values()) this.#roomReads.watch(adapter.rooms);
   }
 
+  /** Limits the last disconnects of an application without an adapter to this process. */
+  watchStop(hasSignal: () => boolean): void {
+    this.#services.lastCalls.applyWhile(() => this.#use.name === null && hasSignal());
+  }
+
   workersChanged(added: string[]): void {
     this.#bypasses.workersChanged();
     if (this.#use.mode === "listen") this.#bypasses.notify(added);

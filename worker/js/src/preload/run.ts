@@ -15,6 +15,7 @@ import { Requests } from "./requests.js";
 import { hasSetting } from "./settings.js";
 import { Site } from "./site.js";
 import { leaveAsStock } from "./stock_process.js";
+import { beforeStopSignal } from "./stop_signal.js";
 
 const RUN = Symbol.for("starling-worker.run");
 
@@ -31,6 +32,8 @@ export interface Run {
   isPackageLoaded: boolean;
   /** Whether the application has set no adapter, has not called `useStarling`, and is no child of `cluster`. */
   isPlain: boolean;
+  /** Whether the process has received SIGTERM or SIGINT. */
+  hasStopSignal?: boolean;
   /** Whether the preload is starting a worker, and would restore the stock server after an error. */
   isStartingWorker?: boolean;
   /** Present if other processes have clients that this one's first operations concern. */
@@ -71,5 +74,6 @@ function createRun(control: Run["control"], env: NodeJS.ProcessEnv): Run {
     if (!(await claim.request({ strength: "serving" })) && !run.takeover) await new Promise(() => {});
   };
   const run: Run = { control, ports: site ?? { place }, site, obstacle, isPackageLoaded: false, isPlain: false };
+  beforeStopSignal(() => (run.hasStopSignal = true));
   return run;
 }

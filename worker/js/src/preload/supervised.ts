@@ -55,6 +55,7 @@ export function supervised(
     run.isPlain = false;
     worker.isolate(false);
   });
+  worker.adapters.watchStop(() => run.hasStopSignal === true);
   follow(run, io, worker);
   return worker;
 }

@@ -1,0 +1,41 @@
+// Keeps a stopping process from disconnecting the users of the others.
+//
+// An application that was written for one process may disconnect all its sockets on SIGTERM. In a cluster that would
+// reach every user, and a client that the server has disconnected never reconnects.
+
+import type { BroadcastOptions } from "socket.io-adapter";
+import { type Report, StarlingError } from "../errors.js";
+
+const MESSAGE =
+  "this process has received its stop signal, so it disconnects only its own clients, and not those of other processes";
+
+export class LastCalls {
+  /** Whether the process has received its stop signal, and its application has no adapter. */
+  #applies = (): boolean => false;
+  /** The sockets of other processes that `fetchSockets` has returned for the whole namespace since the signal. */
+  readonly #listed = new Set<string>();
+  readonly #report: Report;
+  #hasReported = false;
+
+  constructor(report: Report) {
+    this.#report = report;
+  }
+
+  applyWhile(condition: () => boolean): void {
+    this.#applies = condition;
+  }
+
+  /** Returns the function that takes the result of this call of `fetchSockets`. */
+  beginFetch({ rooms }: BroadcastOptions): (remote: unknown[]) => void {
+    if (rooms.size > 0 || !this.#applies()) return () => {};
+    return (remote) => (remote as { id: string }[]).forEach(({ id }) => this.#listed.add(id));
+  }
+
+  /** Whether a disconnect is meant for all sockets, at once or one by one, and must stay in this process. */
+  isLocal({ rooms }: BroadcastOptions, hasPeers: boolean): boolean {
+    if (!this.#applies() || ![...rooms].every((room) => this.#listed.has(room))) return false;
+    if (hasPeers && !this.#hasReported) this.#report(new StarlingError("limited_to_process", MESSAGE));
+    this.#hasReported ||= hasPeers;
+    return true;
+  }
+}
