@@ -6,6 +6,7 @@ import type { Server, Socket } from "socket.io";
 import { adapterOf } from "./adapter/adapter.js";
 import { Broadcaster } from "./adapter/broadcaster.js";
 import { Adapters } from "./adapter/install.js";
+import { LastCalls } from "./adapter/last_calls.js";
 import { Migration } from "./adapter/migration.js";
 import { Peers } from "./adapter/peers.js";
 import { CLOSE_GRACE_MS, Closer } from "./closing.js";
@@ -128,7 +129,7 @@ export class Worker implements Starling {
       servers.add(io.httpServer);
     });
     const services = { id: this.id, codec, cluster, engine, broadcaster, peers, migration, recovery, sessions, report };
-    this.adapters = new Adapters(io, services, options);
+    this.adapters = new Adapters(io, { ...services, lastCalls: new LastCalls(report) }, options);
     this.adapters.watch(({ mode }) => {
       if (mode !== "keep") return;
       this.#recovery = undefined;
@@ -282,6 +283,7 @@ export class Worker implements Starling {
         const duration = optionsOf(this.#io).connectionStateRecovery?.maxDisconnectionDuration ?? 0;
         const features = {
           pongs: true,
+          probes: true,
           interest: true,
           replay: true,
           profile: this.#profiler.profile,

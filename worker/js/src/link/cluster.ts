@@ -64,6 +64,8 @@ interface View {
   node: Member["node"] | undefined;
   origin: string;
   members: Member[];
+  /** The nodes of a listing that has been read, and still waits for its turn. */
+  ahead?: Member[] | undefined;
   workers: string[];
   /** Those of `workers` that have revision 2 of the protocol. */
   revised: string[];
@@ -276,7 +278,7 @@ export class Cluster {
   /** Resolves when the node has listed the cluster and is ready to assign clients. */
   async #link(origin: string, node: Member["node"] | undefined, round: number): Promise<void> {
     // If all links have ended at once, that must show before HELLO describes the others.
-    if (this.#started) await this.sync();
+    if (this.#started) await Promise.all(this.links.map((link) => link.syncAhead()));
     const { transport, reached } = await this.#connector.connect(origin, node, round);
     // The backlogs of all carried links must not fill the buffer of their one socket together.
     while (transport.isOpen && transport.bufferedBytes > this.#options.bufferMax / 8) await sleep(DRAIN_POLL_MS);
@@ -291,7 +293,7 @@ export class Cluster {
 
   async #greet(transport: Transport, origin: string, node: Member["node"] | undefined): Promise<void> {
     const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
-    const link = new Link(transport, origin, { ...handler, gate: this.#gate }, this.#options.report);
+    const link = new Link(transport, origin, { ...handler, listedAhead: this.#ahead, gate: this.#gate }, this.#options.report);
     const kept = link.revised && node !== undefined ? this.backlog.linked(node) : undefined;
     const { resumption, notices, resent = [] } = (link.continues && kept) || {};
     const partial = this.positions.linked(node, this.links) && this.#started;
@@ -413,10 +415,24 @@ export class Cluster {
     }
   }
 
-  #listed(link: Link, view: View, { nodes, workers, revised = [], own = [], draining, guarded }: Listing): void {
-    Object.assign(view, { members: nodes, workers, revised, own });
+  /** Takes only the nodes, because the list of workers must keep its place among their messages. */
+  readonly #ahead = (link: Link, nodes: Member[]): void => {
+    const view = this.#views.get(link);
+    if (!view || view.settle) return;
+    this.#setMembers(view, (view.ahead = nodes));
+    this.#discovery.discover();
+  };
+
+  #setMembers(view: View, members: Member[]): void {
+    view.members = members;
     this.#discovery.listed(view);
-    for (const { node } of nodes) this.backlog.listed(node);
+    for (const { node } of members) this.backlog.listed(node);
+  }
+
+  #listed(link: Link, view: View, { nodes, workers, revised = [], own = [], draining, guarded }: Listing): void {
+    if (view.ahead === nodes) view.ahead = undefined;
+    Object.assign(view, { workers, revised, own });
+    this.#setMembers(view, view.ahead ?? nodes);
     this.absences.listed(view.node, link, workers, own);
     link.draining = draining ?? false;
     this.#guarded ||= guarded ?? false;

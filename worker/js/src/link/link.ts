@@ -6,32 +6,40 @@
 //
 // A turn is one callback of the event loop, with its ticks and microtasks. It handles the frames of one connection
 // only, as a stock server's read does, so an `async` handler that waits for no I/O finishes before another client's.
+//
+// Behind a backlog the link is still read, so that the worker links to a new node before its clients miss broadcasts.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { clearImmediate, setImmediate, soon } from "../timers.js";
-import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
+import { decodeFrame, type Member, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames, POSITION_BYTES } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
 import { Carrier } from "./carrier.js";
 import type { Gate } from "./gate.js";
 import { Interest } from "./interest.js";
 import { Output } from "./output.js";
+import { endPass, hasTime } from "./pass.js";
 import { Timings } from "./timings.js";
 import type { Transport } from "./transport.js";
 
 /** The credit that a node gets for client packets, in bytes. */
 export const WINDOW = 1024 * 1024;
+const LENGTH_BYTES = 4;
 /** Stands for a connection of any other link on the same socket. */
 const OTHER_CONN = -1;
 /** The most turns in one pass of the event loop for frames that are left over from the previous one. */
 const TURNS_MAX = 256;
 /** The most writes in one pass that do not wait for its end, so that a loop of joins still shares its writes. */
 const EARLY_WRITES_MAX = 16;
+/** The link is read behind a backlog until so many bytes have arrived that the credit does not limit. */
+const READ_AHEAD_BYTES = 4 * 1024 * 1024;
 
 export interface LinkHandler {
   readonly gate: Gate;
   /** Returns false to get the same frame again in the next turn. */
   frame(link: Link, frame: NodeFrame): boolean;
+  /** A CLUSTER frame has been read, and waits behind other frames. */
+  listedAhead?(link: Link, nodes: Member[]): void;
   responsivenessChanged(link: Link): void;
   closed(link: Link, reason: StarlingError): void;
 }
@@ -68,6 +76,8 @@ export class Link {
   readonly #handler: LinkHandler;
   readonly #splitter = new Splitter();
   readonly #requests = new Map<number, Responder>();
+  /** The requests whose replies overtake the frames that wait. */
+  readonly #urgent = new Set<number>();
   readonly #onSilent = new Set<() => void>();
   #carrier: Carrier | undefined;
   #timings: Timings | undefined;
@@ -84,6 +94,7 @@ export class Link {
   /** The frames that were read, of which the first `#handled` are done. */
   readonly #inbox: NodeFrame[] = [];
   #handled = 0;
+  #readAhead = 0;
   #consumed = 0;
   #changes = 0;
   #failure: StarlingError | undefined;
@@ -264,6 +275,15 @@ export class Link {
     await this.request(frames.sync(request), request);
   }
 
+  /** As `sync`, but the node's earlier frames may still wait to be handled. */
+  async syncAhead(): Promise<void> {
+    if (!this.responsive) return;
+    const request = nextRequest();
+    this.#urgent.add(request);
+    await this.request(frames.sync(request), request);
+    this.#urgent.delete(request);
+  }
+
   /** As `sync`, for the frames that concern one connection. The gate holds back the nodes' frames meanwhile. */
   syncConnection(conn: number): Promise<void> {
     if (!this.responsive || this.#state !== "open") return Promise.resolve();
@@ -321,7 +341,7 @@ export class Link {
     this.#endTurn();
     Output.beginPass();
     Output.continuePass();
-    this.#receive();
+    if (hasTime()) this.#receive();
   };
 
   #endTurn(): void {
@@ -336,11 +356,12 @@ export class Link {
     this.#transport.endPass();
     const waiting = this.#inbox.length - this.#handled;
     const isHeld = waiting > 0 && this.#handler.gate.holds(this, this.#inbox[this.#handled]!);
+    endPass(waiting > 0 && !isHeld);
     // The reply that opens the gate must be read, so the inbox may never become empty.
-    this.#transport.setPaused(this, waiting > 0 && !isHeld);
-    if (isHeld) {
-      if (this.#handled > waiting) this.#handled -= this.#inbox.splice(0, this.#handled).length;
-    } else if (waiting > 0) {
+    this.#transport.setPaused(this, this.#readAhead > READ_AHEAD_BYTES && !isHeld);
+    if (this.#handled > waiting) this.#handled -= this.#inbox.splice(0, this.#handled).length;
+    if (isHeld) return;
+    if (waiting > 0) {
       this.#schedule(Math.min(waiting, TURNS_MAX));
     } else if (this.#state === "ended") {
       this.#close();
@@ -353,10 +374,14 @@ export class Link {
     if (this.isCarried) this.#turnConn = OTHER_CONN;
     let [turns, conn] = [0, this.#turnConn];
     this.#splitter.push(chunk);
+    this.#readAhead += chunk.length;
     for (let frame; (frame = this.#decode());) {
       if (frame.kind === "reply" && this.#handler.gate.takeReply(frame.request)) continue;
       if ("carried" in frame) this.#carrier?.receive(frame);
+      else if (frame.kind === "reply" && this.#urgent.has(frame.request)) this.#handle(frame);
       else this.#inbox.push(frame);
+      if (frame.kind === "cluster" && !wasEmpty) this.#handler.listedAhead?.(this, frame.body.nodes);
+      if (frame.kind === "data" || frame.kind === "enter") this.#readAhead -= frame.size + LENGTH_BYTES;
       if (!("conn" in frame)) continue;
       if (conn !== undefined && conn !== frame.conn) turns++;
       conn = frame.conn;
@@ -373,7 +398,7 @@ export class Link {
       if (!this.#handle(frame)) break;
       if (frame.kind === "data" || frame.kind === "enter") this.#consumed += frame.size;
     }
-    if (this.#handled === this.#inbox.length) this.#handled = this.#inbox.length = 0;
+    if (this.#handled === this.#inbox.length) this.#handled = this.#inbox.length = this.#readAhead = 0;
     if (this.#consumed >= WINDOW / 4) {
       this.send(frames.credit(this.#consumed));
       this.#consumed = 0;
@@ -400,6 +425,7 @@ export class Link {
       if ("request" in frame) this.#requests.get(frame.request)?.(frame);
       else if (frame.kind === "error") this.fail(this.#welcomed ? "link_lost" : "link_refused", frame.message);
       else if (frame.kind === "interest") this.interest.update(frame.added, frame.removed);
+      else if (frame.kind === "probe") this.send(frames.timings({ probed: true }));
       else if (frame.kind !== "ping") return this.#handler.frame(this, frame);
     } catch (error) {
       rethrow(error);

@@ -187,6 +187,7 @@ export type NodeFrame =
   | { kind: "interest"; added: number[]; removed: number[] }
   | { kind: "connection_error"; error: ConnectionError }
   | { kind: "ping" }
+  | { kind: "probe" }
   | { kind: "error"; message: string };
 
 /** Throws if the frame is malformed. */
@@ -279,6 +280,8 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "ended", carried: r.u32(), cause: r.u8(), message: r.str() };
     case 45:
       return { kind: "dropped", carried: r.u32(), count: r.u32() };
+    case 46:
+      return { kind: "probe" };
     default:
       throw new RangeError(`unknown frame kind ${kind}`);
   }

@@ -33,6 +33,7 @@ export interface Hello {
   window: number;
   standby: boolean;
   pongs: boolean;
+  probes: boolean;
   interest: boolean;
   replay: boolean;
   seq: number;

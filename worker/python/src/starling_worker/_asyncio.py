@@ -14,6 +14,7 @@ from ._history import History, Joined, parse_history, query
 from ._identity import parse_identity
 from ._link import Link
 from ._loop import on_loop, spawn, wait_for
+from ._pacing import Pacer
 from ._presence import (
     Count,
     Presence,
@@ -213,6 +214,8 @@ async def _run_job(worker: Worker, job: Job) -> None:
     for call in job.calls:
         for hold in worker.sockets.gate.before_packet(job.scope):
             await wait_for(hold)
+        if is_timed := worker.handler_time.is_wanted:
+            asyncio.get_running_loop().call_soon(worker.handler_time.begin)
         try:
             result = call()
             if inspect.iscoroutine(result):
@@ -224,6 +227,8 @@ async def _run_job(worker: Worker, job: Job) -> None:
             log.exception("A handler raised an exception")
         # Lets the task of an event handler start before the next packet, which may be a disconnect.
         await asyncio.sleep(0)
+        if is_timed:
+            worker.handler_time.end()
 
 
 async def _run_link(worker: Worker, link: Link) -> None:
@@ -266,9 +271,12 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
     link.on_output, link.on_failure = on_loop(wake.set), on_loop(writer.transport.abort)
     writer.write(link.upgrade_request)
     writing = asyncio.create_task(write())
+    pacer = Pacer(worker.handler_time)
     try:
         while link.failure is None and (data := await reader.read(1 << 16)):
-            _advance(worker, worker.receive(link, data))
+            _advance(worker, worker.receive(link, data, pacer.limit))
+            if link.inbox and pacer.claim():
+                spawn(_work_off(worker, link, pacer))
     except asyncio.CancelledError:
         await _flush_at_exit(worker, link, reader, writer)
         with worker.lock:
@@ -278,6 +286,13 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
         link.on_output = link.on_failure = lambda: None
         writing.cancel()
         writer.transport.abort()
+
+
+async def _work_off(worker: Worker, link: Link, pacer: Pacer) -> None:
+    for size in pacer.passes(link.inbox):
+        asyncio.get_running_loop().call_soon(worker.handler_time.begin)
+        _advance(worker, worker.work_off(link, size))
+        await asyncio.sleep(0)
 
 
 async def _flush_at_exit(

@@ -157,6 +157,10 @@ class Error(NamedTuple):
     message: str
 
 
+class Probe(NamedTuple):
+    """The node times the reply, to learn how long its clients' packets wait."""
+
+
 class Dialed(NamedTuple):
     link: int
     revision: int
@@ -184,9 +188,8 @@ ConnectionFrame = (
     Open | Data | Restore | Verify | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected
 )
 KeyFrame = Claim | Vacate | Grant
-Frame = (
-    Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | Envelope | KeyFrame | ConnectionFrame
-)
+LinkFrame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | Status | Probe
+Frame = LinkFrame | Envelope | KeyFrame | ConnectionFrame
 
 
 def _enter(fields: Reader, length: int) -> Data:
@@ -226,6 +229,7 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     42: lambda r, _: FromOne(r.u32(), r.blob()),
     43: lambda r, _: Silence(r.u32(), bool(r.u8())),
     44: lambda r, _: Ended(r.u32(), r.u8(), r.text()),
+    46: lambda _, __: Probe(),
 }
 
 # RELAYED, ADMITTED and DROPPED serve features that python-socketio does not have. PING only keeps the link alive.

@@ -1,5 +1,6 @@
 """The state of one link to a node: upgrade, output buffer, credit and liveness. It performs no I/O."""
 
+from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -57,6 +58,8 @@ class Link:
         self.draining = False
         self.has_had_clients = False
         self.interest = Interest()
+        self.inbox: deque[_incoming.Frame] = deque()
+        """The frames that have been read, and wait for their pass."""
         self.takes_timings = False
         self.urgent = True
         self.hold = 0.0

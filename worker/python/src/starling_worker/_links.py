@@ -90,6 +90,7 @@ class Links:
             "machine": BOOT_ID,
             "standby": self._options.standby or closing,
             "pongs": self._options.recover,
+            "probes": True,
             "interest": True,
             "tolerant": True,
             "replay": True,

@@ -3,6 +3,7 @@
 import atexit
 import contextlib
 import logging
+import math
 import multiprocessing.util
 import socket
 import threading
@@ -18,6 +19,7 @@ from ._history import History, Joined, parse_history, query
 from ._http import gunicorn
 from ._identity import parse_identity
 from ._link import TICK_SECONDS, Link
+from ._pacing import Pacer
 from ._presence import (
     Count,
     Presence,
@@ -332,9 +334,24 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
         link.on_output, link.on_failure = wake, interrupt
     writer = _forks.spawn(write)
     try:
-        while link.failure is None and (data := stream.recv(1 << 16)):
-            _advance(worker, worker.receive(link, data))
+        _read(worker, link, stream)
     finally:
         with worker.lock:
             interrupt()
         writer.join()
+
+
+def _read(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None:
+    """Native threads share the processor by themselves, but greenlets run in the order in which they were started."""
+    pacer = None if worker.application.server.async_mode == "threading" else Pacer(worker.handler_time)
+    while link.failure is None and (data := stream.recv(1 << 16)):
+        _advance(worker, worker.receive(link, data, pacer.limit if pacer else math.inf))
+        if pacer and link.inbox and pacer.claim():
+            _forks.spawn(_work_off, worker, link, pacer)
+
+
+def _work_off(worker: Worker, link: Link, pacer: Pacer) -> None:
+    for size in pacer.passes(link.inbox):
+        worker.application.server.start_background_task(worker.handler_time.begin)
+        _advance(worker, worker.work_off(link, size))
+        time.sleep(0)

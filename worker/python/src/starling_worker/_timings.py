@@ -102,7 +102,9 @@ class Timings:
             return
         self.send_new_names()
         self._faults.send_unhandled()
-        link = next((link for link in self._links if link.ready and not link.silent), None)
+        # The node that measures the wait names the slow event, and a carried link does not lead there.
+        usable = (link for link in self._links if link.ready and not link.silent)
+        link = min(usable, key=lambda link: link.home is not None, default=None)
         if link and (handlers := [(name, runs) for name, times in self._by_name.items() if (runs := times.take())]):
             link.send(_outgoing.timings({"handlers": handlers}))
         if blocked := self.blocked.take():

@@ -25,6 +25,7 @@ from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
 from ._guards import Guards
 from ._history import check_position, replacement
+from ._inbox import in_turn, waiting
 from ._incoming import (
     Ack,
     Cause,
@@ -40,6 +41,7 @@ from ._incoming import (
     Grant,
     InterestChange,
     Open,
+    Probe,
     Reply,
     Silence,
     Status,
@@ -54,6 +56,7 @@ from ._lock import Lock
 from ._managers import Parts
 from ._notices import Notices
 from ._options import Options
+from ._pacing import HandlerTime
 from ._presence import Query
 from ._profile import Profiler
 from ._queries import Queries
@@ -122,6 +125,7 @@ class Worker:
         self._options = options
         self.profiler = Profiler(application, options, self.site, self.statuses.has_handlers)
         self._notices = Notices()
+        self.handler_time = HandlerTime()
         self.timings = Timings(application.server, self.sockets)
         emitter = Emitter(application.server, self._links, self.sockets, self.adapter.acks_from_all)
 
@@ -224,14 +228,21 @@ class Worker:
         """Makes the next tick complete `started` without a link. A signal handler calls this, so it takes no lock."""
         self._signalled = True
 
-    def receive(self, link: Link, data: bytes) -> list[Job]:
+    def receive(self, link: Link, data: bytes, limit: float = math.inf) -> list[Job]:
+        """The frames after the first `limit` packets of clients wait in the link's inbox."""
         with self.lock:
-            return self._receive(link, data) + self._remove_carried()
+            return self._receive(link, in_turn(link, link.receive(data), limit)) + self._remove_carried()
+
+    def work_off(self, link: Link, limit: float) -> list[Job]:
+        """Handles so many packets of the link's inbox."""
+        with self.lock:
+            return self._receive(link, waiting(link, limit))
 
     def link_ended(self, link: Link, reason: str) -> list[Job]:
         with self.lock:
+            jobs = self._receive(link, waiting(link, math.inf))
             link.fail(StarlingError("unreachable", reason))
-            return self._remove_carried() + self._remove(link)
+            return jobs + self._remove_carried() + self._remove(link)
 
     def tick(self) -> list[Job]:
         with self.lock:
@@ -416,10 +427,10 @@ class Worker:
         elif failure.code != WRONG_NODE and not self._discovery.is_failing(link.address):
             log.warning("Cannot link to %s, whose clients wait for this worker's broadcasts: %s", link.address, failure)
 
-    def _receive(self, link: Link, data: bytes) -> list[Job]:
+    def _receive(self, link: Link, frames: Iterable[Frame]) -> list[Job]:
         jobs: list[Job] = []
         try:
-            for frame in link.receive(data):
+            for frame in frames:
                 jobs += self._handle(link, frame)
         except StarlingError as error:
             link.fail(error)
@@ -434,6 +445,8 @@ class Worker:
             case Open():
                 link.has_had_clients = True
                 return self._dispatcher.receive(link, frame)
+            case Probe():
+                link.send(_outgoing.timings({"probed": True}))
             case Welcome():
                 self._welcome(link, frame.details)
             case Cluster():
@@ -461,7 +474,7 @@ class Worker:
                 self._dispatcher.receive_key(link, frame)
             case Dialed() | FromOne() | Silence() | Ended():
                 if (carried := self._connector.receive(frame)) and isinstance(frame, FromOne):
-                    return self._receive(carried, frame.frames)
+                    return self._receive(carried, carried.receive(frame.frames))
             case Error():
                 raise StarlingError("link_refused" if link.node is None else "node_error", frame.message)
             case _:
