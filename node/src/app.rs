@@ -49,7 +49,13 @@ use crate::{
         shard_thread::SavedSlots,
     },
     auth,
-    cluster::{Cluster, Sampler, auth_admin::AuthAdmin, key, rebalance::Coordinator, revocation::Revocations},
+    cluster::{
+        Cluster, Sampler,
+        auth_admin::AuthAdmin,
+        key,
+        rebalance::{Coordinator, automatic},
+        revocation::Revocations,
+    },
     config::{NodeConfig, preflight},
     extensions::{
         admin_ui,
@@ -152,6 +158,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = repair::run(&context) => Ok(()),
         () = join::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
+        () = automatic::run(Coordinator::new(context.clone(), services.rebalancer.clone())) => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),
         () = tls::watch([services.port.tls.as_ref(), services.admin_tls.as_ref()], &context.metrics) => Ok(()),
         () = auth::watch(&context.authenticator) => Ok(()),

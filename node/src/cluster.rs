@@ -204,6 +204,23 @@ fn member_state(state: mesh::MemberState) -> MemberState {
     }
 }
 
+/// Fills the metrics that have a series for each linked worker.
+fn sample_workers(context: &Context) {
+    let (metrics, now) = (&context.metrics, clock::now());
+    metrics.worker_blocked_seconds.clear();
+    metrics.worker_wait_seconds.clear();
+    for link in context.workers.links().iter() {
+        let [worker, name] = [("worker", link.hello().id.clone()), ("name", link.hello().name.clone())];
+        if let Some(blocked) = link.blocked_ms().map(Duration::from_millis) {
+            metrics.worker_blocked_seconds.get_or_create(&[worker.clone(), name.clone()]).inc_by(blocked.as_secs_f64());
+        }
+        if link.is_probed() {
+            let labels = [worker, name, ("event", link.wait().slow_event(now).unwrap_or_default())];
+            metrics.worker_wait_seconds.get_or_create(&labels).set(link.wait().duration(now).as_secs_f64());
+        }
+    }
+}
+
 /// Samples metrics at scrape time. It keeps the previous values in order to turn per-link counters, which restart with
 /// each link, into monotonic counters.
 #[derive(Debug, Default)]
@@ -232,12 +249,7 @@ impl Sampler {
         let refusing = context.workers.links().iter().filter_map(|link| context.workers.refusals_of(link)).count();
         metrics.workers_refusing.set(bytes(refusing as u64));
         metrics.trace_record_bytes.set(bytes(context.trace.record_bytes() as u64));
-        metrics.worker_blocked_seconds.clear();
-        for link in context.workers.links().iter() {
-            let Some(ms) = link.blocked_ms() else { continue };
-            let labels = [("worker", link.hello().id.clone()), ("name", link.hello().name.clone())];
-            metrics.worker_blocked_seconds.get_or_create(&labels).inc_by(Duration::from_millis(ms).as_secs_f64());
-        }
+        sample_workers(context);
         metrics.slots_owned.set(bytes(node_stats(context).slots));
         self.threads.sample(&context.threads, &metrics.runtime_busy_ratio, clock::now());
         let census = Census::of(context);

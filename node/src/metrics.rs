@@ -52,6 +52,9 @@ pub type SecondsGauge = Gauge<f64, AtomicU64>;
 /// Seconds by the id and the name of a worker.
 type ByWorker = Family<[(&'static str, String); 2], Counter<f64, AtomicU64>>;
 
+/// Seconds by the id and the name of a worker, and by its slow event.
+type ByWorkerAndEvent = Family<[(&'static str, String); 3], Gauge<f64, AtomicU64>>;
+
 /// The exposition format of the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -115,6 +118,7 @@ macro_rules! metrics {
             pub(crate) session_moves: SessionMoves,
             /// Filled before each scrape, so that it has only the linked workers.
             pub(crate) worker_blocked_seconds: ByWorker,
+            pub(crate) worker_wait_seconds: ByWorkerAndEvent,
             /// The blocked time of all workers, including former ones. It is not exported.
             pub(crate) blocked_ms: Counter,
         }
@@ -147,6 +151,9 @@ macro_rules! metrics {
                 let worker_blocked_seconds = ByWorker::default();
                 let help = "How long each linked worker's event loop has been blocked";
                 starling.register("worker_blocked_seconds", help, worker_blocked_seconds.clone());
+                let worker_wait_seconds = ByWorkerAndEvent::default();
+                let help = "How long a client's packet waits for each worker";
+                starling.register("worker_wait_seconds", help, worker_wait_seconds.clone());
                 let disconnects = By::<CauseClass, Counter>::default();
                 starling.register("disconnects", "Connections closed, by the cause in the trace", disconnects.clone());
                 let session_moves = SessionMoves::register(starling);
@@ -157,6 +164,7 @@ macro_rules! metrics {
                     events,
                     recent: recent::Recent::default(),
                     worker_blocked_seconds,
+                    worker_wait_seconds,
                     blocked_ms: Counter::default(),
                     $($field,)*
                     event_loop_lag_seconds,

@@ -24,6 +24,7 @@ pub(crate) mod heartbeats;
 pub(crate) mod http_connections;
 pub(crate) mod ip_limits;
 pub(crate) mod memory;
+pub(crate) mod motive;
 pub(crate) mod move_policy;
 pub(crate) mod node;
 pub(crate) mod old_peers;

@@ -8,6 +8,9 @@ import { Table } from "./table.js";
 /** @type {Record<string, string>} */
 const TONES = { alive: "good", active: "good", suspect: "warn", draining: "warn", stopping: "warn", slow: "warn", down: "bad", refusing: "bad" };
 
+/** From this wait on, a worker is listed among the problems. */
+const BEHIND_MS = 1000;
+
 /** @param {string} name */
 const state = (name) => element("span", `state ${TONES[name] ?? ""}`, name);
 
@@ -36,6 +39,12 @@ const workerTable = new Table("workers", [
     key: (it) => it.blocked_ms ?? -1,
     cell: (it) => (it.blocked_ms === undefined ? NONE : duration(it.blocked_ms)),
   },
+  {
+    title: "Wait",
+    hint: "How long a client's packet waits for it now",
+    key: (it) => it.wait_ms ?? -1,
+    cell: (it) => (it.wait_ms === undefined ? NONE : duration(it.wait_ms)),
+  },
 ]);
 
 /**
@@ -51,9 +60,16 @@ function mergeLinks({ nodes }) {
     worker.links += 1;
     worker.connections += link.connections;
     if (link.blocked_ms) worker.blocked_ms = Math.max(worker.blocked_ms ?? 0, link.blocked_ms);
+    if ((link.wait_ms ?? -1) > (worker.wait_ms ?? -1)) Object.assign(worker, { wait_ms: link.wait_ms, slow_event: link.slow_event });
     if (link.refusing || link.state !== "active") worker.state = link.refusing ? "refusing" : link.state;
   }
   return [...workers.values()];
+}
+
+/** @param {Worker} worker */
+function describeWait({ name, wait_ms: ms = 0, slow_event: event }) {
+  const cause = event === undefined ? "" : `, which spends most time on the event ${JSON.stringify(event)}`;
+  return ms < BEHIND_MS ? [] : `Packets wait ${duration(ms)} for the worker ${name}${cause}.`;
 }
 
 /**
@@ -77,5 +93,7 @@ export function showCluster({ members, links, silent, safe_to_lose_one: isSafe, 
     ...linked.nodes.flatMap(({ node, waiting }) => (waiting ? `${node} admits no clients: ${waiting}.` : [])),
     ...workers.filter(({ state }) => state === "refusing").map(({ name }) => `The worker ${name} refuses every new client.`),
     ...workers.filter(({ state }) => state === "slow").map(({ name }) => `The worker ${name} is blocked or overloaded.`),
+    ...workers.flatMap(describeWait),
+    ...linked.nodes.flatMap(({ node, unbalanced }) => (unbalanced ? `${node} ${unbalanced}.` : [])),
   ];
 }

@@ -50,6 +50,8 @@ export interface Worker {
   connections: number;
   refusing?: number;
   blocked_ms?: number;
+  wait_ms?: number;
+  slow_event?: string;
 }
 
 export interface Entry {
@@ -71,7 +73,7 @@ export interface Replies {
   activity: { step_seconds: number; points: Point[]; cause_titles: Record<string, string>; missing_nodes: string[] };
   events: { seconds: number; events: EventRow[]; missing_nodes: string[]; replayed?: { event: string; active: boolean }[] };
   trace: { entries: Entry[]; complete_since: number; truncated: boolean; missing_nodes: string[] };
-  workers: { enabled: boolean; nodes: { node: string; workers: Worker[]; waiting?: string }[] };
+  workers: { enabled: boolean; nodes: { node: string; workers: Worker[]; waiting?: string; unbalanced?: string }[] };
   cluster: {
     members: Member[];
     links: { node: string; state: string; rtt_us: number }[];

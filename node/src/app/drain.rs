@@ -203,7 +203,7 @@ async fn close_connections(context: &Context) {
     let window = context.settings().config.drain.window;
     let total = remaining(context);
     context.shutdown.update_report(|report| (report.state, report.total) = (DrainState::Closing, total as u64));
-    let mut shedder = Shedder::new(context, CloseReason::Draining).await;
+    let mut shedder = Shedder::new(context, CloseReason::Draining, None).await;
     let mut pace = Pace::new(total, window, clock::now());
     let (mut ends, mut hurried) = (Instant::now() + window, false);
     let grace = closing_grace(&context.settings().config);

@@ -25,7 +25,11 @@ use protocol::{sid::Sid, socketio::Args};
 use crate::{
     api::{relays, trace, usage, zones},
     auth::Revoked,
-    cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
+    cluster::{
+        changes, key, load, node_stats,
+        rebalance::{Rebalancer, automatic},
+        revocation::Revocations,
+    },
     extensions::backend::{Webhooks, socket_backup},
     links::{directory, machines, presence_use::PresenceUse, readiness::baseline, session, vetting::Vetting},
     metrics,
@@ -162,6 +166,7 @@ impl Peers {
             }
             Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
+                    automatic::KIND => automatic::reply(&self.rebalancer, update),
                     directory::KIND => directory::reply(&self.context),
                     Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
                     PresenceUse::KIND => replicated_set::handle(&PresenceUse(&self.context), update),

@@ -20,6 +20,10 @@ pub(super) struct StartArgs {
     /// events [replay.events].
     #[arg(long, value_name = "EVENT")]
     replay: Vec<String>,
+    /// Move clients to other instances when packets wait a second, and after a scale-out or a rollout
+    /// [cluster.balance = "even"].
+    #[arg(long)]
+    balance: bool,
     #[command(flatten)]
     launch: LaunchArgs,
 }
@@ -29,6 +33,9 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
     let (launch, serve, mut sources) = arguments.launch.gather(commands::START);
     if !arguments.replay.is_empty() {
         sources.flags.push(Flag { name: "--replay", path: "replay.events", raw: Raw::List(arguments.replay) });
+    }
+    if arguments.balance {
+        sources.flags.push(commands::flag("--balance", "cluster.balance", "even"));
     }
     let launch = Launch { adapter: arguments.adapter, ..launch };
     let [client, admin] = free_addresses([0, 0]).map_err(|problem| vec![problem])?;

@@ -1,6 +1,6 @@
 //! The workers of a cluster, as `status` and `top` show them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use serde::Serialize;
 
@@ -8,6 +8,7 @@ use super::admin_client::{self, AdminArgs};
 use crate::{
     links::directory::{NodeWorkers, WorkersReport},
     state::application::sharing::{AdapterUse, SharingReport},
+    worker::link::wait,
 };
 
 /// The workers of a cluster in worker mode.
@@ -23,6 +24,9 @@ pub(super) struct Summary {
     moved: u64,
     /// Keys of `workers.route_by` that are open in more than one worker.
     split_keys: u64,
+    /// Why automatic rebalances have given up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unbalanced: Vec<String>,
     #[serde(skip)]
     problems: Vec<String>,
     #[serde(skip)]
@@ -70,6 +74,21 @@ struct Worker {
     /// The new clients that it has refused in a row, if it evidently refuses all.
     #[serde(skip_serializing_if = "Option::is_none")]
     refusing: Option<u64>,
+    /// How long a client's packet waits for it, at the node where that takes longest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wait_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slow_event: Option<String>,
+}
+
+impl Worker {
+    fn wait(&self) -> Duration {
+        Duration::from_millis(self.wait_ms.unwrap_or(0))
+    }
+
+    fn describe_wait(&self) -> String {
+        wait::describe(&format!("{} ({})", self.id, self.name), self.wait(), self.slow_event.as_deref())
+    }
 }
 
 /// Fetches the workers. Returns `None` if the node is not in worker mode or does not list them, as an older release.
@@ -96,6 +115,7 @@ impl Summary {
             problems.push(format!("keys of workers.route_by are open in more than one worker: {split_keys}"));
         }
         problems.extend(report.mixed_modes());
+        let unbalanced = report.nodes.iter().filter_map(|node| node.unbalanced.clone()).collect();
         let mut instances = Vec::new();
         for node in report.nodes {
             let is_stock = node.application.as_ref().is_some_and(|it| it.stock_because.is_some());
@@ -114,6 +134,8 @@ impl Summary {
                     worker.transports.entry(transport).or_default().push(node.node.clone());
                 }
                 worker.blocked_ms = worker.blocked_ms.max(link.blocked_ms);
+                worker.wait_ms = worker.wait_ms.max(link.wait_ms);
+                worker.slow_event = worker.slow_event.take().or(link.slow_event);
                 worker.connections += link.connections;
                 if let Some(refused) = link.refusing {
                     *worker.refusing.get_or_insert(0) += u64::from(refused);
@@ -123,6 +145,7 @@ impl Summary {
         problems.extend(workers.values().filter_map(|Worker { id, name, refusing, .. }| {
             Some(format!("the worker {id} ({name}) refuses every new client: {} in a row", (*refusing)?))
         }));
+        problems.extend(workers.values().filter(|it| it.wait() > wait::OVERLOADED).map(Worker::describe_wait));
         Summary {
             workers: workers.into_values().collect(),
             instances,
@@ -130,13 +153,14 @@ impl Summary {
             held,
             moved,
             split_keys,
+            unbalanced,
             problems,
             nodes,
         }
     }
 
     /// One sentence for each node that running workers have not reached, for split keys, for mixed adapter modes, and
-    /// for each worker that refuses all clients.
+    /// for each worker that refuses all clients or is overloaded.
     pub(super) fn problems(&self) -> Vec<String> {
         self.problems.clone()
     }
@@ -145,14 +169,17 @@ impl Summary {
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.workers.is_empty() {
-            lines.push("WORKER    STATE     NODES  CONNECTIONS  BLOCKED  NAME".to_owned());
+            lines.push("WORKER    STATE     NODES  CONNECTIONS  BLOCKED     WAIT  NAME".to_owned());
         }
-        for Worker { id, name, state, links, connections, blocked_ms, refusing, .. } in &self.workers {
+        for Worker { id, name, state, links, connections, blocked_ms, refusing, wait_ms, .. } in &self.workers {
             let state = if refusing.is_some() { "refusing" } else { state };
             let nodes = format!("{links}/{}", self.nodes);
-            let blocked = blocked_ms.map_or_else(|| "-".to_owned(), |ms| format!("{}.{}s", ms / 1_000, ms / 100 % 10));
-            lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {blocked:>7}  {name}"));
+            let [blocked, wait] = [blocked_ms, wait_ms]
+                .map(|ms| ms.map_or_else(|| "-".to_owned(), |ms| format!("{}.{}s", ms / 1_000, ms / 100 % 10)));
+            lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {blocked:>7}  {wait:>7}  {name}"));
         }
+        lines.extend(self.workers.iter().filter(|it| it.wait() >= wait::BEHIND).map(Worker::describe_wait));
+        lines.extend(self.unbalanced.iter().cloned());
         lines.extend(self.instances.iter().map(Instance::line));
         lines.extend(self.transport_lines());
         if self.held + self.moved > 0 {
@@ -190,10 +217,25 @@ mod tests {
         let nodes = [node("a", vec![link("slow", 2)]), node("b", vec![link("active", 3)]), node("c", vec![])];
         let report = serde_json::from_value(json!({"enabled": true, "nodes": nodes})).unwrap();
         let expected = [
-            "WORKER    STATE     NODES  CONNECTIONS  BLOCKED  NAME",
-            "w         slow        2/3            5        -  chat",
+            "WORKER    STATE     NODES  CONNECTIONS  BLOCKED     WAIT  NAME",
+            "w         slow        2/3            5        -        -  chat",
             "no worker at c: clients wait, then receive 503",
         ];
         assert_eq!(Summary::of(report).lines(), expected);
+    }
+
+    #[test]
+    fn a_wait_is_shown_from_a_second_and_is_a_problem_above_ten() {
+        let summary = |ms| {
+            let link = json!({"id": "w", "name": "chat", "state": "active", "connections": 1, "queued_bytes": 0,
+                "wait_ms": ms, "slow_event": "a\u{1b}[2J"});
+            let node = json!({"node": "a", "ordinal": 0, "admin": "127.0.0.1:1", "workers": [link]});
+            Summary::of(serde_json::from_value(json!({"enabled": true, "nodes": [node]})).unwrap())
+        };
+        assert_eq!([999, 1_000].map(|ms| summary(ms).lines().len()), [2, 3]);
+        assert!(summary(10_000).problems().is_empty());
+        let expected =
+            r#"packets wait 10.5 s for the worker w (chat), which spends most time on the event "a\u{1b}[2J""#;
+        assert_eq!(summary(10_500).problems(), [expected]);
     }
 }

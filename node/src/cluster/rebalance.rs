@@ -1,4 +1,4 @@
-//! Coordinates a rebalance of connections that was requested on the admin port.
+//! Coordinates a rebalance of connections that was requested on the admin port, or that `automatic` has decided on.
 //!
 //! Invariants:
 //! - The node that receives the request plans for all nodes, from current connection counts.
@@ -6,11 +6,15 @@
 //! - The request is refused if any count is missing.
 //! - A node that does not reply to its command is listed in `silent`.
 
+pub(crate) mod automatic;
+mod decision;
 mod follow_up;
+mod gauge;
 mod plan;
 mod rounds;
 mod run;
 mod tally;
+mod watch;
 
 use std::sync::Arc;
 
@@ -22,16 +26,17 @@ use tokio::sync::oneshot;
 
 pub(crate) use self::run::Rebalancer;
 use self::{
+    automatic::Call,
     follow_up::FollowUp,
     plan::{MemberLoad, Plan},
-    run::ALREADY_MOVING,
+    run::{ALREADY_MOVING, RebalanceCommand},
     tally::Tally,
 };
 use super::{Cluster, STATUS_TIMEOUT};
 use crate::{
     api::{BoxFuture, ClusterInfo as _, MemberState, NodeMoves, Rebalance, RebalanceReport, RebalanceRequest},
     shard::context::Context,
-    state::shutdown::Urgency,
+    state::{motive::Motive, peer_call::json, shutdown::Urgency},
 };
 
 /// Plans a rebalance for the whole cluster, and sends each node its part.
@@ -39,6 +44,8 @@ use crate::{
 pub(crate) struct Coordinator {
     context: Arc<Context>,
     local: Arc<Rebalancer>,
+    /// Present in an automatic rebalance.
+    motive: Option<Motive>,
 }
 
 impl Rebalance for Coordinator {
@@ -57,7 +64,7 @@ impl Rebalance for Coordinator {
 impl Coordinator {
     /// Creates a coordinator. `local` carries out this node's part of a rebalance.
     pub(crate) fn new(context: Arc<Context>, local: Arc<Rebalancer>) -> Coordinator {
-        Coordinator { context, local }
+        Coordinator { context, local, motive: None }
     }
 
     async fn start_rebalance(&self, request: RebalanceRequest) -> Result<RebalanceReport, String> {
@@ -76,15 +83,8 @@ impl Coordinator {
         if dry_run || plan.limits.iter().all(|limit| *limit == 0) {
             return Ok(self.command_all(members, Some(&plan), |_| None).await);
         }
-        let mut running = self.progress(members.clone(), Balance::Look).await;
-        let starts = |rounds: &mut Tally| {
-            let is_idle = !running.moving && !rounds.is_running();
-            if is_idle {
-                *rounds = if limit.is_none() { Tally::running() } else { Tally::default() };
-            }
-            is_idle
-        };
-        if !self.local.rounds(starts) {
+        let tally = if limit.is_none() { Tally::running() } else { Tally::default() };
+        if let Err(mut running) = self.claim(members.clone(), tally).await {
             running.nodes.iter_mut().filter(|node| node.moving).for_each(|node| node.why = ALREADY_MOVING.to_owned());
             return Ok(RebalanceReport { mean: plan.mean, target: plan.target, ..running });
         }
@@ -92,15 +92,35 @@ impl Coordinator {
         let (coordinator, (reply, begun)) = (self.clone(), oneshot::channel());
         #[expect(clippy::disallowed_methods, reason = "the rounds end by themselves when the node shuts down")]
         tokio::spawn(async move {
-            let begin = |limit: u64| (limit > 0).then_some(Balance::Begin { target: plan.target, limit, over_ms });
-            let report = coordinator.command_all(members, Some(&plan), begin).await;
+            let report = coordinator.begin_round(members, &plan, over_ms).await;
             // The caller may have disconnected.
             let _ = reply.send(report.clone());
             if limit.is_none() {
-                FollowUp::new(coordinator, &has, &plan, over_ms).run(report).await;
+                // The tally has the result.
+                let _ = FollowUp::new(coordinator, &has, &plan, over_ms).run(report).await;
             }
         });
         begun.await.map_err(|_| "this node is stopping".to_owned())
+    }
+
+    /// Makes this node the coordinator, with this tally.
+    ///
+    /// # Errors
+    /// The progress of a rebalance that is running.
+    async fn claim(&self, members: Vec<(NodeId, MemberLoad)>, tally: Tally) -> Result<(), RebalanceReport> {
+        let running = self.progress(members, Balance::Look).await;
+        self.local.rounds(|rounds| {
+            if running.moving || rounds.is_running() {
+                return Err(running);
+            }
+            *rounds = tally;
+            Ok(())
+        })
+    }
+
+    async fn begin_round(&self, members: Vec<(NodeId, MemberLoad)>, plan: &Plan, over_ms: u32) -> RebalanceReport {
+        let begin = |limit: u64| (limit > 0).then_some(Balance::Begin { target: plan.target, limit, over_ms });
+        self.command_all(members, Some(plan), begin).await
     }
 
     /// Sends `balance` to all members, and reports the progress of all rounds.
@@ -154,6 +174,14 @@ impl Coordinator {
     /// Sends a command to one node. A node of an earlier version does not know the command and does not reply.
     async fn send_command(&self, node: NodeId, balance: Balance) -> Option<RebalanceProgress> {
         let context = &self.context;
+        if let (Balance::Begin { target, limit, over_ms }, motive @ Some(_)) = (balance, self.motive) {
+            let command = RebalanceCommand { target, limit, over_ms, motive };
+            if node == context.node {
+                return Some(self.local.begin(command));
+            }
+            let call = context.peer_call(automatic::KIND, &json(&Call::Begin(command)), STATUS_TIMEOUT);
+            return RebalanceProgress::decode(&call.send(node).await.ok()?).ok();
+        }
         if node == context.node {
             return Some(self.local.handle(balance));
         }

@@ -8,9 +8,12 @@ use std::time::Duration;
 use protocol::engine::session::CloseReason;
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::shard::{
-    context::Context,
-    message::{AdminMessage, Message, ShedResult},
+use crate::{
+    shard::{
+        context::Context,
+        message::{AdminMessage, Message, ShedResult},
+    },
+    state::motive::Motive,
 };
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,15 +22,16 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Shedder {
     reason: CloseReason,
+    motive: Option<Motive>,
     /// Per shard, the number of connections that can still be disconnected.
     remaining: Vec<usize>,
 }
 
 impl Shedder {
     /// Creates a shedder that closes connections with `reason`, and fetches each shard's connection count.
-    pub(crate) async fn new(context: &Context, reason: CloseReason) -> Shedder {
-        let mut shedder = Shedder { reason, remaining: vec![0; context.shards.len()] };
-        shedder.request(context, &vec![0; context.shards.len()]).await;
+    pub(crate) async fn new(context: &Context, reason: CloseReason, motive: Option<Motive>) -> Shedder {
+        let mut shedder = Shedder { reason, motive, remaining: vec![0; context.shards.len()] };
+        shedder.request(context, (0..context.shards.len()).map(|shard| (shard, 0))).await;
         shedder
     }
 
@@ -38,21 +42,30 @@ impl Shedder {
         }
         let shares =
             if count == usize::MAX { vec![usize::MAX; self.remaining.len()] } else { shares(&self.remaining, count) };
-        self.request(context, &shares).await
+        // In an automatic rebalance, a count of 0 would make a shard list its connections anew.
+        let is_automatic = self.motive.is_some();
+        self.request(context, shares.into_iter().enumerate().filter(|(_, count)| *count > 0 || !is_automatic)).await
     }
 
-    async fn request(&mut self, context: &Context, shares: &[usize]) -> usize {
-        let mut replies = Vec::with_capacity(shares.len());
-        for (shard, count) in context.shards.iter().zip(shares) {
+    /// Whether an automatic rebalance has no connection left that it may close.
+    pub(crate) fn is_spent(&self) -> bool {
+        self.motive.is_some() && self.remaining.iter().all(|left| *left == 0)
+    }
+
+    /// `shares` has the number of each shard that takes part, with its count.
+    async fn request(&mut self, context: &Context, shares: impl Iterator<Item = (usize, usize)>) -> usize {
+        let mut replies = Vec::new();
+        let (reason, motive) = (self.reason, self.motive);
+        for (shard, count) in shares {
             let (reply, answer) = oneshot::channel();
-            shard.send(Message::Admin(AdminMessage::Shed { count: *count, reason: self.reason, reply }));
-            replies.push(answer);
+            context.shards[shard].send(Message::Admin(AdminMessage::Shed { count, reason, motive, reply }));
+            replies.push((shard, answer));
         }
         let mut told = 0;
-        for (left, answer) in self.remaining.iter_mut().zip(replies) {
+        for (shard, answer) in replies {
             if let Ok(Ok(ShedResult { closed, left: still })) = timeout(REPLY_TIMEOUT, answer).await {
                 told += closed;
-                *left = still;
+                self.remaining[shard] = still;
             }
         }
         told

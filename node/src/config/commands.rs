@@ -40,6 +40,7 @@ pub(crate) fn load_start(
         flag(START, "server.listen", client),
         flag(START, "server.admin_listen", admin),
         flag(START, "drain.window", DRAIN_WINDOW),
+        flag(START, "cluster.balance", "backlog"),
         // The application serves its own bundle, and its own parser applies its limits.
         flag(START, "socketio.serve_client", "false"),
         flag(START, "limits.header_bytes", "256KiB"),

@@ -213,6 +213,8 @@ keys! {
              merged\nafterwards; \"read_only\" refuses them with `no_quorum`. Use the same value on all nodes.";
         cluster.move_sessions in move_sessions: "Whether a new session moves to the node that receives its WebSocket, which runs the application's\n\
             guards a second time: \"auto\", \"always\" (also with `allowRequest` or a possible one-time ticket) or \"never\".";
+        cluster.balance in balance: "When clients move to other nodes without a command: \"never\"; \"backlog\", if a process's backlog grows\n\
+            beyond the ping timeout (the default of `starling start`); or \"even\", also at a lasting wait and after a scale-out.";
 
         store.kind: "Where recent history is stored: \"sled\" (on disk) or \"memory\" (lost on restart).";
         store.dir: "Directory of the embedded store.";

@@ -11,8 +11,8 @@ use std::{
 };
 
 use super::{
-    Config, Launch, Loaded, MoveSessions, Origin, Problem, Replay, Size, Sources, TlsFiles, Url, advertise::Advertise,
-    workers::Workers,
+    Balancing, Config, Launch, Loaded, MoveSessions, Origin, Problem, Replay, Size, Sources, TlsFiles, Url,
+    advertise::Advertise, workers::Workers,
 };
 
 /// The cookies of Engine.IO, and of common analytics services and load balancers. They change without a sign-in.
@@ -50,6 +50,7 @@ pub struct NodeConfig {
     /// This node's failure zone; empty for none.
     pub(crate) zone: String,
     pub(crate) move_sessions: MoveSessions,
+    pub(crate) balance: Balancing,
     /// `cluster.advertise` as it was written.
     pub(crate) advertise: Option<Advertise>,
     /// The patterns of the namespaces whose publishes are acknowledged only when they are on disk.
@@ -101,6 +102,7 @@ impl NodeConfig {
             worker_listen: None,
             zone: String::new(),
             move_sessions: MoveSessions::Auto,
+            balance: Balancing::Never,
             advertise: None,
             sync_namespaces: Vec::new(),
             recovery_ignored_cookies: IGNORED_COOKIES.split_whitespace().map(str::to_owned).collect(),

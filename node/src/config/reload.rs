@@ -48,6 +48,7 @@ pub(crate) fn merge_reloadable(running: &NodeConfig, found: &NodeConfig) -> Resu
         base,
         expected_nodes: found.expected_nodes,
         move_sessions: found.move_sessions,
+        balance: found.balance,
         sync_namespaces: found.sync_namespaces.clone(),
         recovery_ignored_cookies: found.recovery_ignored_cookies.clone(),
         upstream_wait: found.upstream_wait,

@@ -97,6 +97,9 @@ pub(crate) struct NodeWorkers {
     /// Its `replay.events`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replay: Vec<String>,
+    /// Why its last automatic rebalance gave up, unless the members have changed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unbalanced: Option<String>,
 }
 
 impl NodeWorkers {
@@ -131,11 +134,17 @@ pub(crate) struct WorkerReport {
     /// How long its event loop has been blocked since it linked, in milliseconds. Absent for an older worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocked_ms: Option<u64>,
+    /// How long a client's packet waits for it now, in milliseconds. Absent for an older worker, and on a carried link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) wait_ms: Option<u64>,
+    /// The event whose handlers have recently run longest. Present only while the wait is at least a second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) slow_event: Option<String>,
 }
 
 impl WorkerReport {
     fn of(link: &Link, node: &NodeState) -> WorkerReport {
-        let hello = link.hello();
+        let (hello, now) = (link.hello(), clock::now());
         let states = [
             (link.is_stopping(), "stopping"),
             (!link.is_serving() && !link.is_foreign(), "job"),
@@ -150,6 +159,8 @@ impl WorkerReport {
             connections: link.connections(),
             queued_bytes: link.queued_bytes(),
             blocked_ms: link.blocked_ms(),
+            wait_ms: link.is_probed().then(|| u64::try_from(link.wait().duration(now).as_millis()).unwrap_or(u64::MAX)),
+            slow_event: link.wait().slow_event(now),
             refusing: node.workers.refusals_of(link),
             position: (!link.is_silent()).then(|| link.visible()),
         }
@@ -173,6 +184,7 @@ pub(super) fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         waiting: node.health.missing_workers(),
         application: node.application.sharing().report(clock::now()),
         replay: settings.config.replay.events.clone(),
+        unbalanced: node.health.unbalanced(),
     };
     with_address(entry, reachable)
 }

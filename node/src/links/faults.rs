@@ -10,6 +10,12 @@ use crate::{
 
 pub(super) fn record(node: &NodeState, link: &Link, timings: Timings, batches: &mut Batches<'_>) {
     link.add_blocked_ms(timings.add_to(&node.metrics));
+    if timings.is_probe_reply() {
+        link.wait().end_probe(clock::now());
+    }
+    // The rows have the names that are fit for a label.
+    let rows: Vec<_> = timings.running_times().map(|(name, time)| (node.metrics.events.find(name), time)).collect();
+    link.wait().note_handlers(rows.iter().map(|(row, time)| (row.name(), *time)), clock::now());
     for name in timings.unhandled().filter(|name| !name.is_empty()) {
         node.trace.add(Note::general(Kind::Unhandled, &format!("the event {name:?} has no handler")));
     }

@@ -61,7 +61,7 @@ pub(super) fn ping_interval(node: &NodeState, worker: &Hello) -> Duration {
     }
 }
 
-/// Sends `PING`, and records the silence of a carried link. The reader of any other link does that itself.
+/// Sends `PING` and `PROBE`, and records the silence of a carried link. The reader of any other link does that itself.
 pub(super) async fn watch(node: &NodeState, link: &Link) -> Infallible {
     if let Some(carrier) = link.hello().carrier {
         return watch_carried(node, link, PeerSilence::new(carrier)).await;
@@ -74,6 +74,9 @@ pub(super) async fn watch(node: &NodeState, link: &Link) -> Infallible {
         // This runs before the link's reader, in the same task.
         if clock::now() >= due + STALL_MIN && node.carries_links_of(link.hello()) {
             node.workers.causes().note_stall();
+        }
+        if link.is_probed() && link.wait().begin_probe(clock::now()) {
+            link.queue(Event::Probe);
         }
         link.send(Event::Ping);
     }

@@ -6,6 +6,7 @@ use super::directory::{self, NodeWorkers};
 use crate::{
     runtime::{clock, time::sleep},
     state::{NodeState, health::Condition},
+    worker::link::wait,
 };
 
 /// A running worker links within this time, so only a link that two rounds miss is reported.
@@ -13,6 +14,8 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// The interval while no link is missing, and this node's own links and peers stay the same.
 const CALM_INTERVAL: Duration = Duration::from_secs(12);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const OTHER_CAUSES: &str =
+    "a firewall may block that port, a process may hang, or a rotation of the secret has skipped a step";
 
 /// Compares this node's workers with those of its peers. Never returns.
 pub(crate) async fn watch(node: &NodeState) {
@@ -35,9 +38,9 @@ pub(crate) async fn watch(node: &NodeState) {
         let unreached: Vec<String> = nodes.iter().filter(is_unreached).map(describe).collect();
         let why = (!unreached.is_empty() && !node.health.is(Condition::Draining)).then(|| {
             format!(
-                "processes of other instances have no link to {}, so its clients miss their broadcasts: a firewall may \
-                 block that port, a process may hang, or a rotation of the secret has skipped a step",
-                unreached.join(", ")
+                "processes of other instances have no link to {}, so its clients miss their broadcasts: {}",
+                unreached.join(", "),
+                overload(&nodes, &missing).as_deref().unwrap_or(OTHER_CAUSES)
             )
         });
         if let Some(why) = why.as_ref().filter(|_| clock::now() >= log_at) {
@@ -59,6 +62,14 @@ fn missing_links(nodes: &[NodeWorkers]) -> BTreeSet<(u16, String)> {
         missing.extend(lacking.map(|id| (node.ordinal, (*id).clone())));
     }
     missing
+}
+
+/// Describes the longest wait of the workers that lack a link. Such a worker learns of a new node only after that wait.
+fn overload(nodes: &[NodeWorkers], missing: &BTreeSet<(u16, String)>) -> Option<String> {
+    let lacking = nodes.iter().flat_map(|node| &node.workers).filter(|it| missing.iter().any(|(_, id)| *id == it.id));
+    let worker = lacking.max_by_key(|worker| worker.wait_ms)?;
+    let time = Duration::from_millis(worker.wait_ms?);
+    (time >= wait::BEHIND).then(|| wait::describe(&worker.name, time, worker.slow_event.as_deref()))
 }
 
 fn describe(node: &NodeWorkers) -> String {

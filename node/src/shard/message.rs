@@ -35,6 +35,7 @@ use crate::{
         survey::Survey,
         transport::{deflate::Window, forwarded::Forwarded, poll_reply::PollReply, tcp::Tcp},
     },
+    state::motive::Motive,
     trace::Cause,
     worker::batch::WorkerMessage,
 };
@@ -170,8 +171,8 @@ pub(crate) enum AdminMessage {
     Stored { request: StoredRequest, replies: mpsc::Sender<StoredReply> },
     /// Ends the grace period of the users who have left. The reply counts those who are not offline yet.
     ExpireUsers { reply: oneshot::Sender<usize> },
-    /// Closes up to `count` connections.
-    Shed { count: usize, reason: CloseReason, reply: oneshot::Sender<ShedResult> },
+    /// Closes up to `count` connections. `motive` is that of an automatic rebalance.
+    Shed { count: usize, reason: CloseReason, motive: Option<Motive>, reply: oneshot::Sender<ShedResult> },
 }
 
 /// The result of a request to shed connections.

@@ -53,6 +53,8 @@ pub struct Health {
     missing_workers: ArcSwapOption<String>,
     /// Which instances lack links of running workers.
     unlinked_workers: ArcSwapOption<String>,
+    /// Why an automatic rebalance has given up.
+    unbalanced: ArcSwapOption<String>,
     application: ArcSwapOption<ApplicationTrouble>,
     /// The number of slots that this node has long been unable to serve.
     stuck_slots: AtomicUsize,
@@ -106,6 +108,7 @@ impl Health {
             missing_workers: ArcSwapOption::empty(),
             application: ArcSwapOption::empty(),
             unlinked_workers: ArcSwapOption::empty(),
+            unbalanced: ArcSwapOption::empty(),
             stuck_slots: AtomicUsize::new(0),
             serving_peer: AtomicBool::new(false),
             distant: AtomicBool::new(false),
@@ -172,6 +175,15 @@ impl Health {
 
     pub(crate) fn unlinked_workers(&self) -> Option<String> {
         self.unlinked_workers.load().as_deref().cloned()
+    }
+
+    /// Records why an automatic rebalance has given up. This does not affect readiness.
+    pub(crate) fn set_unbalanced(&self, why: Option<String>) {
+        self.unbalanced.store(why.map(Arc::new));
+    }
+
+    pub(crate) fn unbalanced(&self) -> Option<String> {
+        self.unbalanced.load().as_deref().cloned()
     }
 
     pub(crate) fn missing_workers(&self) -> Option<String> {

@@ -198,6 +198,8 @@ pub(crate) struct Hello {
     pub(crate) tolerant: bool,
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
+    /// The worker replies to `PROBE`.
+    pub(crate) probes: bool,
     /// The worker applies `settings.replay` of `WELCOME`.
     pub(crate) replay: bool,
     /// The last recoverable broadcast before this link.

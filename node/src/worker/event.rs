@@ -30,6 +30,7 @@ pub(crate) enum Event<'a> {
     History { request: u32, page: &'a Value, items: &'a [Item] },
     Admitted { conn: ConnId, namespace: &'a str, token: &'a str },
     Ping,
+    Probe,
     Drained(ConnId),
     Interest { added: &'a [u32], removed: &'a [u32] },
     Cause(ConnId, &'a str),
@@ -110,6 +111,7 @@ impl Event<'_> {
             Event::Interest { added, removed } => frame.kind(32).numbers(added).numbers(removed),
             Event::ConnectionError(json) => frame.kind(40).json(json),
             Event::Ping => frame.kind(17),
+            Event::Probe => frame.kind(46),
             Event::Error(message) => frame.kind(18).str(message),
             Event::Restore(conn, Restore { namespace, socket, claim, rooms, state, connect }) => frame
                 .kind(19)

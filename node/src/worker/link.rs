@@ -7,6 +7,7 @@
 
 mod duty;
 mod silence;
+pub(crate) mod wait;
 
 use std::sync::{
     Mutex, MutexGuard, OnceLock, PoisonError,
@@ -18,7 +19,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use self::{duty::Duty, silence::Silence};
+use self::{duty::Duty, silence::Silence, wait::Wait};
 use super::{
     admissions::Admissions,
     command::{Hello, Start},
@@ -61,6 +62,7 @@ pub(crate) struct Link {
     page_requests: Gauge,
     pages_cut: CancellationToken,
     silence: Silence,
+    wait: Wait,
     duty: Duty,
     profile: Mutex<Option<Profile>>,
     /// The numbers of the last `EVICT` and of the last `EVICTED`.
@@ -113,6 +115,9 @@ impl Link {
             return self.end(WorkerLinkEnd::Overflow, "the worker reads its link too slowly");
         }
         let length = event.encode(output.frames());
+        if event.uses_credit() || matches!(event, Event::Open(..)) {
+            self.wait.note_input();
+        }
         if event.uses_credit() {
             self.silence.note_packet();
             self.credit.fetch_sub(i64::try_from(length).unwrap_or(CREDIT_MAX), Relaxed);
@@ -271,6 +276,15 @@ impl Link {
 
     pub(crate) fn silence(&self) -> &Silence {
         &self.silence
+    }
+
+    pub(crate) fn wait(&self) -> &Wait {
+        &self.wait
+    }
+
+    /// Whether the node measures the wait. For a carried link, the worker's own node does that.
+    pub(crate) fn is_probed(&self) -> bool {
+        self.hello.probes && self.hello.carrier.is_none()
     }
 
     pub(crate) fn is_silent(&self) -> bool {

@@ -1,5 +1,7 @@
 //! The `TIMINGS` frame: what a worker has measured since its last one.
 
+use std::time::Duration;
+
 use serde::Deserialize;
 
 use super::exception::Exception;
@@ -18,9 +20,20 @@ pub(crate) struct Timings {
     /// How many queries have resolved without a silent node or worker.
     incomplete_queries: u32,
     exception: Option<Box<Exception>>,
+    /// The frame is the reply to a `PROBE`.
+    probed: bool,
 }
 
 impl Timings {
+    pub(crate) fn is_probe_reply(&self) -> bool {
+        self.probed
+    }
+
+    /// How long the handlers of each event have run in all.
+    pub(crate) fn running_times(&self) -> impl Iterator<Item = (&str, Duration)> {
+        self.handlers.iter().map(|(name, times)| (name.as_str(), Duration::from_micros(times.micros)))
+    }
+
     pub(crate) fn unhandled(&self) -> impl Iterator<Item = &str> {
         self.unhandled.iter().map(|(name, _)| name.as_str())
     }

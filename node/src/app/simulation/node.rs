@@ -125,7 +125,7 @@ impl Node {
             while context.open_connections() > 0 || handover::state(&context).await.held > 0 {
                 for shard in &context.shards {
                     let (reason, reply) = (CloseReason::Draining, oneshot::channel().0);
-                    shard.send(Message::Admin(AdminMessage::Shed { count: 1, reason, reply }));
+                    shard.send(Message::Admin(AdminMessage::Shed { count: 1, reason, motive: None, reply }));
                 }
                 sleep(Duration::from_millis(100)).await;
             }

@@ -1,7 +1,7 @@
 //! Runs the further rounds of a rebalance, on the node that received the request.
 //!
 //! Invariants: every round has the pace of the first. The rounds end when they are stopped, when this node shuts down,
-//! or when the membership changes.
+//! or when the membership changes. An overload gets one round at a time, because its wait decides about the next.
 
 use std::time::Duration;
 
@@ -11,21 +11,29 @@ use tokio::time::{Instant, sleep};
 use super::{
     Coordinator,
     plan::{MemberLoad, Plan},
-    rounds::{Next, Rounds},
+    rounds::{Next, Rounds, judge},
     run::{OVERRUN_MAX, RECONNECT_TIME, members},
 };
-use crate::{api::RebalanceReport, state::shutdown::Urgency};
+use crate::{
+    api::RebalanceReport,
+    state::{motive::Motive, shutdown::Urgency},
+};
 
+pub(super) const CLUSTER_CHANGED: &str = "the cluster changed";
+pub(super) const STOPPED: &str = "it was stopped";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest wait for disconnected clients after a round.
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(30);
+/// The further wait before a round counts as futile.
+const EFFECT_TIME: Duration = Duration::from_secs(10);
 
 pub(super) struct FollowUp {
     coordinator: Coordinator,
     /// The members at the start, each with its generation.
     members: Vec<(NodeId, u64)>,
-    /// The connections of all nodes at the start.
-    total: u64,
+    /// The connections of each node at the start.
+    counts: Vec<u64>,
+    first: Plan,
     rounds: Rounds,
     /// The duration and the disconnects of the first round, which set the pace.
     pace: (u32, u64),
@@ -37,21 +45,23 @@ impl FollowUp {
         let counts: Vec<u64> = loads.iter().filter_map(|load| load.connections).collect();
         FollowUp {
             members: members(&coordinator.context),
-            total: counts.iter().sum(),
+            first: first.clone(),
             rounds: Rounds::new(first, &counts),
             pace: (over_ms, first.limits.iter().sum()),
+            counts,
             coordinator,
         }
     }
 
     /// Runs rounds until the cluster is balanced or there is a reason to give up.
-    pub(super) async fn run(mut self, first: RebalanceReport) {
+    pub(super) async fn run(mut self, first: RebalanceReport) -> Result<(), &'static str> {
         let result = self.run_rounds(first).await;
         match result {
             Ok(()) => tracing::info!("the connections are balanced"),
             Err(why) => tracing::warn!(why, "the rebalance ended before the connections were balanced"),
         }
         self.coordinator.local.rounds(|rounds| rounds.end(result.err()));
+        result
     }
 
     async fn run_rounds(&mut self, mut report: RebalanceReport) -> Result<(), &'static str> {
@@ -60,7 +70,11 @@ impl FollowUp {
             let ended = self.wait_for_round(&report, over_ms).await?;
             self.coordinator.local.rounds(|rounds| rounds.record(&ended));
             let counts = self.wait_for_clients().await?;
-            let plan = match self.rounds.next(ended.nodes.iter().map(|node| node.told).sum(), &counts) {
+            let disconnected = ended.nodes.iter().map(|node| node.told).sum();
+            if self.coordinator.motive.is_some_and(Motive::is_overload) {
+                return self.wait_for_effect(disconnected, counts).await;
+            }
+            let plan = match self.rounds.next(disconnected, &counts) {
                 Next::Round(plan) => plan,
                 Next::Balanced => return Ok(()),
                 Next::GiveUp(why) => return Err(why),
@@ -68,23 +82,34 @@ impl FollowUp {
             let (first_ms, first_limit) = self.pace;
             let paced_ms = u64::from(first_ms).saturating_mul(plan.limits.iter().sum()) / first_limit.max(1);
             over_ms = u32::try_from(paced_ms).unwrap_or(u32::MAX);
-            let begin = |limit| (limit > 0).then_some(Balance::Begin { target: plan.target, limit, over_ms });
             let members = self.coordinator.members().await;
             self.check()?;
             let begins = members.iter().zip(&plan.limits).filter(|(_, limit)| **limit > 0);
             self.coordinator.local.rounds(|rounds| begins.for_each(|((_, load), _)| rounds.begin(&load.name)));
-            report = self.coordinator.command_all(members, Some(&plan), begin).await;
+            report = self.coordinator.begin_round(members, &plan, over_ms).await;
+        }
+    }
+
+    /// Judges the first round. Clients that are slow to reconnect get some more time.
+    async fn wait_for_effect(&self, disconnected: u64, mut counts: Vec<u64>) -> Result<(), &'static str> {
+        let deadline = Instant::now() + EFFECT_TIME;
+        loop {
+            let result = judge(&self.first, disconnected, &self.counts, &counts);
+            if result.is_ok() || disconnected == 0 || Instant::now() >= deadline {
+                return result;
+            }
+            counts = self.wait_for_clients().await?;
         }
     }
 
     fn check(&self) -> Result<(), &'static str> {
         let Coordinator { context, local, .. } = &self.coordinator;
         if local.rounds(|rounds| rounds.is_stopped()) {
-            Err("it was stopped")
+            Err(STOPPED)
         } else if context.shutdown.urgency() > Urgency::None {
             Err("this node stops")
         } else if members(context) != self.members {
-            Err("the cluster changed")
+            Err(CLUSTER_CHANGED)
         } else {
             Ok(())
         }
@@ -126,7 +151,11 @@ impl FollowUp {
             }
             let is_late = now >= begun + RECONNECT_TIME_MAX;
             match counts {
-                Some(counts) if total == self.total || now >= rose_at + RECONNECT_TIME || is_late => return Ok(counts),
+                Some(counts)
+                    if total == self.counts.iter().sum::<u64>() || now >= rose_at + RECONNECT_TIME || is_late =>
+                {
+                    return Ok(counts);
+                }
                 None if is_late => return Err("a node did not report its connections"),
                 Some(_) | None => {}
             }

@@ -16,6 +16,8 @@ const BUDGET: u64 = 2;
 const GOAL_PERCENT: u64 = 105;
 /// This many disconnects without an effect are unlikely to be chance.
 const FUTILE_MAX: u64 = 30;
+const NONE_CLOSED: &str = "no further connection could be closed";
+const CLIENTS_RETURN: &str = "clients return to the same nodes: check the load balancer's affinity and targets";
 
 /// What follows a round.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,14 +66,25 @@ impl Rounds {
         }
         let limits: Vec<u64> = counts.iter().map(|count| if *count > self.goal { count - mean } else { 0 }).collect();
         if disconnected == 0 {
-            Next::GiveUp("no further connection could be closed")
+            Next::GiveUp(NONE_CLOSED)
         } else if self.futile >= FUTILE_MAX.max(6 * nodes) {
-            Next::GiveUp("clients return to the same nodes: check the load balancer's affinity and targets")
+            Next::GiveUp(CLIENTS_RETURN)
         } else if limits.iter().sum::<u64>() > self.budget {
             Next::GiveUp("another round would exceed two disconnects per connection")
         } else {
             Next::Round(Plan { mean, target: mean, limits })
         }
+    }
+}
+
+/// Judges a round that no other follows, by the clients that have reached the nodes which shed none.
+pub(super) fn judge(round: &Plan, disconnected: u64, before: &[u64], after: &[u64]) -> Result<(), &'static str> {
+    let others = round.limits.iter().zip(before.iter().zip(after)).filter(|(limit, _)| **limit == 0);
+    let gained: u64 = others.map(|(_, (before, after))| after.saturating_sub(*before)).sum();
+    match disconnected {
+        0 => Err(NONE_CLOSED),
+        _ if gained * 4 * (after.len() as u64) < disconnected => Err(CLIENTS_RETURN),
+        _ => Ok(()),
     }
 }
 
@@ -116,6 +129,15 @@ mod tests {
     fn new_clients_do_not_prolong_the_rebalance_of_an_even_cluster() {
         let first = Plan { mean: 667, target: 733, limits: vec![333, 333, 0] };
         assert_eq!(Rounds::new(&first, &[1_000, 1_000, 0]).next(666, &[800, 800, 800]), Next::Balanced);
+    }
+
+    #[test]
+    fn a_single_round_fails_if_hardly_a_client_reaches_another_node() {
+        let round = Plan { mean: 40, target: 0, limits: vec![30, 0, 0] };
+        let after = |disconnected, counts: [u64; 3]| judge(&round, disconnected, &[60, 60, 0], &counts);
+        assert_eq!(after(30, [48, 66, 6]), Ok(()));
+        assert_eq!(after(30, [59, 60, 1]), Err(CLIENTS_RETURN));
+        assert_eq!(after(0, [60, 60, 0]), Err(NONE_CLOSED));
     }
 
     #[test]

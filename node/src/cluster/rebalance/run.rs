@@ -1,4 +1,4 @@
-//! Moves connections from this node to less loaded nodes, on an operator's request.
+//! Moves connections from this node to less loaded nodes, on a coordinator's command.
 //!
 //! Invariants:
 //! - One command runs at a time. It is paced, has a deadline, and never disconnects more clients than its limit.
@@ -17,17 +17,19 @@ use mesh::{
     wire::request::{Balance, RebalanceProgress},
 };
 use protocol::engine::session::CloseReason;
+use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
 
-use super::tally::Tally;
+use super::{decision::Standing, tally::Tally, watch::Watch};
 use crate::{
     cluster::shedder::Shedder,
+    metrics::{Label as _, Transport},
     runtime::{clock, pace::Pace},
     shard::context::Context,
-    state::shutdown::Urgency,
+    state::{motive::Motive, shutdown::Urgency},
 };
 
 /// Why a node refuses a second rebalance.
@@ -39,11 +41,13 @@ pub(super) const RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// How long a rebalance may run beyond its requested duration.
 pub(super) const OVERRUN_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Clone, Copy, Debug)]
-struct RebalanceCommand {
-    target: u64,
-    limit: u64,
-    over: Duration,
+/// One node's part of a round. The fields are those of [`Balance::Begin`], and the motive of an automatic rebalance.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct RebalanceCommand {
+    pub(super) target: u64,
+    pub(super) limit: u64,
+    pub(super) over_ms: u32,
+    pub(super) motive: Option<Motive>,
 }
 
 #[derive(Debug, Default)]
@@ -58,12 +62,19 @@ pub(crate) struct Rebalancer {
     context: Arc<Context>,
     state: Mutex<State>,
     tally: Mutex<Tally>,
+    watch: Mutex<Watch>,
     wake: Notify,
 }
 
 impl Rebalancer {
     pub(crate) fn new(context: Arc<Context>) -> Rebalancer {
-        Rebalancer { context, state: Mutex::default(), tally: Mutex::default(), wake: Notify::new() }
+        Rebalancer {
+            context,
+            state: Mutex::default(),
+            tally: Mutex::default(),
+            watch: Mutex::default(),
+            wake: Notify::new(),
+        }
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
@@ -75,13 +86,32 @@ impl Rebalancer {
         access(&mut self.tally.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    pub(super) fn watch<T>(&self, access: impl FnOnce(&mut Watch) -> T) -> T {
+        access(&mut self.watch.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn standing(&self) -> Standing {
+        let (settings, connections) = (self.context.settings(), self.context.open_connections() as u64);
+        let open = Transport::ALL.iter().map(|transport| self.context.metrics.connections.of(*transport).get());
+        let standing = self.watch(|watch| watch.standing(settings.config.balance, settings.session.ping_timeout));
+        Standing { connections, sessions: u64::try_from(open.sum::<i64>()).unwrap_or(0), ..standing }
+    }
+
     /// Handles a peer's request. While this node coordinates rounds, it reports that the rebalance goes on.
     pub(crate) fn handle_peer(&self, balance: Balance) -> RebalanceProgress {
+        if let Balance::Begin { target, limit, over_ms } = balance {
+            return self.begin_for_peer(RebalanceCommand { target, limit, over_ms, motive: None });
+        }
+        let (coordinates, progress) = (self.rounds(|rounds| rounds.is_running()), self.handle(balance));
+        RebalanceProgress { goes_on: progress.goes_on || coordinates, ..progress }
+    }
+
+    pub(super) fn begin_for_peer(&self, command: RebalanceCommand) -> RebalanceProgress {
         let coordinates = self.rounds(|rounds| rounds.is_running());
-        if matches!(balance, Balance::Begin { .. }) && !coordinates {
+        if !coordinates {
             self.rounds(|rounds| *rounds = Tally::default());
         }
-        let progress = self.handle(balance);
+        let progress = self.begin(command);
         RebalanceProgress { goes_on: progress.goes_on || coordinates, ..progress }
     }
 
@@ -94,26 +124,33 @@ impl Rebalancer {
                 self.rounds(Tally::stop);
             }
             Balance::Begin { target, limit, over_ms } => {
-                let refusal = |why: &str| RebalanceProgress { why: why.to_owned(), ..RebalanceProgress::default() };
-                if self.context.shutdown.urgency() > Urgency::None {
-                    return refusal("it is stopping");
-                }
-                let order = RebalanceCommand { target, limit, over: Duration::from_millis(over_ms.into()) };
-                let begun = self.with(|state| {
-                    if state.progress.goes_on {
-                        return false;
-                    }
-                    let moving = RebalanceProgress { goes_on: true, limit, ..RebalanceProgress::default() };
-                    *state = State { command: Some(order), stop: false, progress: moving };
-                    true
-                });
-                if !begun {
-                    return refusal(ALREADY_MOVING);
-                }
-                self.wake.notify_one();
+                return self.begin(RebalanceCommand { target, limit, over_ms, motive: None });
             }
         }
         self.with(|state| state.progress.clone())
+    }
+
+    pub(super) fn begin(&self, command: RebalanceCommand) -> RebalanceProgress {
+        let refusal = |why: &str| RebalanceProgress { why: why.to_owned(), ..RebalanceProgress::default() };
+        if self.context.shutdown.urgency() > Urgency::None {
+            return refusal("it is stopping");
+        }
+        let moving = RebalanceProgress { goes_on: true, limit: command.limit, ..RebalanceProgress::default() };
+        let begun = self.with(|state| {
+            if state.progress.goes_on {
+                return false;
+            }
+            *state = State { command: Some(command), stop: false, progress: moving.clone() };
+            true
+        });
+        if !begun {
+            return refusal(ALREADY_MOVING);
+        }
+        if command.motive.is_some_and(Motive::is_overload) {
+            self.watch(Watch::note_relief);
+        }
+        self.wake.notify_one();
+        moving
     }
 
     /// Runs rebalance commands one at a time. Never returns.
@@ -123,7 +160,8 @@ impl Rebalancer {
             self.wake.notified().await;
             let Some(order) = self.with(|state| state.command.take()) else { continue };
             let connections = context.open_connections();
-            tracing::info!(connections, target = order.target, limit = order.limit, over = ?order.over, "rebalancing begins");
+            let over = Duration::from_millis(order.over_ms.into());
+            tracing::info!(connections, target = order.target, limit = order.limit, ?over, "rebalancing begins");
             context.metrics.rebalancing.set(1);
             let why = self.execute(order).await;
             context.metrics.rebalancing.set(0);
@@ -136,10 +174,10 @@ impl Rebalancer {
     }
 
     /// Disconnects clients at the planned pace. Returns the reason why it stopped.
-    async fn execute(&self, RebalanceCommand { target, limit, over }: RebalanceCommand) -> &'static str {
-        let context = &*self.context;
+    async fn execute(&self, RebalanceCommand { target, limit, over_ms, motive }: RebalanceCommand) -> &'static str {
+        let (context, over) = (&*self.context, Duration::from_millis(over_ms.into()));
         let (begun, members) = (Instant::now(), members(context));
-        let mut shedder = Shedder::new(context, CloseReason::Rebalanced).await;
+        let mut shedder = Shedder::new(context, CloseReason::Rebalanced, motive).await;
         let mut pace = Pace::new(usize::try_from(limit).unwrap_or(usize::MAX), over, clock::now());
         let (mut told, mut last_log, mut balanced_since) = (0, Instant::now(), None);
         loop {
@@ -158,6 +196,8 @@ impl Rebalancer {
                 return "the cluster changed";
             } else if told >= limit {
                 return "as many as were asked for were told to leave";
+            } else if shedder.is_spent() {
+                return "no further connection may move";
             } else if balanced_since.is_some_and(|since| now >= since + RECONNECT_TIME) {
                 return "it has not too many any more";
             } else if now >= begun + over + OVERRUN_MAX {

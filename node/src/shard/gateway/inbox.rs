@@ -162,12 +162,8 @@ impl Gateway {
             AdminMessage::Seats { slot, reply: to } => reply(to, self.slots.replica_set(slot)),
             AdminMessage::Stored { request, replies } => self.slots.handle_stored(request, &replies, now),
             AdminMessage::ExpireUsers { reply: to } => reply(to, self.online.expire_users(now)),
-            AdminMessage::Shed { count, reason, reply: to } => {
-                let mut round = self.overload.begin_shedding(count, &self.clients);
-                while let Some(key) = self.overload.next_to_shed(&mut round, &mut self.clients, &self.pending) {
-                    self.shed(key, reason, now);
-                }
-                reply(to, self.overload.end_shedding(round, reason, &self.clients, &mut self.outgoing));
+            AdminMessage::Shed { count, reason, motive, reply: to } => {
+                reply(to, self.shed_some(count, reason, motive, now));
             }
         }
     }

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - Shedding closes the transport and never sends a Socket.IO DISCONNECT, after which stock clients do not reconnect.
 //! - The connections that have been idle longest go first. Those that wait for a reply go last. None is shed twice.
+//! - For an overload the order is arbitrary, because idle connections would take no load with them.
 //! - WebSockets that this node forwards count as connections. The session's node closes them, behind its last output.
 //! - Memory is relieved in small steps, so that no more connections are closed than necessary.
 
@@ -26,6 +27,8 @@ use crate::{
         env::Env,
         message::ShedResult,
     },
+    state::motive::Motive,
+    trace::ConnectionId,
 };
 
 /// The interval at which connections are closed under memory pressure.
@@ -45,6 +48,8 @@ const BEHIND_MIN: usize = 16 * 1024;
 pub(crate) struct Overload {
     /// The connections to shed, in reverse order: the last is closed first.
     queue: Vec<ConnKey>,
+    /// The motive for which the queue was made.
+    motive: Option<Motive>,
     forwarded: Slab<ForwardedWebSocket>,
     /// When connections were last closed to free memory.
     relieved_at: Option<Instant>,
@@ -69,10 +74,22 @@ pub(super) struct ShedRound {
 
 impl Overload {
     /// Starts shedding `count` connections, or fewer if the others are busy. `usize::MAX` includes the busy ones.
-    pub(super) fn begin_shedding(&mut self, count: usize, clients: &Clients) -> ShedRound {
-        if self.queue.is_empty() {
-            let mut candidates: Vec<(ConnKey, u32)> = not_shed(clients).collect();
-            candidates.sort_by_key(|(_, last_input)| Reverse(*last_input));
+    /// An automatic rebalance begins with a count of 0, and then takes only the connections that it has found there.
+    pub(super) fn begin_shedding(
+        &mut self,
+        count: usize,
+        motive: Option<Motive>,
+        clients: &Clients,
+        may_move: impl Fn(ConnKey) -> bool,
+    ) -> ShedRound {
+        let is_spent = if motive.is_some() { count == 0 } else { self.queue.is_empty() };
+        if std::mem::replace(&mut self.motive, motive) != motive || is_spent {
+            let mut candidates: Vec<(ConnKey, u32)> = not_shed(clients).filter(|(key, _)| may_move(*key)).collect();
+            if motive.is_some_and(Motive::is_overload) {
+                candidates.sort_by_cached_key(|(key, _)| clients.get(*key).map(|it| ConnectionId::of(&it.sid)));
+            } else {
+                candidates.sort_by_key(|(_, last_input)| Reverse(*last_input));
+            }
             self.queue = candidates.into_iter().map(|(key, _)| key).collect();
         }
         ShedRound { wanted: count, shed: 0, busy: Vec::new() }
@@ -88,7 +105,9 @@ impl Overload {
         while round.shed < round.wanted {
             let key = self.queue.pop()?;
             let Some(connection) = clients.get_mut(key).filter(|connection| !connection.shed) else { continue };
-            if round.wanted < usize::MAX && (pending.is_waiting(key) || connection.limiter.has_backlog()) {
+            // Behind such a backlog, a connection may never cease to be busy.
+            let spares_busy = round.wanted < usize::MAX && self.motive != Some(Motive::Backlog);
+            if spares_busy && (pending.is_waiting(key) || connection.limiter.has_backlog()) {
                 round.busy.push(key);
                 continue;
             }
@@ -117,6 +136,9 @@ impl Overload {
                 round.shed += 1;
                 outgoing.spawn(Task::DisconnectForwarded(websocket.sid));
             }
+        }
+        if self.motive.is_some() {
+            return ShedResult { closed: round.shed, left: self.queue.len() };
         }
         let forwarded = self.forwarded.iter().filter(|(_, websocket)| !websocket.is_shed).count();
         let unqueued = if self.queue.is_empty() { not_shed(clients).count() } else { 0 };

@@ -337,6 +337,11 @@ impl Connections {
         self.keys().filter(move |key| self.belongs_to(*key, link))
     }
 
+    /// Whether a key of `workers.route_by` has chosen the connection's worker.
+    pub(crate) fn has_route(&self, key: ConnKey) -> bool {
+        self.get(key).is_some_and(|owned| owned.route.is_some())
+    }
+
     pub(crate) fn has_tolerant_worker(&self, key: ConnKey) -> bool {
         self.get(key).is_some_and(|owned| owned.link.hello().tolerant)
     }
@@ -359,8 +364,12 @@ impl Connections {
         }
         // A stock server may have replied to the CONNECT by now, because it has no link to cross.
         let is_early = matches!(input, Input::Packet(Packet::Disconnect { nsp }) if owned.has_reserved(nsp));
-        let is_held = limiter.time_held(is_early, now).is_some_and(|time| time < EARLY_DISCONNECT_WAIT);
-        (is_held || (!link.has_credit() && !link.has_ended())).then(|| now + input_limits::RETRY)
+        let lacks_credit = !link.has_credit() && !link.has_ended();
+        let held = limiter.time_held(is_early || lacks_credit, now)?;
+        if lacks_credit {
+            link.wait().note_held(held);
+        }
+        (lacks_credit || held < EARLY_DISCONNECT_WAIT).then(|| now + input_limits::RETRY)
     }
 
     /// Ends the worker's ownership of a connection.

@@ -53,7 +53,7 @@ impl Fixture {
 
     fn shed_for(&mut self, count: usize, reason: CloseReason) -> ShedResult {
         let (reply, answer) = oneshot::channel();
-        self.gateway.handle(Message::Admin(AdminMessage::Shed { count, reason, reply }), self.now);
+        self.gateway.handle(Message::Admin(AdminMessage::Shed { count, reason, motive: None, reply }), self.now);
         answer.now_or_never().unwrap().unwrap()
     }
 

@@ -14,9 +14,11 @@ use crate::{
     shard::{
         connection::{input_limits, lifecycle},
         handler::DisconnectReason,
+        message::ShedResult,
         trace::{Tracer, causes},
         workers::closing,
     },
+    state::motive::Motive,
     trace::Cause,
 };
 
@@ -58,6 +60,33 @@ impl Gateway {
         } else {
             self.close(key, reason, now);
         }
+    }
+
+    /// Sheds up to `count` connections. `motive` is that of an automatic rebalance.
+    pub(in crate::shard::gateway) fn shed_some(
+        &mut self,
+        count: usize,
+        reason: CloseReason,
+        motive: Option<Motive>,
+        now: Instant,
+    ) -> ShedResult {
+        let (workers, ping_timeout) = (&self.workers, self.env.settings.session.ping_timeout);
+        let may_move = |key| match motive {
+            None => true,
+            // It would return to the same process.
+            Some(_) if workers.connections.has_route(key) => false,
+            // The instance may have other processes, which keep up.
+            Some(Motive::Backlog) => workers.link_of(key).is_some_and(|it| it.wait().duration(now) > ping_timeout / 2),
+            Some(Motive::Wait | Motive::Uneven) => true,
+        };
+        let mut round = self.overload.begin_shedding(count, motive, &self.clients, may_move);
+        while let Some(key) = self.overload.next_to_shed(&mut round, &mut self.clients, &self.pending) {
+            if let Some(motive) = motive {
+                self.explain_close(key, Cause::new(CauseClass::Move, motive.code(), motive.description()));
+            }
+            self.shed(key, reason, now);
+        }
+        self.overload.end_shedding(round, reason, &self.clients, &mut self.outgoing)
     }
 
     /// Trims the rooms' caches, and closes the connections that the memory pressure requires, if any.

@@ -1,0 +1,94 @@
+//! Tests of the decisions to move clients.
+
+use super::{
+    super::plan::{MemberLoad, plan},
+    *,
+};
+use crate::api::MemberState;
+
+fn calm(connections: u64) -> Standing {
+    Standing { connections, sessions: connections, ready_s: 100, evens: true, is_calm: true, ..Standing::default() }
+}
+
+fn overloaded(connections: u64, motive: Motive) -> Standing {
+    Standing { is_calm: false, overload: Some(motive), behind_s: 30, is_growing: true, ..calm(connections) }
+}
+
+fn decide(decide: fn(&[Standing], &Plan) -> Decision, nodes: &[Standing]) -> Decision {
+    let load = |it: &Standing| MemberLoad {
+        name: String::new(),
+        state: MemberState::Alive,
+        connections: Some(it.connections),
+    };
+    decide(nodes, &plan(&nodes.iter().map(load).collect::<Vec<_>>(), None).unwrap())
+}
+
+/// The limits and the leader.
+fn moved(decision: Decision) -> (Vec<u64>, usize) {
+    let Decision::Move(Move { plan, leader, .. }) = decision else { panic!("{decision:?}") };
+    (plan.limits, leader)
+}
+
+#[test]
+fn a_backlog_moves_two_thirds_of_the_clients_of_its_node_and_no_others() {
+    let behind = Standing { overload: None, ..overloaded(90, Motive::Wait) };
+    let nodes = [behind, overloaded(40, Motive::Backlog), calm(90), calm(0)];
+    assert_eq!(moved(decide(for_overload, &nodes)), (vec![0, 27, 0, 0], 1));
+}
+
+#[test]
+fn a_lasting_wait_moves_the_excess_or_else_a_third_once() {
+    let busy = overloaded(60, Motive::Wait);
+    let nodes = [busy.clone(), busy.clone(), calm(60), calm(0), calm(0), calm(0)];
+    assert_eq!(moved(decide(for_overload, &nodes)), (vec![40, 40, 0, 0, 0, 0], 0));
+    assert_eq!(moved(decide(for_overload, &[calm(60), busy.clone()])), (vec![0, 20], 1));
+    let returning = Standing { sessions: 30, relieved_s: Some(5), ..busy };
+    assert_eq!(decide(for_overload, &[calm(20), returning]), Decision::Stay);
+    for other in [Standing { relieved_s: Some(15), ..busy }, Standing { is_growing: false, ..busy }] {
+        assert_eq!(decide(for_overload, &[calm(60), other]), Decision::Stay);
+    }
+}
+
+#[test]
+fn nothing_moves_without_a_calm_node_or_during_a_rollout() {
+    let others = [
+        overloaded(40, Motive::Backlog),
+        Standing { is_calm: false, ..calm(0) },
+        Standing { ready_s: 0, ..calm(0) },
+        Standing { ready_s: NOTICED_S, ..calm(0) },
+        Standing { departure_s: Some(STABLE_S - 1), ..calm(0) },
+        Standing { is_paused: true, ..calm(0) },
+    ];
+    for other in others {
+        let nodes = [overloaded(40, Motive::Backlog), other];
+        assert_eq!(decide(for_overload, &nodes), Decision::Later, "{nodes:?}");
+    }
+}
+
+#[test]
+fn an_overload_that_follows_moved_clients_moves_only_an_excess() {
+    let relieved = |ago, connections| Standing { relieved_s: Some(ago), ..calm(connections) };
+    let second = |connections| overloaded(connections, Motive::Backlog);
+    assert_eq!(moved(decide(for_overload, &[relieved(40, 20), second(60)])), (vec![0, 26], 1));
+    assert_eq!(decide(for_overload, &[relieved(40, 40), second(40)]), Decision::Stay);
+    // This one was behind before that move, or has fallen behind long after it.
+    for ago in [20, 30 + FOLLOWS_S] {
+        assert_eq!(moved(decide(for_overload, &[relieved(ago, 40), second(40)])).0, [0, 27]);
+    }
+}
+
+#[test]
+fn new_nodes_get_their_share_unless_chance_explains_the_difference() {
+    assert_eq!(moved(decide(for_new_nodes, &[0, 109, 131].map(calm))), (vec![0, 29, 51], 0));
+    for even in [[38, 30, 22], [11_000, 10_000, 9_000], [4, 2, 0]] {
+        assert_eq!(decide(for_new_nodes, &even.map(calm)), Decision::Stay, "{even:?}");
+    }
+}
+
+#[test]
+fn uneven_nodes_wait_for_a_stable_minute_and_need_the_setting_everywhere() {
+    let with = |other| decide(for_new_nodes, &[calm(100), other]);
+    assert_eq!(with(Standing { ready_s: STABLE_S - 1, ..calm(0) }), Decision::Later);
+    assert_eq!(with(Standing { behind_s: 1, ..calm(0) }), Decision::Later);
+    assert_eq!(with(Standing { evens: false, ..calm(0) }), Decision::Stay);
+}

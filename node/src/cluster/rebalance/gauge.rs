@@ -1,0 +1,126 @@
+//! Follows the wait of this instance's processes, and finds whether it is an overload. It performs no I/O.
+//!
+//! Invariant: only processes that handle packets throughout count as overloaded, so one long computation does not.
+
+use std::{collections::VecDeque, time::Duration};
+
+use crate::{state::motive::Motive, worker::link::wait::BEHIND};
+
+/// A wait is lasting after this many samples, of which there is one per second.
+const LASTING: usize = 5;
+/// A trend is taken from this many.
+const TREND: usize = 10;
+/// The least change over those that is no noise.
+const CHANGE_MIN: Duration = Duration::from_millis(250);
+/// Below this wait, an instance can take more clients.
+const CALM: Duration = Duration::from_millis(250);
+
+/// The recent waits of one instance.
+#[derive(Debug, Default)]
+pub(super) struct Gauge {
+    /// The waits since the processes fell behind or were last blocked, oldest first.
+    waits: VecDeque<Duration>,
+    latest: Duration,
+    /// The samples since the processes fell behind.
+    behind_s: u64,
+    /// The time since clients have moved, until the processes have handled the packets from before that.
+    since_move: Option<Duration>,
+}
+
+impl Gauge {
+    /// Takes the longest wait of the processes, and whether the process with that wait is blocked.
+    pub(super) fn sample(&mut self, wait: Duration, is_blocked: bool) {
+        self.latest = wait;
+        self.behind_s = if wait >= BEHIND { self.behind_s + 1 } else { 0 };
+        self.since_move = self.since_move.map(|time| time + Duration::from_secs(1)).filter(|time| *time <= wait);
+        if wait < BEHIND || is_blocked || self.since_move.is_some() {
+            return self.waits.clear();
+        }
+        if self.waits.len() == TREND {
+            self.waits.pop_front();
+        }
+        self.waits.push_back(wait);
+    }
+
+    pub(super) fn is_calm(&self) -> bool {
+        self.latest < CALM
+    }
+
+    pub(super) fn behind_s(&self) -> u64 {
+        self.behind_s
+    }
+
+    pub(super) fn is_growing(&self) -> bool {
+        // The halves are compared by their least waits, which a single slow handler does not raise.
+        let least = |skip| self.waits.iter().skip(skip).take(TREND / 2).min().copied().unwrap_or_default();
+        self.waits.len() == TREND && least(TREND / 2) >= least(0) + CHANGE_MIN / 2 && self.latest > least(TREND / 2)
+    }
+
+    pub(super) fn overload(&self, ping_timeout: Duration) -> Option<Motive> {
+        if self.latest > ping_timeout && self.is_growing() {
+            Some(Motive::Backlog)
+        } else {
+            (self.waits.len() >= LASTING).then_some(Motive::Wait)
+        }
+    }
+
+    /// Forgets the trend, because clients have moved. The wait of the packets that are already queued still grows.
+    pub(super) fn restart(&mut self) {
+        self.since_move = Some(Duration::ZERO);
+        self.waits.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The findings after each sample. A sample is a wait in milliseconds, and whether the process is blocked.
+    fn findings(samples: impl Iterator<Item = (u64, bool)>) -> Vec<Option<Motive>> {
+        let mut gauge = Gauge::default();
+        let find = |(ms, is_blocked)| {
+            gauge.sample(Duration::from_millis(ms), is_blocked);
+            gauge.overload(Duration::from_secs(20))
+        };
+        samples.map(find).collect()
+    }
+
+    #[test]
+    fn a_growing_wait_is_lasting_after_five_seconds_and_a_backlog_beyond_the_ping_timeout() {
+        let found = findings((0..100).map(|second| (second * 250, false)));
+        let first = |motive| found.iter().position(|it| *it == Some(motive));
+        assert_eq!((first(Motive::Wait), first(Motive::Backlog)), (Some(8), Some(81)));
+    }
+
+    #[test]
+    fn after_a_move_only_the_wait_of_later_packets_counts() {
+        let mut gauge = Gauge::default();
+        gauge.restart();
+        let first = (1..100).find(|second| {
+            gauge.sample(Duration::from_millis(21_000 + second * 250), false);
+            gauge.overload(Duration::from_secs(20)).is_some()
+        });
+        assert_eq!(first, Some(33));
+    }
+
+    #[test]
+    fn one_long_computation_is_no_overload() {
+        let blocked = (0..60).map(|second| (second * 1_000, second >= 4));
+        let catching_up = [(60_000, false), (30_000, false), (0, false)];
+        assert!(findings(blocked.chain(catching_up)).iter().all(Option::is_none));
+    }
+
+    #[test]
+    fn computations_that_follow_each_other_are_no_overload() {
+        let samples = (0..300).map(|second| (second * 500, second % 8 >= 4));
+        assert!(findings(samples).iter().all(Option::is_none));
+    }
+
+    #[test]
+    fn a_wait_that_shrinks_or_stays_is_no_backlog() {
+        for step in [0, 300] {
+            let found = findings((0..60).map(|second| (50_000 - second * step, false)));
+            assert!(!found.contains(&Some(Motive::Backlog)), "{step}");
+        }
+    }
+}

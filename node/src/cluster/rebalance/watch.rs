@@ -1,0 +1,170 @@
+//! What a node remembers for automatic rebalances: its wait, its readiness, the members and the last moves.
+//! It performs no I/O, and counts time in samples, of which there is one per second.
+
+use std::time::Duration;
+
+use mesh::NodeId;
+
+use super::{
+    decision::{STABLE_S, Standing},
+    gauge::Gauge,
+};
+use crate::{config::Balancing, state::motive::Motive};
+
+/// The pause after a rebalance has given up. It doubles each time, until the members change.
+const FIRST_PAUSE_S: u64 = 120;
+const DOUBLINGS_MAX: u32 = 5;
+/// Fewer clients may all return to their nodes by chance.
+const FUTILE_MAX: u64 = 10;
+
+/// The state of a node at one moment.
+pub(super) struct Sample {
+    /// The members, each with its generation.
+    pub(super) members: Vec<(NodeId, u64)>,
+    pub(super) is_ready: bool,
+    /// The longest wait of the instance's own processes, and whether that process is blocked.
+    pub(super) wait: (Duration, bool),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Watch {
+    now: u64,
+    gauge: Gauge,
+    ready_s: u64,
+    members: Vec<(NodeId, u64)>,
+    changed_at: u64,
+    departed_at: Option<u64>,
+    /// Whether a node has joined, and the connections have not been compared since.
+    has_new_nodes: bool,
+    relieved_at: Option<u64>,
+    /// The clients of the rounds without an effect since the last that had one.
+    futile: u64,
+    give_ups: u32,
+    paused_until: u64,
+}
+
+impl Watch {
+    /// Returns whether the members have changed.
+    pub(super) fn sample(&mut self, Sample { members, is_ready, wait: (wait, is_blocked) }: Sample) -> bool {
+        self.now += 1;
+        self.gauge.sample(wait, is_blocked);
+        self.ready_s = if is_ready { self.ready_s + 1 } else { 0 };
+        if members == self.members {
+            return false;
+        }
+        if self.members.iter().any(|member| !members.contains(member)) {
+            self.departed_at = Some(self.now);
+        }
+        self.has_new_nodes |= members.iter().any(|member| !self.members.contains(member));
+        (self.members, self.changed_at) = (members, self.now);
+        (self.relieved_at, self.futile, self.give_ups, self.paused_until) = (None, 0, 0, 0);
+        true
+    }
+
+    /// The report without its connections.
+    pub(super) fn standing(&self, balancing: Balancing, ping_timeout: Duration) -> Standing {
+        let is_wanted = |motive: &Motive| match balancing {
+            Balancing::Never => false,
+            Balancing::Backlog => *motive == Motive::Backlog,
+            Balancing::Even => true,
+        };
+        Standing {
+            ready_s: self.ready_s,
+            departure_s: self.departed_at.map(|at| self.now - at),
+            evens: balancing == Balancing::Even,
+            is_calm: self.gauge.is_calm(),
+            overload: self.gauge.overload(ping_timeout).filter(is_wanted),
+            behind_s: self.gauge.behind_s(),
+            is_growing: self.gauge.is_growing(),
+            relieved_s: self.relieved_at.map(|at| self.now - at),
+            is_paused: self.now < self.paused_until,
+            ..Standing::default()
+        }
+    }
+
+    /// Whether the members have been stable for long enough after one has joined.
+    pub(super) fn is_comparison_due(&self) -> bool {
+        self.has_new_nodes && self.now >= self.changed_at + STABLE_S
+    }
+
+    pub(super) fn note_compared(&mut self) {
+        self.has_new_nodes = false;
+    }
+
+    /// Records that this node begins to shed for an overload.
+    pub(super) fn note_relief(&mut self) {
+        self.relieved_at = Some(self.now);
+        self.gauge.restart();
+    }
+
+    /// Records the result of a move of so many clients. Returns whether it is time to give up.
+    pub(super) fn note_result(&mut self, clients: u64, had_effect: bool) -> bool {
+        self.futile = if had_effect { 0 } else { self.futile + clients };
+        self.futile >= FUTILE_MAX
+    }
+
+    /// Pauses the automatic moves of all nodes.
+    pub(super) fn note_give_up(&mut self) {
+        self.paused_until = self.now + (FIRST_PAUSE_S << self.give_ups.min(DOUBLINGS_MAX));
+        self.give_ups = self.give_ups.saturating_add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Passes `seconds` with these generations of the nodes 0, 1 and so on, and with a wait of 2 s.
+    fn pass(watch: &mut Watch, seconds: u64, generations: &[u64]) -> Standing {
+        for _ in 0..seconds {
+            let members = (0..).map(NodeId).zip(generations.iter().copied()).collect();
+            watch.sample(Sample { members, is_ready: true, wait: (Duration::from_secs(2), false) });
+        }
+        watch.standing(Balancing::Even, Duration::from_secs(20))
+    }
+
+    #[test]
+    fn the_connections_are_compared_once_after_a_node_has_joined_and_the_members_are_stable() {
+        let mut watch = Watch::default();
+        assert_eq!(pass(&mut watch, STABLE_S, &[1, 1, 1]).departure_s, None);
+        assert_eq!(pass(&mut watch, STABLE_S, &[1, 2, 1]).departure_s, Some(STABLE_S - 1));
+        assert!(!watch.is_comparison_due());
+        pass(&mut watch, 1, &[1, 2, 1]);
+        assert!(watch.is_comparison_due());
+        watch.note_compared();
+        pass(&mut watch, 600, &[1, 2]);
+        assert!(!watch.is_comparison_due());
+    }
+
+    #[test]
+    fn the_pause_after_giving_up_doubles_and_ends_when_the_members_change() {
+        let mut watch = Watch::default();
+        pass(&mut watch, 1, &[1, 1]);
+        for pause in [FIRST_PAUSE_S, 2 * FIRST_PAUSE_S] {
+            watch.note_give_up();
+            assert!(pass(&mut watch, pause - 1, &[1, 1]).is_paused);
+            assert!(!pass(&mut watch, 1, &[1, 1]).is_paused);
+        }
+        watch.note_give_up();
+        assert!(!pass(&mut watch, 1, &[1, 1, 1]).is_paused);
+    }
+
+    #[test]
+    fn small_moves_without_an_effect_add_up() {
+        let mut watch = Watch::default();
+        let results = [(6, false), (6, true), (6, false), (6, false)];
+        assert_eq!(
+            results.map(|(clients, had_effect)| watch.note_result(clients, had_effect)),
+            [false, false, false, true]
+        );
+    }
+
+    #[test]
+    fn a_lasting_wait_moves_clients_only_on_request() {
+        let mut watch = Watch::default();
+        assert_eq!(pass(&mut watch, 30, &[1]).overload, Some(Motive::Wait));
+        for balancing in [Balancing::Never, Balancing::Backlog] {
+            assert_eq!(watch.standing(balancing, Duration::from_secs(20)).overload, None);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Why the cluster moves connections without a command.
+
+use serde::{Deserialize, Serialize};
+
+/// The reason for an automatic rebalance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Motive {
+    /// New nodes have left the connections uneven.
+    Uneven,
+    /// Packets have long waited for more than a second.
+    Wait,
+    /// Their wait keeps growing beyond the ping timeout.
+    Backlog,
+}
+
+impl Motive {
+    pub(crate) fn is_overload(self) -> bool {
+        self != Motive::Uneven
+    }
+
+    /// The code of the cause in the trace.
+    pub(crate) fn code(self) -> &'static str {
+        match self {
+            Motive::Uneven => "uneven",
+            Motive::Wait => "wait",
+            Motive::Backlog => "backlog",
+        }
+    }
+
+    pub(crate) fn description(self) -> &'static str {
+        match self {
+            Motive::Uneven => "a scale-out or a rollout has left this node with more than its share of the clients",
+            Motive::Wait => "packets wait more than a second for this instance's process, while another has no backlog",
+            Motive::Backlog => {
+                "the backlog of this instance's process has grown beyond `pingTimeout`, while another has none"
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! How long a client's packet waits for its worker.
+//!
+//! The node sends `PROBE` behind the clients' frames, and the worker replies when it reaches that frame. The node keeps
+//! the time, because the reports of an overloaded worker arrive late.
+//!
+//! Invariants:
+//! - A link without client frames gets no probe, and has no wait.
+//! - A probe without a reply counts with its age.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+/// From this wait on, a worker counts as behind.
+pub(crate) const BEHIND: Duration = Duration::from_secs(1);
+/// Above this wait, `starling status` fails.
+pub(crate) const OVERLOADED: Duration = Duration::from_secs(10);
+/// The least time between two probes. It is just below two ticks, which may come early or late.
+const PROBE_PAUSE: Duration = Duration::from_millis(450);
+/// With this many probes under way, no further one is sent.
+const PROBES_MAX: usize = 4_096;
+/// A worker that is behind and has replied to no probe for this long is blocked, and not merely slow.
+const BLOCKED_AFTER: Duration = Duration::from_secs(4);
+/// An event is slow if its handlers have run this long in one report, which covers about a second.
+const SLOW_EVENT_MIN: Duration = Duration::from_millis(200);
+const SLOW_EVENT_KEPT: Duration = Duration::from_secs(15);
+
+/// The wait at one link.
+#[derive(Debug, Default)]
+pub(crate) struct Wait {
+    /// Whether a client's frame has been queued since the last probe.
+    has_input: AtomicBool,
+    /// The longest time for which a packet has waited at the node for credit, since the last probe was due.
+    held_ms: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// When each probe without a reply was sent, oldest first.
+    sent: VecDeque<Instant>,
+    checked_at: Option<Instant>,
+    replied_at: Option<Instant>,
+    /// The round trip of the last probe.
+    measured: Duration,
+    held: Duration,
+    slow_event: Option<(String, Instant)>,
+}
+
+impl Wait {
+    pub(super) fn note_input(&self) {
+        self.has_input.store(true, Relaxed);
+    }
+
+    /// Records that a packet has waited at the node for this long, because the worker has no credit.
+    pub(crate) fn note_held(&self, time: Duration) {
+        self.held_ms.fetch_max(u64::try_from(time.as_millis()).unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Returns whether the caller has to send a probe now. Call it at least once a second.
+    pub(crate) fn begin_probe(&self, now: Instant) -> bool {
+        let state = &mut *self.state();
+        if state.checked_at.is_some_and(|at| now < at + PROBE_PAUSE) {
+            return false;
+        }
+        state.checked_at = Some(now);
+        state.held = Duration::from_millis(self.held_ms.swap(0, Relaxed));
+        let has_input = self.has_input.swap(false, Relaxed) || !state.held.is_zero();
+        let is_due = has_input && state.sent.len() < PROBES_MAX;
+        if is_due {
+            state.sent.push_back(now);
+        } else if state.sent.is_empty() {
+            state.measured = Duration::ZERO;
+        }
+        is_due
+    }
+
+    /// Records the reply to the oldest probe.
+    pub(crate) fn end_probe(&self, now: Instant) {
+        let state = &mut *self.state();
+        if let Some(sent) = state.sent.pop_front() {
+            (state.measured, state.replied_at) = (now.saturating_duration_since(sent), Some(now));
+        }
+    }
+
+    pub(crate) fn duration(&self, now: Instant) -> Duration {
+        let state = self.state();
+        state.measured.max(state.oldest(now)) + state.held
+    }
+
+    /// Whether the worker has stopped handling packets, as in one long computation.
+    pub(crate) fn is_blocked(&self, now: Instant) -> bool {
+        let state = self.state();
+        let since_reply = state.replied_at.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
+        state.oldest(now).min(since_reply) >= BLOCKED_AFTER
+    }
+
+    /// Takes the running times of the handlers in one report. An event stays the slow one until another clearly
+    /// exceeds it, so that the label of an alert does not alternate.
+    pub(crate) fn note_handlers<'a>(&self, times: impl Iterator<Item = (&'a str, Duration)>, now: Instant) {
+        let slow_event = &mut self.state().slow_event;
+        let is_current = |name: &str| slow_event.as_ref().is_some_and(|(current, _)| current == name);
+        let weight = |(name, time): &(&str, Duration)| time.saturating_mul(if is_current(name) { 2 } else { 1 });
+        if let Some((name, _)) = times.filter(|(_, time)| *time >= SLOW_EVENT_MIN).max_by_key(weight) {
+            *slow_event = Some((name.to_owned(), now));
+        }
+    }
+
+    /// The event whose handlers have recently run longest, while the worker is behind.
+    pub(crate) fn slow_event(&self, now: Instant) -> Option<String> {
+        let (name, at) = self.state().slow_event.clone()?;
+        (now < at + SLOW_EVENT_KEPT && self.duration(now) >= BEHIND).then_some(name)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn oldest(&self, now: Instant) -> Duration {
+        self.sent.front().map_or(Duration::ZERO, |sent| now.saturating_duration_since(*sent))
+    }
+}
+
+/// Describes a worker's wait for an operator.
+pub(crate) fn describe(worker: &str, wait: Duration, slow_event: Option<&str>) -> String {
+    let cause = slow_event.map(|name| format!(", which spends most time on the event {name:?}")).unwrap_or_default();
+    format!("packets wait {:.1} s for the worker {worker}{cause}", wait.as_secs_f64())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn probe(wait: &Wait, now: Instant) {
+        wait.note_input();
+        assert!(wait.begin_probe(now));
+    }
+
+    #[test]
+    fn a_probe_counts_with_its_age_and_then_with_its_round_trip_until_the_link_is_idle() {
+        let (wait, start) = (Wait::default(), clock::now());
+        assert!(!wait.begin_probe(start), "an idle link gets no probe");
+        (1..=3).for_each(|second| probe(&wait, start + second * SECOND));
+        assert_eq!(wait.duration(start + 9 * SECOND), 8 * SECOND);
+        assert!(wait.is_blocked(start + 9 * SECOND));
+        wait.end_probe(start + 9 * SECOND);
+        assert_eq!(wait.duration(start + 9 * SECOND), 8 * SECOND);
+        assert!(!wait.is_blocked(start + 10 * SECOND));
+        (0..3).for_each(|_| wait.end_probe(start + 10 * SECOND));
+        assert_eq!(wait.duration(start + 10 * SECOND), 7 * SECOND, "a reply without a probe is ignored");
+        assert!(!wait.begin_probe(start + 11 * SECOND));
+        assert_eq!(wait.duration(start + 11 * SECOND), Duration::ZERO);
+    }
+
+    #[test]
+    fn the_wait_for_credit_is_added_while_it_lasts() {
+        let (wait, start) = (Wait::default(), clock::now());
+        wait.note_held(5 * SECOND);
+        assert!(wait.begin_probe(start));
+        wait.end_probe(start + SECOND);
+        assert_eq!(wait.duration(start + SECOND), 6 * SECOND);
+        probe(&wait, start + SECOND);
+        assert_eq!(wait.duration(start + SECOND), SECOND);
+    }
+
+    #[test]
+    fn the_probes_under_way_are_bounded() {
+        let (wait, start) = (Wait::default(), clock::now());
+        let sent = (0..5_000).filter(|second| {
+            wait.note_input();
+            wait.begin_probe(start + *second * SECOND)
+        });
+        assert_eq!(sent.count(), PROBES_MAX);
+    }
+
+    #[test]
+    fn the_slow_event_is_named_while_the_worker_is_behind_and_does_not_alternate() {
+        let (wait, start) = (Wait::default(), clock::now());
+        let report = |a, b| {
+            wait.note_handlers([("a", a), ("b", b)].map(|(it, ms)| (it, Duration::from_millis(ms))).into_iter(), start);
+            wait.slow_event(start + 2 * SECOND)
+        };
+        assert_eq!(report(500, 400), None);
+        probe(&wait, start);
+        assert_eq!([report(400, 500), report(210, 700)].map(Option::unwrap), ["a", "b"]);
+        assert_eq!(wait.slow_event(start + SLOW_EVENT_KEPT), None);
+    }
+}
