@@ -3,6 +3,9 @@
 
 # Failover needs two of three votes. 0 stops all nodes and keeps their volumes, even with autoscaling.
 replicas: 3
+# Moves clients to other pods after a scale-out or a rollout, and from a pod whose packets wait a second. A moved client
+# reconnects. Use it with autoscaling. It sets config.cluster.balance to "even".
+balance: false
 
 image:
   repository: starling
@@ -116,7 +119,8 @@ serviceAccountName: ""
 # Gives those pods its token for the Kubernetes API, which Starling itself does not use.
 automountServiceAccountToken: false
 
-# 5 s of preStop and the drain. Raise it with config.drain.window.
+# 5 s of preStop and the drain. Raise it with config.drain.window. With application.image, that defaults to
+# 45 s less than this time, and to 60 s at most.
 terminationGracePeriodSeconds: 120
 # The pause between two pods of a rolling update.
 minReadySeconds: 10

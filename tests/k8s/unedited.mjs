@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { parseAllDocuments } from "yaml";
 import { shown } from "../support/page.mjs";
 import { Installation, liveNodes } from "./installation.mjs";
-import { CHART, Chart, image, newKey, writeFromGuide } from "./manifests.mjs";
+import { CHART, Chart, DRAIN_WINDOW_S, image, newKey, writeFromGuide } from "./manifests.mjs";
 import { Pods } from "./pods.mjs";
 import { TIMEOUT_MS, waitFor } from "../support/report.mjs";
 
@@ -17,6 +17,7 @@ import { TIMEOUT_MS, waitFor } from "../support/report.mjs";
  * @property {string} [version] See tests/instances/server.mjs.
  * @property {number} [replicas]
  * @property {string[]} [replay] The chart's value `application.replay`.
+ * @property {boolean} [balance] The chart's value of that name.
  */
 
 /** Six pods must fit on one small machine. */
@@ -61,8 +62,8 @@ export class Unedited extends Installation {
 
   /** @param {object} application The chart's values of that name. */
   #applyChart(application) {
-    const config = { store: { history: { size: 100_000, ttl: "12h" } } };
-    const values = { replicas: this.replicas, image: image(this, {}), minReadySeconds: 2, application, config };
+    const config = { drain: { window: `${DRAIN_WINDOW_S}s` }, store: { history: { size: 100_000, ttl: "12h" } } };
+    const values = { replicas: this.replicas, image: image(this, {}), minReadySeconds: 2, balance: this.#release.balance, application, config };
     const files = [writeFromGuide("application.yaml", this.folder), join(this.folder, "values.json")];
     writeFileSync(files[1], JSON.stringify(values, null, 2));
     return this.source.helm("upgrade", "--install", "chat", CHART, ...files.map((file) => `--values=${file}`));
@@ -78,6 +79,12 @@ export class Unedited extends Installation {
     containers[0].command.splice(-1, 0, ...FLAGS);
     Object.assign(containers[0], fields, { args: command, env: [...containers[0].env, ...env] });
     return this.apply({ apiVersion: "v1", kind: "List", items });
+  }
+
+  /** The client connections of each running node. @returns {Promise<number[]>} */
+  async connections() {
+    const { members } = JSON.parse(await this.cli("status", "--json")).cluster;
+    return members.filter(({ state }) => state === "alive").map(({ connections }) => connections);
   }
 
   rolledOut(ms = this.replicas * TIMEOUT_MS) {

@@ -267,6 +267,14 @@ spec:
             summary: "workers of {{ $labels.instance }} do not reply to handshakes"
             runbook: docs/how-to/runbook.md#starlingworkerslow
 
+        - alert: StarlingWorkerOverloaded
+          expr: starling_worker_wait_seconds > 1
+          for: 2m
+          labels: {severity: warning}
+          annotations:
+            summary: "packets wait more than a second for {{ $labels.name }}; its slow event: {{ $labels.event }}"
+            runbook: docs/how-to/runbook.md#starlingworkeroverloaded
+
         - alert: StarlingWorkerRefusesAll
           # The node compares each worker with the others, so the bad logins that any worker refuses do not count.
           expr: starling_workers_refusing > 0

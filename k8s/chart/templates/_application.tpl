@@ -34,6 +34,23 @@ earlier chart, so no template relies on a default of `application`.
 {{- end -}}
 {{- end -}}
 
+{{/*
+The drain.window that fits the grace period, in place of the 2 s of `starling start`. A node refuses a window that leaves
+less than 30 s beside its delay and handover, so this is empty if the values set those in a way that it cannot read.
+*/}}
+{{- define "starling.drainWindow" -}}
+{{- $drain := .Values.config.drain | default dict -}}
+{{- $others := list ($drain.delay | default "0s" | toString) ($drain.handover | default "10s" | toString) -}}
+{{- $variables := list (.Values.application).env .Values.extraEnv | toJson -}}
+{{- if and (.Values.application).image (not (hasKey $drain "window")) (not (contains "STARLING_DRAIN__" $variables)) -}}
+  {{- $seconds := sub .Values.terminationGracePeriodSeconds 35 -}}
+  {{- range $others -}}
+    {{- $seconds = regexMatch "^[0-9]+s$" . | ternary (sub $seconds (trimSuffix "s" . | atoi)) 0 -}}
+  {{- end -}}
+  {{- if gt $seconds 2 }}{{ min $seconds 60 }}s{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Copies the program and the worker packages to where the application's container sees them. */}}
 {{- define "starling.copyContainer" -}}
 - name: copy

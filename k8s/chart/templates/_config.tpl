@@ -34,6 +34,14 @@
   {{- $_ := mergeOverwrite $config (dict "cluster" (dict "expected_nodes" (min $nodes 3))) -}}
 {{- end -}}
 
+{{- if .Values.balance -}}
+  {{- $_ := mergeOverwrite $config (dict "cluster" (dict "balance" "even")) -}}
+{{- end -}}
+
+{{- with include "starling.drainWindow" . -}}
+  {{- $_ := mergeOverwrite $config (dict "drain" (dict "window" .)) -}}
+{{- end -}}
+
 {{- /* "[::]" accepts IPv4 and IPv6. drain.grace is the grace period of the pod without its preStop delay. */ -}}
 {{- $server := dict "admin_listen" (printf "[::]:%s" (include "starling.adminPort" .)) -}}
 {{- if or (not (.Values.application).image) .Values.tls.secretName -}}

@@ -317,6 +317,19 @@ tests:
     promql_expr_test: &none_at_20m
       - {expr: *firing, eval_time: 20m, exp_samples: []}
 
+  - name: "StarlingWorkerOverloaded fires: a process gets more events than it can handle"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_wait_seconds{namespace="chat",instance="a",worker="w",name="chat",event="work"}', values: '_x5 2+14x20'}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingWorkerOverloaded"}', value: 1}]}
+
+  - name: "StarlingWorkerOverloaded is quiet: one long computation has ended"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_wait_seconds{namespace="chat",instance="a",worker="w",name="chat"}', values: '0.002x8 40 0.002x10'}
+    promql_expr_test: *none_at_10m
+
   - name: "StarlingWorkerRefusesAll fires: a worker has lost its database"
     interval: 1m
     input_series:

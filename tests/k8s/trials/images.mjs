@@ -2,7 +2,8 @@
 
 import { io } from "socket.io-client";
 import { STORED_ROOM } from "../../support/load/recovering.mjs";
-import { check, seconds, waitFor } from "../../support/report.mjs";
+import { check, seconds, sum, waitFor } from "../../support/report.mjs";
+import { isEven } from "./scaling.mjs";
 import { checkVersions, withUsers } from "./workers.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
@@ -12,6 +13,8 @@ import { checkVersions, withUsers } from "./workers.mjs";
 
 /** How long a broken version runs. It exceeds the 10 s after which an instance serves without its peers. */
 const BROKEN_MS = 20_000;
+/** With fewer users, chance would explain an empty pod. `ms` covers the stable minute and the rounds. */
+const BALANCED = { users: 150, deviation: 0.2, ms: 240_000 };
 
 /** @param {Unedited} installation @param {Partial<Release>} changes */
 async function deploy(installation, changes) {
@@ -31,6 +34,17 @@ async function scaleAndRoll(installation, load) {
   await deploy(installation, { replicas: 5 });
   await roll(installation, load);
   await deploy(installation, { replicas: 3 });
+}
+
+/** @param {Unedited} installation */
+async function scaleAndBalance(installation) {
+  await installation.scale(5);
+  const began = Date.now();
+  const connections = await waitFor("the pods to be even", async () => {
+    const counts = await installation.connections();
+    return sum(counts) >= BALANCED.users && isEven(counts, BALANCED.deviation) && counts;
+  }, BALANCED.ms);
+  check(connections.length === 5, `${seconds(Date.now() - began)} after kubectl scale, the pods have ${connections} connections`);
 }
 
 /** @param {Unedited} installation */
@@ -118,6 +132,15 @@ export const trials = [
       await checkReplay(installation, 2, "with three pods");
       await stopAndStart(installation);
       await checkReplay(installation, 3, "after a stop of all pods");
+    },
+  },
+  {
+    name: "image-balance",
+    summary: "with the chart's value balance, kubectl scale alone spreads the users of three pods over five",
+    install: { workload: "statefulset", runtime: "node", balance: true },
+    run(installation) {
+      installation.userCount = BALANCED.users;
+      return withUsers(scaleAndBalance)(installation);
     },
   },
   {

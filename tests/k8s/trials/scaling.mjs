@@ -16,7 +16,7 @@ const CONNECTIONS_DEVIATION = 0.15;
  * @param {number[]} values
  * @param {number} deviation
  */
-function isEven(values, deviation) {
+export function isEven(values, deviation) {
   const mean = sum(values) / values.length;
   return values.every((value) => Math.abs(value - mean) <= mean * deviation);
 }

@@ -11,7 +11,8 @@ const PLAIN: &str = "the guide's application";
 const COMPLETE: &str = "an application with all options";
 const OPTIONS: &str = "--set autoscaling.enabled=true,networkPolicy.enabled=true,tls.secretName=tls \
     --set ingress.enabled=true,ingress.host=chat.example.com,application.envFrom[0].secretRef.name=chat \
-    --set application.entrypoint={entry.sh},serviceAccountName=chat,automountServiceAccountToken=true";
+    --set application.entrypoint={entry.sh},serviceAccountName=chat,automountServiceAccountToken=true \
+    --set balance=true,terminationGracePeriodSeconds=70,config.drain.delay=5s";
 
 pub(super) fn render(renderer: &Renderer) -> Result<Installations> {
     let values = renderer.guide_file("application.yaml");
@@ -42,6 +43,9 @@ pub(super) fn check(all: &Installations, files: &pod::Files, report: &mut Report
         ("resources", pod(PLAIN, "containers/0/resources"), json!({"requests": {"cpu": "500m", "memory": "512Mi"}})),
         ("TLS port", pod(COMPLETE, "containers/0/ports/0/containerPort"), json!(17949)),
         ("TLS listener", files.settings(&all[COMPLETE])?["server"]["listen"].clone(), json!("[::]:17949")),
+        ("drain", files.settings(&all[PLAIN])?["drain"]["window"].clone(), json!("1m")),
+        ("shorter drain", files.settings(&all[COMPLETE])?["drain"]["window"].clone(), json!("20s")),
+        ("balance", files.settings(&all[COMPLETE])?["cluster"]["balance"].clone(), json!("even")),
         ("route", spec("Ingress", "rules/0/http/paths/0/path"), json!("/")),
         ("autoscaler", spec("HorizontalPodAutoscaler", "metrics/0/resource/name"), json!("cpu")),
         ("links to other pods", spec("NetworkPolicy", "ingress/1/from/2/podSelector"), own_pods),
