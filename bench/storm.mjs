@@ -2,14 +2,16 @@
 // stock server and under `starling start`. It prints the refused users, and when the first and the last one are back.
 // It fails if a user is refused although `workers.connect_rate` fits the database.
 
+import { fork } from "node:child_process";
+import { once } from "node:events";
 import { parseArgs } from "node:util";
 import { Application } from "../tests/workers/run/harness.mjs";
-import { crowd, serve, STOCK_DELAYS } from "../tests/workers/traffic/service.mjs";
+import { serve } from "../tests/workers/traffic/service.mjs";
 
 const option = (value) => ({ type: "string", default: String(value) });
-const options = { users: option(2000), rate: option(500), "start-ms": option(2000), rounds: option(3) };
+const options = { users: option(2000), rate: option(500), "start-ms": option(2000), rounds: option(3), processes: option(8) };
 const { values } = parseArgs({ options });
-const [users, rate, startMs, rounds] = Object.keys(options).map((name) => Number(values[name]));
+const [users, rate, startMs, rounds, processes] = Object.keys(options).map((name) => Number(values[name]));
 
 /** The middleware. A query of the limited database fails if it would wait for more than a second. */
 const DATABASES = {
@@ -27,6 +29,9 @@ const SERVERS = {
   [`\`start\`, \`connect_rate = ${rate}\``]: { words: ["start"], variables: { STARLING_WORKERS__CONNECT_RATE: rate } },
 };
 
+/** @param {import("node:child_process").ChildProcess} crowd */
+const nextMessage = async (crowd) => (await once(crowd, "message", { signal: AbortSignal.timeout(180_000) }))[0];
+
 /**
  * @param {string} middleware @param {{ words: string[] }} server
  * @returns {Promise<{ refused: number, first: number, last: number }>} the times are in seconds
@@ -38,14 +43,16 @@ async function restart(middleware, server) {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${startMs});
     }`;
   const app = await Application.create();
+  const crowds = [];
   try {
     await serve(app, code, server);
-    const clients = await crowd(app, users, STOCK_DELAYS);
-    await app.until(() => clients.every(({ seen }) => seen.hello.length === 1));
+    while (crowds.length < processes) {
+      const share = Math.floor((users + crowds.length) / processes);
+      crowds.push(fork(new URL("storm_clients.mjs", import.meta.url), [app.url, String(share)]));
+      await nextMessage(crowds.at(-1));
+    }
     app.write("restarted", "");
-    const start = performance.now();
-    const returns = [];
-    for (const client of clients) client.on("connect", () => returns.push((performance.now() - start) / 1000));
+    const [start, reports] = [Date.now(), Promise.all(crowds.map(nextMessage))];
     if (server.words.length > 0) {
       await app.deploy("restart");
     } else {
@@ -53,14 +60,16 @@ async function restart(middleware, server) {
       await app.exited;
       await serve(app, code, server);
     }
-    await app.until(() => clients.every(({ seen, active }) => seen.hello.length > 1 || !active));
-    return { refused: clients.filter(({ active }) => !active).length, first: returns[0], last: returns.at(-1) };
+    const outcomes = await reports;
+    const returns = outcomes.flatMap((it) => it.returns).map((time) => (time - start) / 1000);
+    return { refused: outcomes.reduce((sum, it) => sum + it.refused, 0), first: Math.min(...returns), last: Math.max(...returns) };
   } finally {
+    for (const crowd of crowds) crowd.kill();
     await app.kill();
   }
 }
 
-console.log(`${users} users, a start of ${startMs} ms, one figure for each round\n`);
+console.log(`${users} users in ${processes} processes, a start of ${startMs} ms, one figure for each round\n`);
 console.log("| Database | Server | Refused | First is back (s) | Last is back (s) |\n|---|---|---|---|---|");
 let hasFailed = false;
 for (const [database, middleware] of Object.entries(DATABASES)) {

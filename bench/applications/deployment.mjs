@@ -19,6 +19,8 @@ const SIDES = {
   again: { title: "stock instances again", mode: "stock" },
   start: { title: "`start` with Redis", mode: "keep" },
   mesh: { title: "`start` on the mesh", mode: "mesh" },
+  before: { title: "an earlier `start` with Redis", mode: "keep" },
+  "mesh-before": { title: "an earlier `start` on the mesh", mode: "mesh" },
   sticky: { title: "`start` on the mesh, with sticky sessions", mode: "mesh", balancing: { routing: "user" } },
   streams: { title: "stock with Redis Streams and recovery", mode: "stock", env: { OWN_RECOVERY: "1" } },
   recover: { title: "`start --recover` on the mesh", mode: "mesh", flags: ["--recover"] },
@@ -50,11 +52,12 @@ const http = (port, servers, { routing }) => `
 /**
  * Passes a deployment of each kind to `work`, and then stops them. A failure is printed, and sets the exit code.
  * @param {(keyof SIDES)[]} kinds @param {(sides: Deployment[]) => Promise<void>} work
+ * @param {string} [earlier] the program of the sides whose names end in `before`, as `installed` returns it
  */
-export async function withDeployments(kinds, work) {
+export async function withDeployments(kinds, work, earlier) {
   execFileSync("mount", ["-t", "tmpfs", "tmpfs", DATA]);
   // The network is private, so every port is free.
-  const sides = kinds.map((kind, at) => new Deployment(kind, 8080 + at));
+  const sides = kinds.map((kind, at) => new Deployment(kind, 8080 + at, kind.endsWith("before") ? earlier : undefined));
   try {
     await work(sides);
   } catch (error) {
@@ -70,15 +73,15 @@ export class Deployment {
   #port;
   #service;
 
-  /** @param {keyof SIDES} kind @param {number} port of nginx, or of a lone instance */
-  constructor(kind, port) {
+  /** @param {keyof SIDES} kind @param {number} port of nginx, or of a lone instance @param {string} [starling] another program */
+  constructor(kind, port, starling) {
     assert.ok(Object.hasOwn(SIDES, kind), `the sides are ${Object.keys(SIDES)}`);
     const { title, balancing, ...release } = SIDES[kind];
     this.title = title;
     this.#balancing = balancing;
     this.#mode = release.mode;
     this.#port = port;
-    this.#service = new Service(release, { prefix: ["taskset", "-c", "0"] });
+    this.#service = new Service({ ...release, starling }, { prefix: ["taskset", "-c", "0"] });
   }
 
   get service() {

@@ -5,6 +5,7 @@
 
 import assert from "node:assert/strict";
 import { parseArgs } from "node:util";
+import { installed } from "../../tests/support/installed.mjs";
 import { isolate } from "../../tests/support/machines.mjs";
 import { APPLICATIONS, pathOf } from "./catalog.mjs";
 import { compareConnects } from "./connects.mjs";
@@ -12,15 +13,17 @@ import { withDeployments } from "./deployment.mjs";
 import { compareCosts, compareUsers, warmUp } from "./journeys.mjs";
 
 const PARTS = ["costs", "users", "connects"];
-const DEFAULTS = { applications: Object.keys(APPLICATIONS).join(), measure: PARTS.join(), sides: "stock,again,start,mesh", users: "", rounds: "5", scale: "1" };
+const DEFAULTS = { applications: Object.keys(APPLICATIONS).join(), measure: PARTS.join(), sides: "stock,again,start,mesh", users: "", rounds: "5", scale: "1", before: "", "before-tree": "" };
 const { values } = parseArgs({ options: Object.fromEntries(Object.entries(DEFAULTS).map(([name, value]) => [name, { type: "string", default: value }])) });
 const [names, parts, kinds] = [values.applications, values.measure, values.sides].map((list) => list.split(","));
 const size = { rounds: Number(values.rounds), scale: Number(values.scale) };
 assert.ok(names.every((name) => Object.hasOwn(APPLICATIONS, name)), `the applications are ${DEFAULTS.applications}`);
 assert.ok(parts.every((part) => PARTS.includes(part)), `--measure takes ${DEFAULTS.measure}`);
 assert.ok(size.rounds >= 1 && size.scale > 0, "--rounds and --scale must be positive");
+assert.ok(!values.sides.includes("before") || (values.before && values["before-tree"]), "those sides need --before and --before-tree");
 
 await isolate();
+const earlier = values.before ? installed({ program: values.before, tree: values["before-tree"] }) : undefined;
 for (const name of parts.some((part) => part !== "connects") ? names : []) {
   const application = APPLICATIONS[name];
   await withDeployments(kinds, async (sides) => {
@@ -28,12 +31,12 @@ for (const name of parts.some((part) => part !== "connects") ? names : []) {
     await warmUp(sides, application, size);
     if (parts.includes("costs")) await compareCosts(sides, application, size);
     if (parts.includes("users")) await compareUsers(sides, application, size, values.users ? values.users.split(",").map(Number) : undefined);
-  });
+  }, earlier);
 }
 if (parts.includes("connects")) {
   await withDeployments(kinds, async (sides) => {
     for (const side of sides) await side.startInstances([process.execPath, pathOf("bench/applications/connects_application.mjs")]);
     await compareConnects(sides, size);
-  });
+  }, earlier);
 }
 process.exit();

@@ -65,6 +65,8 @@ pub(crate) enum Trial {
     MemoryCap(scripts::MemoryCap),
     /// Restart an application with a database under 2,000 users; measures refusals and time beside a stock server.
     Storm(scripts::Storm),
+    /// Overload three replicas and add three; measures the time until acks recover beside stock servers with Redis.
+    Scaling(scripts::Scaling),
     /// Measure what a broadcast costs on 1, 3 and 12 instances: over QUIC, over TCP links, and on stock with Redis.
     Routing(scripts::Routing),
     /// Measure real applications and connects under `starling start`, beside stock servers.
@@ -129,6 +131,9 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         }
         Trial::Storm(options) => install::worker_js().and_then(|_| scripts::run("bench/storm.mjs", options)),
         Trial::Routing(options) => scripts::routing(options),
+        Trial::Scaling(options) => {
+            install::balancers().and_then(|_| scripts::run_on_machines("bench/scaling.mjs", options))
+        }
         Trial::Costs(options) => scripts::costs(options),
         Trial::Idle(options) => idle::command(options),
         Trial::Backend(options) => backend::command(options),

@@ -57,6 +57,8 @@ const RULES: &[Rule] = &[
             "tests/workers/presence/statuses_outages",
             "tests/workers/routing/routing",
             "tests/workers/run/run_deploys",
+            "tests/workers/scaling/moves",
+            "tests/workers/scaling/waits",
             "tests/workers/setup/package",
             "tests/workers/start/failed_steps",
             "tests/workers/start/pauses",
@@ -71,6 +73,7 @@ const RULES: &[Rule] = &[
         &[
             "tests/workers/python/test_core",
             "tests/workers/python/test_moves",
+            "tests/workers/python/test_pacing",
             "tests/workers/python/test_protocol",
             "tests/workers/python/test_revisions",
             "tests/workers/python/test_state",

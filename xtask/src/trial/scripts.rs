@@ -130,6 +130,31 @@ pub(crate) struct Costs {
     /// A factor for the users and the warm-up. A small one only tests the command.
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
+    /// The absolute path of an earlier `starling` binary, for the sides `before` and `mesh-before`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, requires = "before_tree")]
+    before: Option<String>,
+    /// The absolute path of the checkout with the built worker packages of that binary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
+    before_tree: Option<String>,
+}
+
+/// Options of `cargo xtask trial scaling`. Lists are separated by commas.
+#[derive(Args, Serialize)]
+pub(crate) struct Scaling {
+    /// What to measure.
+    #[arg(long, default_value = "scale-out,even")]
+    parts: String,
+    /// The application's languages.
+    #[arg(long, default_value = "node,python")]
+    languages: String,
+    /// The servers of the part `scale-out`.
+    #[arg(long, default_value = "stock,start,balance,recover")]
+    sides: String,
+    /// The length of the part `even`.
+    #[arg(long, default_value_t = 10.0)]
+    minutes: f64,
 }
 
 /// Options of `cargo xtask trial routing`.
@@ -205,6 +230,9 @@ pub(crate) struct Storm {
     /// Restarts of each server with each database.
     #[arg(long, default_value_t = 3)]
     rounds: u32,
+    /// The processes that run the clients.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
+    processes: u32,
 }
 
 /// Options of `cargo xtask trial replay`.
