@@ -73,6 +73,8 @@ impl Gateway {
         let (workers, ping_timeout) = (&self.workers, self.env.settings.session.ping_timeout);
         let may_move = |key| match motive {
             None => true,
+            // It has ended, and only awaits its last poll.
+            Some(_) if workers.is_enabled() && workers.link_of(key).is_none() => false,
             // It would return to the same process.
             Some(_) if workers.connections.has_route(key) => false,
             // The instance may have other processes, which keep up.
