@@ -16,7 +16,7 @@
 //! | Layer | Module | Job |
 //! |---|---|---|
 //! | Entry points | `dispatch`, `tick` | Views, links, peer messages, store replies and timers |
-//! | | `caches` | The bound on all rooms' cached frames |
+//! | | `caches` | The bounds on all rooms' cached frames and records |
 //! | | `status` | Counts for operators and for a drain |
 //! | Operations | `election` | Failover, planned moves and changes of role |
 //! | | `partition`, `sorting` | Starting an epoch without a quorum, merging two, and ordering the result |

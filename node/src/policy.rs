@@ -159,6 +159,11 @@ impl Policy {
         self.replay.covers(room)
     }
 
+    /// As [`Policy::has_replay`], for any room of the store.
+    pub(crate) fn is_replay_room(&self, room: &RoomKey) -> bool {
+        !room.holds_edits() && self.has_replay(room.room())
+    }
+
     /// Takes over what is not configured from the policy that this one replaces on reload.
     pub(crate) fn inherit(&mut self, previous: &Policy) {
         self.occupancy = previous.occupancy.clone();

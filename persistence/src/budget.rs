@@ -2,7 +2,7 @@
 //! no I/O.
 //!
 //! `max_bytes` covers, in this order:
-//! - the catalog and quarantined stores;
+//! - the catalog and quarantined stores, or the index of a store in memory;
 //! - a reserve of [`RESERVE_SEGMENTS`] segments for the copies that compaction makes;
 //! - the same amount of slack, so that writes continue while space is being reclaimed;
 //! - the segments.
@@ -20,8 +20,6 @@ const SEGMENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const RESERVE_SEGMENTS: u64 = 4;
 /// A `max_bytes` above this value is treated as unlimited.
 const LIMITED_BYTES_MAX: u64 = 1 << 50;
-/// Memory per record in the index. It counts against `max_bytes` when the store is in memory.
-pub(crate) const INDEX_BYTES_PER_RECORD: u64 = 16;
 /// A segment is compacted when at least one in this many of its bytes is dead. This bounds write amplification.
 const DEAD_ONE_IN: u64 = 16;
 /// Fewer dead bytes than this are just frame headers, which a compacted copy would also have.
@@ -135,7 +133,7 @@ impl Budget {
     pub(crate) fn space(&self, index: &Index, overhead: Option<Overhead>, copied: u64) -> Space {
         let mut totals = index.segments().totals();
         totals.bytes = totals.bytes.saturating_sub(copied);
-        let fixed = overhead.map_or(totals.records * INDEX_BYTES_PER_RECORD, |it| it.peak(index.checkpoint_bytes()));
+        let fixed = overhead.map_or(index.memory_bytes(), |it| it.peak(index.checkpoint_bytes()));
         let capacity = self.max_bytes.saturating_sub(fixed + self.reserve()).max(self.max_bytes / 4);
         Space { capacity, slack: self.reserve(), quarantined: overhead.map_or(0, |it| it.quarantined), totals }
     }

@@ -52,6 +52,8 @@ pub(crate) struct Disk {
     retention_ms: AtomicU64,
     /// The size that the caller allows now, if it is below that of `budget`.
     max_bytes: AtomicU64,
+    /// The memory that the caller allows the index.
+    index_bytes_max: AtomicU64,
     /// The size of the readable records that a full store has removed.
     evicted: AtomicU64,
     index: Mutex<Index>,
@@ -90,6 +92,7 @@ impl Disk {
             budget,
             retention_ms,
             max_bytes,
+            index_bytes_max: AtomicU64::new(u64::MAX),
             evicted,
             index,
             unsynced,
@@ -106,6 +109,23 @@ impl Disk {
 
     pub(crate) fn limit_to(&self, max_bytes: u64) {
         self.max_bytes.store(max_bytes, Relaxed);
+    }
+
+    pub(crate) fn limit_index_to(&self, bytes: u64) {
+        self.index_bytes_max.store(bytes, Relaxed);
+    }
+
+    /// Whether the index takes more than half of the memory that it may have.
+    pub(crate) fn is_index_large(&self) -> Result<bool, Fault> {
+        Ok(self.index()?.memory_bytes() > self.index_bytes_max.load(Relaxed) / 2)
+    }
+
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.volume.overhead().is_none()
+    }
+
+    pub(crate) fn note_evicted(&self, bytes: u64) {
+        self.evicted.fetch_add(bytes, Relaxed);
     }
 
     pub(crate) fn evicted_bytes(&self) -> u64 {
@@ -333,7 +353,7 @@ impl Disk {
             let before = index.segments().totals().live_bytes;
             let count = index.trim(slot, cutoff, now_ms, removal);
             if matches!(removal, Removal::Eviction) {
-                self.evicted.fetch_add(before - index.segments().totals().live_bytes, Relaxed);
+                self.note_evicted(before - index.segments().totals().live_bytes);
             }
             Ok(count)
         };

@@ -83,6 +83,8 @@ pub(crate) struct Index {
     slots: Vec<Slot>,
     /// The sum of [`Slot::checkpoint_bytes`], which the writer needs for every batch.
     slot_state_bytes: u64,
+    /// The sum of [`Slot::memory_bytes`].
+    memory_bytes: u64,
     segments: Segments,
     next_frame: u64,
     /// The next frame goes to this segment or a later one.
@@ -118,6 +120,11 @@ impl Index {
 
     pub(crate) fn next_frame(&self) -> u64 {
         self.next_frame
+    }
+
+    /// An estimate of the memory that the live records and their rooms take here.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
     }
 
     /// The highest offset that each slot ever held.
@@ -189,20 +196,32 @@ impl Index {
 
     /// Applies retention to one slot, as [`Slot::trim`] describes.
     pub(crate) fn trim(&mut self, slot: usize, cutoff: Cutoff, now_ms: u64, removal: Removal) -> usize {
-        let (Some(slot), future_ms) = (self.slots.get_mut(slot), now_ms.saturating_add(FUTURE_MS)) else { return 0 };
-        cutoff.age_in(slot.number()).map_or(0, |age| slot.trim(age, future_ms, removal, &mut self.segments))
+        let (Some(slot), future_ms) = (self.slots.get(slot).map(Slot::number), now_ms.saturating_add(FUTURE_MS)) else {
+            return 0;
+        };
+        let trim = |age| self.update(slot, |slot, segments| slot.trim(age, future_ms, removal, segments));
+        cutoff.age_in(slot).map_or(0, trim)
     }
 
     /// Removes the records of one slot that cannot be read any more, and returns their size.
     pub(crate) fn remove_unreadable(&mut self, slot: usize, retention: &dyn Retention, now_ms: u64) -> u64 {
+        self.remove_from(slot, |slot, segments| slot.remove_unreadable(retention, now_ms, segments))
+    }
+
+    /// Removes the first records of some rooms of one slot, as [`Slot::shorten`] describes, and returns their size.
+    pub(crate) fn shorten(&mut self, slot: usize, retention: &dyn Retention, bytes_max: u64) -> u64 {
+        self.remove_from(slot, |slot, segments| slot.shorten(retention, bytes_max, segments))
+    }
+
+    fn remove_from(&mut self, slot: usize, remove: impl FnOnce(&mut Slot, &mut Segments)) -> u64 {
         let before = self.segments.totals().live_bytes;
-        self.slots[slot].remove_unreadable(retention, now_ms, &mut self.segments);
+        self.update(self.slots[slot].number(), remove);
         before - self.segments.totals().live_bytes
     }
 
     /// Removes the records of a room from before `time_ms`, and returns whether there were any.
     pub(crate) fn remove_before(&mut self, slot: u16, room: &[u8], time_ms: u64) -> bool {
-        self.slots.get_mut(usize::from(slot)).is_some_and(|slot| slot.remove_before(room, time_ms, &mut self.segments))
+        self.slot(slot).is_some() && self.update(slot, |slot, segments| slot.remove_before(room, time_ms, segments))
     }
 
     /// The cutoff that removes at least `bytes` of the oldest records, or all records if there are fewer. `None` if
@@ -294,13 +313,16 @@ impl Index {
     }
 
     /// Changes a slot, which is created if it is new.
-    fn update(&mut self, number: u16, change: impl FnOnce(&mut Slot, &mut Segments)) {
+    fn update<T>(&mut self, number: u16, change: impl FnOnce(&mut Slot, &mut Segments) -> T) -> T {
         if let Some(first_missing) = u16::try_from(self.slots.len()).ok().filter(|len| *len <= number) {
             self.slots.extend((first_missing..=number).map(Slot::new));
         }
         let slot = &mut self.slots[usize::from(number)];
         self.slot_state_bytes -= slot.checkpoint_bytes();
-        change(slot, &mut self.segments);
+        self.memory_bytes -= slot.memory_bytes();
+        let result = change(slot, &mut self.segments);
         self.slot_state_bytes += slot.checkpoint_bytes();
+        self.memory_bytes += slot.memory_bytes();
+        result
     }
 }

@@ -2,7 +2,7 @@
 //! It also runs the scrub and the erasure.
 //!
 //! Invariant: a full store first deletes quarantined stores, then dead records, then unreadable ones, and finally its
-//! oldest readable records.
+//! oldest readable records. Before that last step, a store in memory shortens its largest expendable rooms.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{
     queue::Stop,
     scrub::Scrub,
     session::Session,
-    trimmer::Trimmer,
+    trimmer::{self, Trimmer},
     volume::{CATALOG_FREE_BYTES, WRITE_FREE_BYTES},
 };
 
@@ -50,6 +50,9 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             if let Some(retention) = queue.retention() {
                 disk.retain_for(retention.longest_ttl());
                 trimmer.remove_deleted(disk, &*retention)?;
+                if disk.is_index_large()? {
+                    trimmer::shrink_index(disk, &*retention, now_ms)?;
+                }
             }
             disk.expire(now_ms)?;
             if free >= CATALOG_FREE_BYTES {
@@ -93,8 +96,16 @@ fn relieve_pressure(session: &Session, trimmer: &mut Trimmer, spare: u64, now_ms
         session.queue().signals.writer.notify();
         return Ok(true);
     }
-    let mut trim = || session.queue().retention().map_or(Ok(false), |it| trimmer.remove_unreadable(disk, &*it, now_ms));
-    Ok(reclaim(session, Trigger::Pressure, spare)? || trim()? || evict(session, shortfall)?)
+    // Each step is followed by a checkpoint, so very small steps would be slow.
+    let step = shortfall.clamp(disk.budget().reserve() / 2, disk.budget().reserve() * 2);
+    let mut trim = || {
+        let Some(retention) = session.queue().retention() else { return Ok(false) };
+        Ok::<_, Fault>(
+            trimmer.remove_unreadable(disk, &*retention, now_ms)?
+                || (disk.is_in_memory() && trimmer.shorten_largest(disk, &*retention, step)?),
+        )
+    };
+    Ok(reclaim(session, Trigger::Pressure, spare)? || trim()? || evict(session, step)?)
 }
 
 /// Compacts and deletes one round of segments. Returns false if none is worth it.
@@ -115,11 +126,9 @@ fn reclaim(session: &Session, trigger: Trigger, spare: u64) -> Result<bool, Faul
     Ok(true)
 }
 
-/// Removes the oldest live records from the index. Returns false if there are none.
-fn evict(session: &Session, shortfall: u64) -> Result<bool, Fault> {
+/// Removes about `step` bytes of the oldest live records from the index. Returns false if there are none.
+fn evict(session: &Session, step: u64) -> Result<bool, Fault> {
     let disk = session.disk();
-    // Each step is followed by a checkpoint, so very small steps would be slow.
-    let step = shortfall.clamp(disk.budget().reserve() / 2, disk.budget().reserve() * 2);
     // The oldest records stay while a younger one precedes them in their room, so the cutoff may have to move on.
     for steps in 1.. {
         let Some(cutoff) = disk.index()?.cutoff_for(step.saturating_mul(steps)) else { break };

@@ -20,6 +20,12 @@ pub trait Retention: Send + Sync {
     fn longest_ttl(&self) -> Duration {
         Duration::ZERO
     }
+
+    /// Whether a room yields first when memory is short. A full store in memory shortens the largest such rooms before it
+    /// evicts the oldest records, and [`crate::Store::limit_index_to`] applies to them.
+    fn is_expendable(&self, _room: &[u8]) -> bool {
+        false
+    }
 }
 
 /// The newest records of a room, up to a count and an age.

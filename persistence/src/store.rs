@@ -21,7 +21,7 @@ use bytes::Bytes;
 use crate::{
     AppendError, CloseError, Cursor, Kind, MARKER_BYTES_MAX, OpenError, Opened, Page, Query, ROOM_BYTES_MAX, ReadError,
     Record, Retention, ScanPage, SlotInventory, Stats, Status,
-    budget::{Budget, INDEX_BYTES_PER_RECORD},
+    budget::Budget,
     clock::{self, WallClock},
     directory::Directory,
     error::Fault,
@@ -313,8 +313,26 @@ impl Store {
 
     /// The size of all records and their index, including removed records whose space has not been reclaimed yet.
     pub fn held_bytes(&self) -> u64 {
-        let totals = self.inspect(|index| index.segments().totals());
-        totals.bytes + totals.records * INDEX_BYTES_PER_RECORD
+        self.inspect(|index| index.segments().totals().bytes + index.memory_bytes())
+    }
+
+    /// An estimate of the memory of the index, which even a store on disk keeps for each record and room.
+    pub fn index_bytes(&self) -> u64 {
+        self.inspect(Index::memory_bytes)
+    }
+
+    /// Sets the memory that the index should stay within. From half of it on, each sweep removes the unreadable records
+    /// of [expendable](Retention::is_expendable) rooms. No readable record is removed, so the caller has to stop
+    /// appending. The limit lasts as that of [`Store::limit_to`] does.
+    pub fn limit_index_to(&self, bytes: u64) {
+        if let Some(session) = self.0.current.get() {
+            session.disk().limit_index_to(bytes);
+        }
+    }
+
+    /// Whether the index has a live record of a room. Queued appends do not count.
+    pub fn indexes(&self, slot: u16, room: &[u8]) -> bool {
+        self.inspect(|index| index.slot(slot).is_some_and(|slot| slot.rooms().number(room).is_some()))
     }
 
     /// The size of the records that the store has removed for lack of space since it was last opened.

@@ -1,16 +1,21 @@
 //! Applies the caller's retention of rooms to the index.
 //!
-//! Invariant: records beyond a room's limits are removed only when the store is full. Until then they cost nothing, and
-//! a limit that was lowered by mistake can be raised again.
+//! Invariant: records beyond a room's limits are removed only when space or memory is short. Until then they cost
+//! nothing, and a limit that was lowered by mistake can be raised again.
 
-use std::{collections::HashSet, time::Instant};
+use std::{
+    collections::HashSet,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 
-use crate::{Retention, clock, disk::Disk, error::Fault};
+use crate::{Retention, Window, clock, disk::Disk, error::Fault};
 
 /// After a search that freed too little, the next one waits this many times as long as that search took.
 const SEARCH_PAUSE_FACTOR: u32 = 10;
+/// An expendable room is not shortened for the sake of others once it is this small.
+const SHORTENED_BYTES_MIN: u64 = 64 * 1024;
 
 /// Removes the records that a [`Retention`] excludes from the index.
 #[derive(Default)]
@@ -18,6 +23,7 @@ pub(crate) struct Trimmer {
     /// The deletions of the last sweep.
     applied: HashSet<(u16, Bytes, u64)>,
     next_search: Option<Instant>,
+    next_shortening: Option<Instant>,
 }
 
 impl Trimmer {
@@ -54,4 +60,64 @@ impl Trimmer {
         self.next_search = (bytes < disk.budget().reserve() / 4).then(|| start + pause);
         Ok(bytes > 0)
     }
+
+    /// Shortens the largest expendable rooms by about `bytes` together, and returns whether that removed anything.
+    ///
+    /// The search walks the whole index. It pauses in a store that has no large room.
+    pub(crate) fn shorten_largest(
+        &mut self,
+        disk: &Disk,
+        retention: &dyn Retention,
+        bytes: u64,
+    ) -> Result<bool, Fault> {
+        let (start, slots, mut large) = (clock::now(), disk.index()?.slots().len(), Vec::new());
+        if self.next_shortening.is_some_and(|next| start < next) {
+            return Ok(false);
+        }
+        for slot in 0..slots {
+            let rooms = disk.index()?.slots()[slot].rooms_above(retention, SHORTENED_BYTES_MIN);
+            large.extend(rooms.into_iter().map(|(_, size)| (slot, size)));
+        }
+        let (level, mut removed) = (level(large.iter().map(|(_, size)| *size).collect(), bytes), 0);
+        large.retain(|(_, size)| *size > level);
+        large.dedup_by_key(|(slot, _)| *slot);
+        for (slot, _) in &large {
+            removed += disk.index()?.shorten(*slot, retention, level);
+        }
+        disk.note_evicted(removed);
+        let pause = clock::now().saturating_duration_since(start) * SEARCH_PAUSE_FACTOR;
+        self.next_shortening = large.is_empty().then(|| start + pause);
+        Ok(removed > 0)
+    }
+}
+
+/// Removes the records of expendable rooms that cannot be read any more, to free their part of the index.
+pub(crate) fn shrink_index(disk: &Disk, retention: &dyn Retention, now_ms: u64) -> Result<(), Fault> {
+    struct OnlyExpendable<'a>(&'a dyn Retention);
+
+    impl Retention for OnlyExpendable<'_> {
+        fn readable(&self, room: &[u8]) -> Vec<Window> {
+            if self.0.is_expendable(room) {
+                self.0.readable(room)
+            } else {
+                vec![Window::new(usize::MAX, Duration::MAX)]
+            }
+        }
+    }
+
+    let slots = disk.index()?.slots().len();
+    (0..slots).try_for_each(|slot| {
+        disk.index().map(|mut it| _ = it.remove_unreadable(slot, &OnlyExpendable(retention), now_ms))
+    })
+}
+
+/// The size to which rooms of these sizes must be shortened to free `bytes`, or the least size that is allowed.
+fn level(mut sizes: Vec<u64>, bytes: u64) -> u64 {
+    sizes.sort_unstable_by(|a, b| b.cmp(a));
+    let mut sum = 0_u64;
+    let levels = (1..).zip(&sizes).map(|(count, size)| {
+        sum += size;
+        sum.saturating_sub(bytes) / count
+    });
+    levels.fold(SHORTENED_BYTES_MIN, u64::max)
 }

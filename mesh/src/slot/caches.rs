@@ -1,6 +1,12 @@
-//! Bounds the memory of the rooms' caches together. The frames that leave a cache remain in the store.
+//! Bounds the memory of the rooms' caches and of their records, and measures that of deduplication.
+//!
+//! Invariant: the frames of an evicted cache or record remain in the store, and readable.
 
-use super::{Slots, log::RoomLog};
+use super::{
+    Slots,
+    log::{Limits, RoomLog, SlotLog},
+};
+use crate::wire::notice::Notice;
 
 impl Slots {
     /// Drops the older half of every room's cache until all take at most `bytes_max`. Returns their size before and
@@ -14,6 +20,42 @@ impl Slots {
         (before, after)
     }
 
+    /// Evicts the records of the rooms that have been quiet longest, until those that
+    /// [`Retention::is_evictable`](super::Retention::is_evictable) selects take about `bytes_max`. Returns their size
+    /// before and afterwards. It visits every room.
+    ///
+    /// An owner that also holds copies keeps half of that, and its replicas follow it. So the copies reach the limit only
+    /// if their owners have more memory, or are of an earlier version.
+    pub fn trim_rooms(&mut self, bytes_max: usize) -> (usize, usize) {
+        let (limits, copies) = (&self.cx.config.limits, Vec::from_iter(self.terms.copies_mut()));
+        let owned_max = if copies.is_empty() { bytes_max } else { bytes_max / 2 };
+        let copied = evict_oldest(copies, bytes_max, limits);
+        let owned = evict_oldest(self.slots.logs_mut().collect(), owned_max, limits);
+        if owned.1 < owned.0 {
+            self.report_evictions(|_| true);
+        }
+        (owned.0 + copied.0, owned.1 + copied.1)
+    }
+
+    /// The memory with which the slots recognize repeated publishes. It shrinks only with time.
+    pub fn deduplication_bytes(&mut self) -> usize {
+        let logs = self.slots.logs_mut().chain(self.terms.copies_mut());
+        logs.map(|log| log.ids.memory() + log.origins.memory()).sum()
+    }
+
+    /// Lets the replicas of the selected slots drop the rooms that this node has evicted.
+    pub(super) fn report_evictions(&mut self, selects: impl Fn(u16) -> bool) {
+        for (&slot, state) in self.terms.iter().filter(|(number, _)| selects(**number)) {
+            if let Some(replica) = state.term.triple.replica
+                && state.as_owner().is_some_and(|owner| owner.progress().is_replica_in_sync())
+                && let Some(remaining) = self.slots.log_mut(slot).and_then(|log| log.take_evictions())
+            {
+                let notice = Notice::Evicted { slot, term: state.term.id }.encode();
+                self.cx.send(replica.node, slot, [notice, remaining.encode()].concat().into());
+            }
+        }
+    }
+
     /// Returns the size of the caches after the change.
     fn change_caches(&mut self, change: impl Fn(&mut RoomLog)) -> usize {
         let mut bytes = 0;
@@ -25,4 +67,25 @@ impl Slots {
         self.terms.copies_mut().flat_map(|copy| copy.rooms.values_mut()).for_each(|room| visit(&mut room.log));
         bytes
     }
+}
+
+/// If the evictable records take more than `bytes_max`, reduces them to three quarters of that, so that evictions and
+/// their reports are rare. Returns their size before and afterwards.
+fn evict_oldest(logs: Vec<&mut SlotLog>, bytes_max: usize, limits: &Limits) -> (usize, usize) {
+    let evictable = || logs.iter().flat_map(|log| log.evictable(limits));
+    let before: usize = evictable().map(|(_, bytes)| bytes).sum();
+    if before <= bytes_max {
+        return (before, before);
+    }
+    let mut rooms = Vec::from_iter(evictable());
+    rooms.sort_unstable();
+    let (mut after, mut cutoff_ms) = (before, 0);
+    for (newest_ms, bytes) in rooms {
+        if after <= bytes_max / 4 * 3 && newest_ms > cutoff_ms {
+            break;
+        }
+        (after, cutoff_ms) = (after - bytes, newest_ms);
+    }
+    logs.into_iter().for_each(|log| log.evict_upto(cutoff_ms, limits));
+    (before, after)
 }

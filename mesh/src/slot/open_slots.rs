@@ -74,6 +74,13 @@ impl OpenSlots {
         })
     }
 
+    pub(crate) fn logs_mut(&mut self) -> impl Iterator<Item = &mut SlotLog> {
+        self.0.iter_mut().filter_map(|(_, slot)| match slot {
+            Slot::Owner(slot_log) => Some(&mut **slot_log),
+            Slot::Subscriber(_) => None,
+        })
+    }
+
     /// The subscriptions in a slot that another node owns.
     pub(crate) fn subscriber(&self, number: u16) -> Option<&Subscriber> {
         match self.get(number)? {

@@ -9,16 +9,13 @@ use std::time::Instant;
 
 use super::{
     Slots,
-    context::{Sweep, lane_of},
+    context::lane_of,
     election::{check_owner, check_replica, rest},
     open_slots::Slot,
     pubsub::send_digests,
     terms::{Role, Transition, WAITING_TICKS},
 };
-use crate::{
-    NodeId,
-    wire::{message::Control, notice::Notice},
-};
+use crate::{NodeId, wire::message::Control};
 
 /// Ticks between checks that each presence list has its slot's current owner, which can change through a timeout alone
 /// unless all slots are at rest.
@@ -43,7 +40,7 @@ impl Slots {
             self.cx.outputs.shrink();
             self.slots.sweep(sweep, now, now_ms, &self.cx);
             self.terms.sweep(sweep, now, now_ms, &self.cx);
-            self.report_evictions(sweep);
+            self.report_evictions(|slot| sweep.includes(slot));
             send_digests(sweep, &self.slots, &mut self.cx);
             rest::audit(sweep, &mut self.terms, &mut self.cx);
             self.send_resyncs();
@@ -150,19 +147,6 @@ impl Slots {
         }
         if let Some(subscriber) = self.slots.subscriber_mut(number) {
             subscriber.end_retry(now, &mut self.cx);
-        }
-    }
-
-    /// Lets the replicas of the swept slots drop the rooms that this node has evicted.
-    fn report_evictions(&mut self, sweep: Sweep) {
-        for (&slot, state) in self.terms.iter().filter(|(number, _)| sweep.includes(**number)) {
-            if let Some(replica) = state.term.triple.replica
-                && state.as_owner().is_some_and(|owner| owner.progress().is_replica_in_sync())
-                && let Some(remaining) = self.slots.log_mut(slot).and_then(|log| log.take_evictions())
-            {
-                let notice = Notice::Evicted { slot, term: state.term.id }.encode();
-                self.cx.send(replica.node, slot, [notice, remaining.encode()].concat().into());
-            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! One budget for what a node keeps only in case it is needed: the journal, history in memory, and the backlogs of links.
 //!
 //! Invariant: the journal yields first, then history, and the backlogs last. The journal keeps a share, because a store
-//! fills any space that it gets.
+//! fills any space that it gets. The indexes of a replay cannot yield, so they are subtracted first.
 
 const MIB: u64 = 1 << 20;
 /// The budget is one in this many of the bytes that are left. The rest is for bursts, and for the application's next
@@ -13,8 +13,10 @@ const RESERVE_BYTES_MAX: u64 = 256 * MIB;
 const WHOLE_SHARE: u64 = 50;
 /// History leaves one in this many bytes to a journal that needs them.
 const JOURNAL_SHARE: u64 = 3;
-/// The rooms' caches get one in this many of the history's bytes.
+/// The rooms' caches get one in this many of the history's bytes, and so do their records.
 const CACHE_SHARE: u64 = 4;
+/// Under `limits.memory_bytes`, the indexes of a replay get one in this many bytes, and so does the rest of its history.
+const CONFIGURED_SHARE: u64 = 4;
 const JOURNAL_BYTES_MIN: u64 = MIB;
 /// Enough for a few messages of the default maximum size.
 const HISTORY_BYTES_MIN: u64 = 4 * MIB;
@@ -28,29 +30,41 @@ pub(crate) struct Shares {
     pub(crate) store: u64,
     /// The newest messages of each room, which the shards cache.
     pub(crate) caches: u64,
+    /// The shards' records of the rooms that have a replay and no members.
+    pub(crate) records: u64,
+    /// With a replay: the ids of recent events, and the index of a store on disk.
+    pub(crate) indexes: u64,
     /// What waits for the peer that is furthest behind. The other peers' queues share those bytes.
     pub(crate) backlog: u64,
 }
 
 impl Shares {
-    pub(crate) const UNLIMITED: Shares =
-        Shares { journal: u64::MAX, store: u64::MAX, caches: u64::MAX, backlog: u64::MAX };
+    pub(crate) const UNLIMITED: Shares = Shares {
+        journal: u64::MAX,
+        store: u64::MAX,
+        caches: u64::MAX,
+        records: u64::MAX,
+        indexes: u64::MAX,
+        backlog: u64::MAX,
+    };
 
     /// The bytes that stay until they expire or are evicted.
     pub(crate) fn retained(self) -> u64 {
-        self.journal + self.store + self.caches
+        self.journal + self.store + self.caches + self.records + self.indexes
     }
 
     /// The most that each user may have, if they hold `self` now.
     pub(crate) fn divide(self, budget: u64) -> Shares {
-        let rest = budget.saturating_sub(self.backlog);
-        let journal = rest.saturating_sub(self.store + self.caches).max(rest / JOURNAL_SHARE);
+        let rest = budget.saturating_sub(self.backlog + self.indexes);
+        let journal = rest.saturating_sub(self.store + self.caches + self.records).max(rest / JOURNAL_SHARE);
         let history = (rest - self.journal.min(rest / JOURNAL_SHARE)).max(HISTORY_BYTES_MIN);
         let caches = history / CACHE_SHARE;
         Shares {
             journal: journal.max(JOURNAL_BYTES_MIN),
-            store: history - self.caches.min(caches),
+            store: history - self.caches.min(caches) - self.records.min(caches),
             caches,
+            records: caches,
+            indexes: budget,
             backlog: budget.max(BACKLOG_BYTES_MIN),
         }
     }
@@ -60,6 +74,34 @@ impl Shares {
     pub(crate) fn within_configured(self, limit: u64, used: u64) -> Shares {
         let journal = (limit / 10 * 7 + self.journal).saturating_sub(used);
         Shares { journal: journal.max(JOURNAL_BYTES_MIN), ..Shares::UNLIMITED }
+    }
+
+    /// Adds the limits that a replay needs under `limits.memory_bytes`, because its rooms last for a day.
+    pub(crate) fn with_replay_within(self, limit: u64) -> Shares {
+        let (indexes, caches) = (limit / CONFIGURED_SHARE, limit / CONFIGURED_SHARE / CACHE_SHARE);
+        Shares { caches, records: caches, indexes, ..self }
+    }
+}
+
+/// Which new events of replay rooms a store on disk takes. It evicts nothing for lack of memory, so it must stop growing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Storing {
+    All,
+    /// A new room takes several times the memory of an event, and the older rooms would otherwise replay stale events.
+    KnownRooms,
+    Nothing,
+}
+
+impl Storing {
+    pub(crate) const ALL: [Storing; 3] = [Storing::All, Storing::KnownRooms, Storing::Nothing];
+
+    /// The decision for indexes of `held` bytes, whose share is `most`.
+    pub(crate) fn of(held: u64, most: u64) -> Storing {
+        match held.checked_sub(most) {
+            None => Storing::All,
+            Some(excess) if excess < most / 2 => Storing::KnownRooms,
+            Some(_) => Storing::Nothing,
+        }
     }
 }
 
@@ -75,7 +117,7 @@ mod tests {
     #[test]
     fn the_journal_yields_before_history_and_both_before_a_backlog() {
         let kept = |budget, backlog| {
-            let held = Shares { journal: 60 * MIB, store: 30 * MIB, caches: 0, backlog: backlog * MIB };
+            let held = Shares { journal: 60 * MIB, store: 30 * MIB, backlog: backlog * MIB, ..Shares::default() };
             let most = held.divide(budget * MIB);
             [most.journal.min(held.journal), most.store.min(held.store), most.backlog.min(held.backlog)]
                 .map(|it| it / MIB)
@@ -84,6 +126,19 @@ mod tests {
         assert_eq!(kept(60, 10), [20, 30, 10]);
         assert_eq!(kept(40, 10), [10, 20, 10]);
         assert_eq!(kept(40, 50), [1, 4, 40]);
+    }
+
+    #[test]
+    fn a_replay_stays_within_the_budget_until_its_indexes_alone_fill_that() {
+        let full =
+            Shares { journal: 99 * MIB, store: 99 * MIB, caches: 99 * MIB, records: 99 * MIB, ..Shares::default() };
+        for indexes in [0, 10 * MIB, 30 * MIB] {
+            let most = Shares { indexes, ..full }.divide(40 * MIB);
+            assert_eq!(Shares { indexes, ..most }.retained(), 40 * MIB);
+        }
+        let most = full.divide(40 * MIB).indexes;
+        let decisions = [39, 40, 59, 60].map(|held| Storing::of(held * MIB, most));
+        assert_eq!(decisions, [Storing::All, Storing::KnownRooms, Storing::KnownRooms, Storing::Nothing]);
     }
 
     #[test]

@@ -7,6 +7,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
+use super::memory_budget::{Shares, Storing};
+
 /// How far memory use must fall below a level's threshold to leave the level, in thousandths of the limit.
 const HYSTERESIS: u64 = 50;
 /// About what an HTTP connection takes in the node and in the kernel.
@@ -126,7 +128,12 @@ pub(crate) struct Pressure {
     cache_bytes_max: AtomicU64,
     /// 0 stands for no limit.
     backlog_bytes_max: AtomicU64,
+    /// 0 stands for no limit.
+    record_bytes_max: AtomicU64,
+    storing: AtomicU8,
     cache_bytes: AtomicU64,
+    record_bytes: AtomicU64,
+    id_bytes: AtomicU64,
     /// The longest backlog since the last sample.
     backlog_bytes: AtomicU64,
 }
@@ -175,19 +182,38 @@ impl Pressure {
         usize::try_from(self.cache_bytes_max.load(Ordering::Relaxed)).ok().filter(|bytes| *bytes > 0)
     }
 
+    pub(crate) fn set_replay_shares(&self, records: Option<u64>, storing: Storing) {
+        self.record_bytes_max.store(records.unwrap_or(0), Ordering::Relaxed);
+        self.storing.store(storing as u8, Ordering::Relaxed);
+    }
+
+    /// The most bytes in the records of replay rooms on all shards. `None` while the heap is too small to hold more.
+    pub(crate) fn record_bytes_max(&self) -> Option<usize> {
+        usize::try_from(self.record_bytes_max.load(Ordering::Relaxed)).ok().filter(|bytes| *bytes > 0)
+    }
+
+    pub(crate) fn storing(&self) -> Storing {
+        Storing::ALL[usize::from(self.storing.load(Ordering::Relaxed))]
+    }
+
     /// The most bytes that may wait for one peer.
     pub(crate) fn backlog_bytes_max(&self) -> usize {
         let bytes = usize::try_from(self.backlog_bytes_max.load(Ordering::Relaxed)).ok();
         bytes.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
     }
 
-    /// Replaces one shard's part of [`Pressure::cache_bytes`].
-    pub(crate) fn replace_cache_bytes(&self, before: usize, after: usize) {
-        self.cache_bytes.fetch_add((after as u64).wrapping_sub(before as u64), Ordering::Relaxed);
+    /// Replaces one shard's part of [`Pressure::held_by_shards`].
+    pub(crate) fn replace_held(&self, before: Shares, after: Shares) {
+        self.cache_bytes.fetch_add(after.caches.wrapping_sub(before.caches), Ordering::Relaxed);
+        self.record_bytes.fetch_add(after.records.wrapping_sub(before.records), Ordering::Relaxed);
+        self.id_bytes.fetch_add(after.indexes.wrapping_sub(before.indexes), Ordering::Relaxed);
     }
 
-    pub(crate) fn cache_bytes(&self) -> u64 {
-        self.cache_bytes.load(Ordering::Relaxed)
+    /// The rooms' caches and records, and the ids of recent events.
+    pub(crate) fn held_by_shards(&self) -> Shares {
+        let [caches, records, indexes] =
+            [&self.cache_bytes, &self.record_bytes, &self.id_bytes].map(|bytes| bytes.load(Ordering::Relaxed));
+        Shares { caches, records, indexes, ..Shares::default() }
     }
 
     /// Records that this many bytes wait for a peer.

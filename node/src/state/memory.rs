@@ -16,7 +16,7 @@ use crate::{
     platform::{self, MemoryGauge, SharedMemory},
     runtime::{
         clock,
-        memory_budget::{self, Shares},
+        memory_budget::{self, Shares, Storing},
         pressure::{self, Holding, Level, Limit, Shortage},
         time::{IDLE_TICK, next_tick},
     },
@@ -137,7 +137,7 @@ impl Sampler {
             context.free_memory(clock::now());
         }
         if let Some(most) = self.shares(context, resident, held) {
-            self.enforce(context, held, most);
+            self.enforce(context, resident, held, most);
         }
     }
 
@@ -154,7 +154,8 @@ impl Sampler {
         if let Some(Size(limit)) = context.settings().config.limits.memory_bytes {
             let limit = if limit == 0 { u64::MAX } else { limit };
             context.metrics.memory_budget_bytes.set(0);
-            return Some(held.within_configured(limit, if resident > limit / 2 { in_use(resident) } else { resident }));
+            let most = held.within_configured(limit, if resident > limit / 2 { in_use(resident) } else { resident });
+            return Some(if has_replay(context) { most.with_replay_within(limit) } else { most });
         }
         let SharedMemory { limit, available } = self.shared?;
         // Slow consumers and floods are shed first, so their memory evicts nothing while shedding can still free it.
@@ -165,13 +166,22 @@ impl Sampler {
         Some(held.divide(budget))
     }
 
-    fn enforce(&mut self, context: &NodeState, held: Shares, most: Shares) {
+    fn enforce(&mut self, context: &NodeState, resident: u64, held: Shares, most: Shares) {
         let (journal, evicted) = (context.workers.journal(), &context.metrics.memory_evicted_bytes);
         journal.limit_to(usize::try_from(most.journal).unwrap_or(usize::MAX), clock::wall_us());
         evicted.of(Evicted::Journal).inc_by(journal.take_evicted_bytes());
         context.metrics.worker_journal_bytes.set(i64::try_from(journal.bytes()).unwrap_or(i64::MAX));
-        let may_exceed = self.heap.allocated.saturating_sub(held.journal + held.store) > most.caches;
+        let allocated = if self.shared.is_some() { self.heap.allocated } else { resident };
+        let may_exceed = allocated.saturating_sub(held.journal + held.store) > most.caches;
         context.pressure.set_shares(may_exceed.then_some(most.caches), most.backlog);
+        if has_replay(context) {
+            let mut storing = Storing::All;
+            if !has_store_in_memory(context) {
+                context.store.limit_index_to(most.indexes);
+                storing = Storing::of(held.indexes, most.indexes);
+            }
+            context.pressure.set_replay_shares(may_exceed.then_some(most.records), storing);
+        }
         if has_store_in_memory(context) {
             context.store.limit_to(most.store);
             let total = context.store.evicted_bytes();
@@ -188,12 +198,18 @@ fn has_store_in_memory(context: &NodeState) -> bool {
     context.settings().config.store.kind == StoreKind::Memory
 }
 
+fn has_replay(context: &NodeState) -> bool {
+    context.settings().config.replay.is_on()
+}
+
 fn held(context: &NodeState) -> Shares {
+    let (shards, is_in_memory) = (context.pressure.held_by_shards(), has_store_in_memory(context));
     Shares {
         journal: context.workers.journal().bytes() as u64,
-        store: if has_store_in_memory(context) { context.store.held_bytes() } else { 0 },
-        caches: context.pressure.cache_bytes(),
+        store: if is_in_memory { context.store.held_bytes() } else { 0 },
+        indexes: shards.indexes + if has_replay(context) && !is_in_memory { context.store.index_bytes() } else { 0 },
         backlog: context.pressure.take_backlog_bytes(),
+        ..shards
     }
 }
 

@@ -173,6 +173,10 @@ impl Retention for RoomRetention {
     fn is_store_only(&self, room: &RoomKey) -> bool {
         recovery::is_record(room.room()) && !room.holds_users()
     }
+
+    fn is_evictable(&self, room: &RoomKey) -> bool {
+        self.live.load().policy.is_replay_room(room)
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ use crate::{Retention, checkpoint::SlotState, codec::to_usize, frame::Header};
 
 /// How far the clocks of two nodes may differ without a gap appearing in a backfilled room.
 const CLOCK_SKEW_MS: u64 = 10_000;
+/// The memory of a record's entry.
+const ENTRY_BYTES: usize = 16;
 
 /// The live records and the state of a slot.
 #[derive(Debug)]
@@ -43,6 +45,10 @@ impl Slot {
     pub(super) fn checkpoint_bytes(&self) -> u64 {
         let marker = self.state.marker.as_ref().map_or(0, |marker| marker.len() as u64 + 6);
         marker + if self.state.head > 0 { 16 } else { 0 }
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        (self.rooms.all_records() * ENTRY_BYTES + self.rooms.memory()) as u64
     }
 
     pub(super) fn state_mut(&mut self) -> &mut SlotState {
@@ -172,7 +178,33 @@ impl Slot {
             let excluded = windows.iter().map(|window| window.excluded(&times, now_ms)).fold(times.len(), usize::min);
             offsets[..excluded].last().copied()
         });
-        let through: Vec<Option<u64>> = through.collect();
+        self.remove_through(&Vec::from_iter(through), segments);
+    }
+
+    /// The number and size of each expendable room that has several records, and more than `bytes` in them.
+    pub(crate) fn rooms_above(&self, retention: &dyn Retention, bytes: u64) -> Vec<(u32, u64)> {
+        let mut sizes = vec![0; self.rooms.bound()];
+        self.entries.ascending(0, None).for_each(|entry| sizes[to_usize(entry.room)] += self.header(&entry).size());
+        let can_shrink = |room| self.rooms.records(room) > 1 && retention.is_expendable(self.rooms.key(room));
+        (0..).zip(sizes).filter(|(room, size)| *size > bytes && can_shrink(*room)).collect()
+    }
+
+    /// Removes the first records of each expendable room, until it has at most `bytes_max` or one record.
+    pub(super) fn shorten(&mut self, retention: &dyn Retention, bytes_max: u64, segments: &mut Segments) {
+        let mut through = vec![None; self.rooms.bound()];
+        for (room, mut size) in self.rooms_above(retention, bytes_max) {
+            for entry in self.entries.ascending(0, Some(room)).take(self.rooms.records(room) - 1) {
+                if size <= bytes_max {
+                    break;
+                }
+                (size, through[to_usize(room)]) = (size - self.header(&entry).size(), Some(entry.n));
+            }
+        }
+        self.remove_through(&through, segments);
+    }
+
+    /// Removes each room's records up to an offset. `through` is indexed by room number.
+    fn remove_through(&mut self, through: &[Option<u64>], segments: &mut Segments) {
         if let Some(last) = through.iter().flatten().max() {
             self.state.trimmed = self.state.trimmed.max(*last);
             self.remove(|entry| Some(entry.n) <= through[to_usize(entry.room)], segments);

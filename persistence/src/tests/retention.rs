@@ -21,6 +21,10 @@ impl Retention for Rules {
     fn deleted_before(&self) -> Vec<(u16, Bytes, u64)> {
         vec![(1, secret(0).room, secret(4).time_ms)]
     }
+
+    fn is_expendable(&self, room: &[u8]) -> bool {
+        room.starts_with(b"board")
+    }
 }
 
 #[test]
@@ -82,4 +86,53 @@ fn a_raised_ttl_applies_without_a_restart() {
     assert!(confirm(&store));
     until(|| !offsets(&store).contains(&1));
     assert_eq!(offsets(&store), [2]);
+}
+
+fn count(store: &Store, room: &'static str) -> usize {
+    read(store, Query { room: room.into(), ..query() }).unwrap().records.len()
+}
+
+#[test]
+fn a_full_store_in_memory_shortens_its_largest_expendable_rooms_before_it_evicts_a_quiet_one() {
+    let kind = crate::Kind::Memory { retention: NEVER, max_bytes: 8 * MIB, queue_bytes: 1 << 20 };
+    let store = crate::open_with(kind, Arc::new(Rules), NOW).unwrap().store;
+    let picture = |room: &'static str, n| Record { room: room.into(), body: vec![7; 100_000].into(), ..record(n) };
+    let quiet = (1..=5).map(record).chain((6..=8).map(|n| picture("archive", n))).chain([picture("board 0", 9)]);
+    store.append_unbounded(quiet.collect()).unwrap();
+    for n in 10..300 {
+        store.append_unbounded(vec![picture(if n % 2 == 0 { "board 1" } else { "board 2" }, n)]).unwrap();
+        assert!(confirm(&store));
+    }
+    assert_eq!((offsets(&store).len(), count(&store, "archive"), count(&store, "board 0")), (5, 3, 1));
+    let kept = read(&store, Query { room: "board 2".into(), ..query() }).unwrap().records;
+    assert!((20..45).contains(&kept.len()) && count(&store, "board 1") >= 20, "{}", kept.len());
+    assert!(kept.iter().rev().zip((0..300).rev().step_by(2)).all(|(record, n)| record.n == n));
+    assert!(store.evicted_bytes() > 20 * MIB && store.held_bytes() <= 8 * MIB);
+}
+
+#[test]
+fn a_store_in_memory_counts_the_keys_of_its_rooms() {
+    let kind = crate::Kind::Memory { retention: NEVER, max_bytes: MIB, queue_bytes: 1 << 20 };
+    let store = crate::open(kind, NOW).unwrap().store;
+    for first in (0..30_000).step_by(100) {
+        let batch = (first..first + 100).map(|n| Record { room: format!("/\0job:{n:034}").into(), ..record(n + 1) });
+        store.append_unbounded(batch.collect()).unwrap();
+        assert!(confirm(&store) && store.held_bytes() <= MIB + MIB / 16, "{}", store.held_bytes());
+    }
+    let rooms = everything(&store).len() as u64;
+    assert!(rooms > 3_000 && (80..110).contains(&(store.index_bytes() / rooms)), "{rooms}, {}", store.index_bytes());
+}
+
+#[test]
+fn a_large_index_on_disk_loses_only_the_unreadable_records_of_expendable_rooms() {
+    let rig = sweeping();
+    let store = rig.open_on(EARLY).store;
+    store.set_retention(Arc::new(Rules));
+    let records = (1..=1_000).map(|n| Record { room: if n % 2 == 0 { "board" } else { "other" }.into(), ..record(n) });
+    store.append_unbounded(records.collect()).unwrap();
+    assert!(confirm(&store) && store.indexes(1, b"board") && !store.indexes(1, b"unknown"));
+    assert!(store.index_bytes() >= 1_000 * 16);
+    store.limit_index_to(1);
+    until(|| count(&store, "board") == 300);
+    assert_eq!((count(&store, "other"), store.index_bytes() / 1_000), (500, 12));
 }

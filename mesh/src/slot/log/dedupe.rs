@@ -4,37 +4,42 @@
 //! Invariants:
 //! - Per origin (node and shard), only rising sequence numbers (`oseq`) of the newest generation are accepted, each
 //!   only after the publish that the origin sent before it.
-//! - An `id` is remembered in its room for `ID_WINDOW`. A slot holds at most `IDS_MAX` ids and evicts the oldest first.
+//! - An `id` is remembered in its room for `ID_WINDOW`. A slot with too many evicts the oldest first.
 //! - A publish that another epoch may also hold is remembered for as long as a merge may resend it, whatever its origin
 //!   publishes meanwhile.
 
+mod ids;
+mod numbered;
+mod rows;
+
 use std::{
-    collections::{HashMap, VecDeque},
-    hash::Hash,
+    collections::HashMap,
     time::{Duration, Instant},
 };
 
-use bytestring::ByteString;
-
+pub(crate) use self::ids::{ID_WINDOW, Ids};
+use self::{
+    numbered::{Numbered, Remembered},
+    rows::Rows,
+};
 use super::Position;
 use crate::{
     NodeId,
-    room::RoomKey,
     wire::message::{Origin, Refusal},
 };
 
-/// How long a publisher's `id` is remembered.
-pub(crate) const ID_WINDOW: Duration = Duration::from_secs(120);
-/// The most ids remembered per slot. Beyond this, the oldest is evicted early.
-const IDS_MAX: usize = 16_384;
 /// How long a publish that may be in two epochs is remembered. If a later merge resends it, sorting removes the
 /// duplicate.
 pub(crate) const RESENT_WINDOW: Duration = Duration::from_secs(600);
-/// The most publishes per slot that are remembered because they may be in two epochs.
-const RESENT_MAX: usize = 16_384;
 /// The replies retained per origin shard. This exceeds the publishes that an origin can have in flight
 /// (`PENDING_MAX`), so every resend gets its reply.
 pub(crate) const RECENT_MAX: usize = 2_048;
+/// Takes the place of the epoch in the row of a refusal. The offset is then a delay, or `OTHER_REFUSAL` plus a code.
+const REFUSED: u64 = u64::MAX;
+const OTHER_REFUSAL: u64 = 1 << 32;
+
+/// The node, shard and generation of an origin.
+type Source = (NodeId, u8, u64);
 
 /// The result of checking a publish for duplicates before it gets an offset.
 #[derive(Debug, PartialEq, Eq)]
@@ -54,8 +59,8 @@ pub(crate) enum DedupeCheck {
 struct HighWaterMark {
     generation: u64,
     high: u64,
-    /// Recent replies, sorted by the publish's sequence number (`oseq`).
-    recent: VecDeque<(u64, Result<Position, Refusal>)>,
+    /// Recent replies: the publish's sequence number (`oseq`), epoch and offset.
+    recent: Rows<3>,
     /// `high` at the start of the previous and of the current period, and the end of the current one.
     period_starts: [u64; 2],
     period_end: Option<Instant>,
@@ -69,9 +74,13 @@ impl HighWaterMark {
             return;
         }
         let [previous, current] = self.period_starts;
-        self.recent.drain(..self.recent.partition_point(|(oseq, _)| *oseq <= previous));
-        self.recent.shrink_to_fit();
+        self.recent.retain(|[oseq, ..]| *oseq > previous);
         (self.period_starts, self.period_end) = ([current, self.high], Some(now + RESENT_WINDOW));
+    }
+
+    /// The sequence numbers and positions of the recent publishes that were accepted.
+    fn accepted(&self) -> impl Iterator<Item = (u64, Position)> {
+        self.recent.iter().filter_map(|row| Some((row[0], reply_of(row).ok()?)))
     }
 }
 
@@ -81,7 +90,7 @@ impl HighWaterMark {
 pub(crate) struct Origins {
     /// Boxed, because a table has space for at least four, and most slots have one or two origins.
     marks: HashMap<(NodeId, u8), Box<HighWaterMark>>,
-    resent: Window<Origin>,
+    resent: Numbered<Source>,
 }
 
 impl Origins {
@@ -99,15 +108,13 @@ impl Origins {
         if origin.oseq > mark.high {
             return fresh(mark.high);
         }
-        match mark.recent.binary_search_by_key(&origin.oseq, |(oseq, _)| *oseq) {
-            Ok(at) => DedupeCheck::Duplicate(mark.recent[at].1),
-            Err(_) => DedupeCheck::Stale,
-        }
+        mark.recent.get(origin.oseq).map_or(DedupeCheck::Stale, |row| DedupeCheck::Duplicate(reply_of(row)))
     }
 
     /// The position of this publish, if it was accepted before and is still remembered.
     pub(super) fn position_of(&self, origin: Origin) -> Option<Position> {
-        self.resent.positions.get(&origin).copied().or_else(|| match self.check(origin, 0) {
+        let resent = self.resent.get(&source_of(origin), origin.oseq, None);
+        resent.map(|it| it.position).or_else(|| match self.check(origin, 0) {
             DedupeCheck::Duplicate(Ok(position)) => Some(position),
             DedupeCheck::Duplicate(Err(_)) | DedupeCheck::New | DedupeCheck::OutOfOrder | DedupeCheck::Stale => None,
         })
@@ -115,12 +122,20 @@ impl Origins {
 
     /// Records the position of a publish that another epoch may also hold.
     pub(crate) fn record_resent(&mut self, origin: Origin, position: Position, now: Instant) {
-        self.resent.record(origin, position, now + RESENT_WINDOW, RESENT_MAX);
+        let publish = Remembered { number: origin.oseq, position, tag: 0 };
+        self.resent.record(&source_of(origin), publish, (now, now + RESENT_WINDOW));
     }
 
-    /// The publishes recorded by `record_resent`, oldest first.
+    /// The publishes recorded by `record_resent`.
     pub(crate) fn resent_publishes(&self) -> impl Iterator<Item = (Origin, Position)> {
-        self.resent.recorded().map(|(origin, position)| (*origin, position))
+        let publishes = self.resent.iter();
+        publishes
+            .map(|(&(node, shard, generation), it)| (Origin { node, generation, shard, oseq: it.number }, it.position))
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        let marks: usize = self.marks.values().map(|mark| size_of::<HighWaterMark>() + mark.recent.memory()).sum();
+        marks + self.resent.memory(|_| 0)
     }
 
     /// Evicts the entries whose window has passed.
@@ -139,7 +154,7 @@ impl Origins {
         self.marks.retain(|(node, _), _| !has_departed(*node));
         if self.marks.len() < before {
             self.marks.shrink_to_fit();
-            self.resent.retain(|origin| !has_departed(origin.node));
+            self.resent.retain(|(node, ..)| !has_departed(*node));
         }
     }
 
@@ -151,13 +166,8 @@ impl Origins {
         }
         mark.age(now);
         mark.high = mark.high.max(origin.oseq);
-        match mark.recent.binary_search_by_key(&origin.oseq, |(oseq, _)| *oseq) {
-            Ok(at) => mark.recent[at].1 = answer,
-            Err(at) => mark.recent.insert(at, (origin.oseq, answer)),
-        }
-        if mark.recent.len() > RECENT_MAX {
-            mark.recent.pop_front();
-        }
+        mark.recent.insert(to_row(origin.oseq, answer));
+        mark.recent.trim_towards(RECENT_MAX);
     }
 
     /// Exports the publishes up to the commit offset `shown`, for a backfill. Each origin's entries start with one that
@@ -166,12 +176,10 @@ impl Origins {
         let mut published = Vec::new();
         for ((node, shard), mark) in &self.marks {
             let origin = |oseq| Origin { node: *node, generation: mark.generation, shard: *shard, oseq };
-            let before = mark.recent.front().map_or(mark.high, |(oseq, _)| oseq - 1);
+            let before = mark.recent.iter().next().map_or(mark.high, |[oseq, ..]| oseq - 1);
             published.push((origin(before), Position { lineage: 0, n: 0 }));
-            let accepted =
-                mark.recent.iter().filter_map(|(oseq, answer)| answer.ok().map(|position| (*oseq, position)));
             published.extend(
-                accepted
+                mark.accepted()
                     .filter(|(_, position)| position.n <= committed)
                     .map(|(oseq, position)| (origin(oseq), position)),
             );
@@ -187,11 +195,9 @@ impl Origins {
         if origin.generation > mark.generation {
             let past =
                 std::mem::replace(mark, HighWaterMark { generation: origin.generation, ..HighWaterMark::default() });
-            for (oseq, answer) in past.recent {
-                if let Ok(position) = answer {
-                    let origin = Origin { generation: past.generation, oseq, ..origin };
-                    self.resent.record(origin, position, now + RESENT_WINDOW, RESENT_MAX);
-                }
+            let source = source_of(Origin { generation: past.generation, ..origin });
+            for (number, position) in past.accepted() {
+                self.resent.record(&source, Remembered { number, position, tag: 0 }, (now, now + RESENT_WINDOW));
             }
         }
         mark
@@ -209,84 +215,36 @@ impl Origins {
     }
 }
 
-/// The publishers' idempotency keys of a slot.
-#[derive(Debug, Default)]
-pub(crate) struct Ids(Window<(RoomKey, ByteString)>);
+fn source_of(origin: Origin) -> Source {
+    (origin.node, origin.shard, origin.generation)
+}
 
-impl Ids {
-    /// The position of the first publish with this `id` in `room`, if it is within the window.
-    pub(crate) fn position_of(&mut self, room: &RoomKey, id: &ByteString, now: Instant) -> Option<Position> {
-        self.expire(now);
-        self.0.positions.get(&(room.clone(), id.clone())).copied()
-    }
-
-    /// Records the position for an `id`. The key is copied, because `room` and `id` would keep the buffer of their
-    /// frame alive for the whole window.
-    pub(crate) fn record(&mut self, room: &RoomKey, id: &ByteString, position: Position, now: Instant) {
-        self.0.record((room.detached(), ByteString::from(&**id)), position, now + ID_WINDOW, IDS_MAX);
-    }
-
-    /// All remembered ids, oldest first.
-    pub(crate) fn recorded(&self) -> impl Iterator<Item = (RoomKey, ByteString, Position)> {
-        self.0.recorded().map(|((room, id), position)| (room.clone(), id.clone(), position))
-    }
-
-    /// Evicts the ids whose window has passed.
-    pub(crate) fn expire(&mut self, now: Instant) {
-        self.0.expire(now);
+fn to_row(oseq: u64, reply: Result<Position, Refusal>) -> [u64; 3] {
+    match reply {
+        Ok(Position { lineage, n }) => [oseq, lineage, n],
+        Err(Refusal::Overloaded { retry_ms }) => [oseq, REFUSED, retry_ms.into()],
+        Err(Refusal::StorageFull) => [oseq, REFUSED, OTHER_REFUSAL],
+        Err(Refusal::Draining) => [oseq, REFUSED, OTHER_REFUSAL + 1],
+        Err(Refusal::Internal) => [oseq, REFUSED, OTHER_REFUSAL + 2],
+        Err(Refusal::Timeout) => [oseq, REFUSED, OTHER_REFUSAL + 3],
+        Err(Refusal::LimitReached) => [oseq, REFUSED, OTHER_REFUSAL + 4],
+        Err(Refusal::NoQuorum) => [oseq, REFUSED, OTHER_REFUSAL + 5],
     }
 }
 
-/// A map from keys to positions whose entries expire.
-#[derive(Debug)]
-struct Window<K> {
-    positions: HashMap<K, Position>,
-    order: VecDeque<(Instant, K)>,
-}
-
-impl<K> Default for Window<K> {
-    fn default() -> Window<K> {
-        Window { positions: HashMap::new(), order: VecDeque::new() }
+fn reply_of([_, lineage, n]: [u64; 3]) -> Result<Position, Refusal> {
+    if lineage != REFUSED {
+        return Ok(Position { lineage, n });
     }
-}
-
-impl<K: Clone + Eq + Hash> Window<K> {
-    /// Records a position with an expiry time. Beyond `most` entries, the oldest is evicted early.
-    fn record(&mut self, key: K, position: Position, until: Instant, most: usize) {
-        if self.positions.insert(key.clone(), position).is_some() {
-            // The key keeps its original expiry time.
-            return;
-        }
-        self.order.push_back((until, key));
-        if self.order.len() > most {
-            self.forget_oldest();
-        }
-    }
-
-    fn recorded(&self) -> impl Iterator<Item = (&K, Position)> {
-        self.order.iter().filter_map(|(_, key)| Some((key, *self.positions.get(key)?)))
-    }
-
-    fn expire(&mut self, now: Instant) {
-        while self.order.front().is_some_and(|(until, _)| *until <= now) {
-            self.forget_oldest();
-        }
-        if self.order.len() * 4 < self.order.capacity() {
-            self.order.shrink_to(2 * self.order.len());
-            self.positions.shrink_to(2 * self.order.len());
-        }
-    }
-
-    fn retain(&mut self, keeps: impl Fn(&K) -> bool) {
-        self.positions.retain(|key, _| keeps(key));
-        self.order.retain(|(_, key)| keeps(key));
-    }
-
-    fn forget_oldest(&mut self) {
-        if let Some((_, key)) = self.order.pop_front() {
-            self.positions.remove(&key);
-        }
-    }
+    Err(match n.checked_sub(OTHER_REFUSAL) {
+        None => Refusal::Overloaded { retry_ms: u32::try_from(n).unwrap_or(u32::MAX) },
+        Some(0) => Refusal::StorageFull,
+        Some(1) => Refusal::Draining,
+        Some(3) => Refusal::Timeout,
+        Some(4) => Refusal::LimitReached,
+        Some(5) => Refusal::NoQuorum,
+        Some(_) => Refusal::Internal,
+    })
 }
 
 #[cfg(test)]
@@ -342,22 +300,26 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_remembered_for_its_window_and_takes_no_memory_after_it() {
-        let (mut ids, room, now) = (Ids::default(), RoomKey::new("/", "a"), clock::now());
-        ids.record(&room, &"k".into(), POSITION, now);
-        ids.expire(now + ID_WINDOW - Duration::from_millis(1));
-        assert_eq!(ids.position_of(&room, &"k".into(), now), Some(POSITION));
-        ids.expire(now + ID_WINDOW);
-        assert_eq!((ids.0.positions.capacity(), ids.0.order.capacity()), (0, 0));
+    fn a_resend_gets_its_original_refusal() {
+        use Refusal::{Draining, Internal, LimitReached, NoQuorum, StorageFull, Timeout};
+        let (mut origins, now) = (Origins::default(), clock::now());
+        for (oseq, why) in (1..).zip([Refusal::BUSY, StorageFull, Draining, Internal, Timeout, LimitReached, NoQuorum])
+        {
+            origins.record(origin(1, oseq), Err(why), now);
+            assert_eq!(origins.check(origin(1, oseq), 0), DedupeCheck::Duplicate(Err(why)));
+        }
     }
 
     #[test]
-    fn a_remembered_id_does_not_keep_the_buffer_of_its_frame() {
-        let (mut ids, buffer) = (Ids::default(), bytes::Bytes::from(b"/\0akey and a large payload".to_vec()));
-        let room = RoomKey::from_bytes(buffer.slice(..3)).unwrap();
-        ids.record(&room, &ByteString::try_from(buffer.slice(3..6)).unwrap(), POSITION, clock::now());
-        drop(room);
-        assert_eq!(ids.position_of(&RoomKey::new("/", "a"), &"key".into(), clock::now()), Some(POSITION));
-        assert!(buffer.is_unique());
+    fn a_reply_takes_less_than_8_bytes_and_less_than_12_after_its_origin_has_restarted() {
+        let (mut origins, now) = (Origins::default(), clock::now());
+        let at = |n: u64| Position { lineage: 0x9e37_79b9_7f4a_7c15, n: (1 << 43) + n };
+        (1..=3_000).for_each(|n| origins.record(origin(1, n * 4_096), Ok(at(n)), now));
+        let is_known = |origins: &Origins| {
+            (3_001 - RECENT_MAX as u64..=3_000).all(|n| origins.position_of(origin(1, n * 4_096)) == Some(at(n)))
+        };
+        assert!(is_known(&origins) && origins.memory() < RECENT_MAX * 8, "{}", origins.memory());
+        origins.record(origin(2, 1), Ok(POSITION), now);
+        assert!(is_known(&origins) && origins.memory() < RECENT_MAX * 12, "{}", origins.memory());
     }
 }

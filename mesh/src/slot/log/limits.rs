@@ -90,6 +90,11 @@ impl Limits {
         self.retention.as_ref().is_some_and(|retention| retention.is_store_only(room))
     }
 
+    /// See [`Retention::is_evictable`].
+    pub(crate) fn is_evictable(&self, room: &RoomKey) -> bool {
+        self.retention.as_ref().is_some_and(|retention| retention.is_evictable(room))
+    }
+
     /// How long a publish waits for its acknowledgement.
     pub(crate) fn publish_timeout(&self, payload_bytes: usize) -> Duration {
         self.patience + transfer_time(payload_bytes)

@@ -43,4 +43,10 @@ pub trait Retention: Debug + Send + Sync {
     fn is_store_only(&self, _room: &RoomKey) -> bool {
         false
     }
+
+    /// Whether [`Slots::trim_rooms`](crate::slot::Slots::trim_rooms) may evict the record of `room` while it retains
+    /// frames. Those stay readable, but a read from an old position may then report a gap although none exists.
+    fn is_evictable(&self, _room: &RoomKey) -> bool {
+        false
+    }
 }

@@ -10,7 +10,8 @@
 //! - The tail holds every frame above the commit offset, in order.
 //! - A room's log and its reported state include no frame of the tail.
 //! - Only the owner holds subscriptions.
-//! - A room with a subscriber, an uncommitted frame or a retained frame is never evicted.
+//! - A room with a subscriber or an uncommitted frame is never evicted. One with a retained frame is evicted only for
+//!   lack of memory.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -163,6 +164,8 @@ pub(crate) struct SlotLog {
     pub(crate) namespaces: usize,
     /// On the owner: the number of evicted rooms that the replica still has.
     unreported_evictions: usize,
+    /// The highest last offset of a room that was evicted for lack of memory.
+    evicted_upto: u64,
     branches: Branches,
     rewrites: Rewrites,
     /// The commit offset before a jump, until the next commit or change of owner.
@@ -188,6 +191,7 @@ impl SlotLog {
             leases: BTreeMap::new(),
             namespaces: 0,
             unreported_evictions: 0,
+            evicted_upto: 0,
             branches: Branches::default(),
             rewrites: Rewrites::default(),
             saved_head: None,
@@ -204,7 +208,7 @@ impl SlotLog {
 
     /// The state to save at a graceful shutdown.
     pub(crate) fn to_resume(&self) -> Resume {
-        let rooms = self.rooms.iter().filter(|(_, room)| room.last > self.watermark);
+        let rooms = self.rooms.iter().filter(|(_, room)| room.last > self.watermark || room.newest_ms > 0);
         let rooms: BTreeMap<RoomKey, u64> = rooms.map(|(key, room)| (key.clone(), room.last)).collect();
         Resume {
             lineage: self.term.lineage,

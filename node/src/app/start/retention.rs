@@ -38,6 +38,13 @@ impl Retention for StoreRetention {
         }
     }
 
+    fn is_expendable(&self, room: &[u8]) -> bool {
+        RoomKey::from_bytes(Bytes::copy_from_slice(room)).is_some_and(|room| match self {
+            StoreRetention::Starting(policy) => policy.is_replay_room(&room),
+            StoreRetention::Running(live, _) => live.load().policy.is_replay_room(&room),
+        })
+    }
+
     fn deleted_before(&self) -> Vec<(u16, Bytes, u64)> {
         let StoreRetention::Running(_, tombstones) = self else { return Vec::new() };
         let keyed =

@@ -2,17 +2,23 @@
 //!
 //! Invariant: only the owner raises the watermark. A copy does not know which rooms have members, and after a takeover
 //! the members of a quiet room would take a higher watermark for a gap. So a copy keeps the last offsets of expired
-//! rooms until the owner sends it the watermark, together with the rooms that remain below it.
+//! rooms until the owner sends it the watermark, together with the rooms that remain below it. The one exception is a
+//! copy whose node would otherwise run out of memory.
 
 use std::time::Instant;
 
 use super::{SlotLog, SlotRoom};
-use crate::slot::log::{limits::Limits, resume::Resume};
+use crate::{
+    room::RoomKey,
+    slot::log::{limits::Limits, resume::Resume},
+};
 
 /// Frames stay in memory for at most five minutes. Older ones are read from the store.
 const LOG_AGE_MS: u64 = 300_000;
 /// A report lists at most this many remaining rooms for each evicted one, which bounds its cost.
 const REMAINING_PER_EVICTED: usize = 4;
+/// What a room's record takes besides its key and its cached frames: its fields, and its share of a table.
+const ROOM_BYTES: usize = size_of::<SlotRoom>() + 112;
 
 impl SlotLog {
     /// On the owner: evicts frames, rooms, leases and deduplication entries that have expired.
@@ -53,6 +59,28 @@ impl SlotLog {
         }
     }
 
+    /// For each room that [`SlotLog::evict_upto`] can evict: the time of its newest frame, and the memory of its record.
+    pub(crate) fn evictable(&self, limits: &Limits) -> impl Iterator<Item = (u64, usize)> {
+        let rooms = self.rooms.iter().filter(|(key, room)| is_evictable(key, room, limits));
+        rooms.map(|(key, room)| (room.newest_ms, ROOM_BYTES + key.as_bytes().len()))
+    }
+
+    /// Evicts the records of rooms without members whose newest frame is from `time_ms` or earlier.
+    pub(crate) fn evict_upto(&mut self, time_ms: u64, limits: &Limits) {
+        let evicted = self.rooms.extract_if(|key, room| room.newest_ms <= time_ms && is_evictable(key, room, limits));
+        for (_, room) in evicted {
+            self.evicted_upto = self.evicted_upto.max(room.last);
+            self.unreported_evictions += 1;
+        }
+        self.watermark = self.watermark.max(self.evicted_upto);
+        self.rooms.shrink_to(2 * self.rooms.len());
+    }
+
+    /// On a copy: takes the watermark of a backfill, unless a room of that backfill has been evicted above it.
+    pub(crate) fn import_watermark(&mut self, watermark: u64) {
+        self.watermark = watermark.max(self.evicted_upto);
+    }
+
     fn evict(&mut self, is_owner: bool, limits: &Limits, now: Instant, now_ms: u64) {
         self.ids.expire(now);
         self.origins.expire(now);
@@ -78,6 +106,11 @@ impl SlotLog {
     }
 }
 
+/// A record without a frame serves members. It ends with the first sweep after they have left.
+fn is_evictable(key: &RoomKey, room: &SlotRoom, limits: &Limits) -> bool {
+    room.newest_ms > 0 && !room.is_occupied() && room.last_assigned == room.last && limits.is_evictable(key)
+}
+
 #[cfg(test)]
 mod tests {
     use std::{sync::Arc, time::Duration};
@@ -87,7 +120,6 @@ mod tests {
     use super::*;
     use crate::{
         clock,
-        room::RoomKey,
         slot::{Retention, RetentionLimits, pending::publishes::tests::frame},
         wire::{message::Frame, term::TermId},
     };

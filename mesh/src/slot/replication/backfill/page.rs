@@ -192,6 +192,7 @@ impl RoomsPage {
 
     /// A page without rooms: the term history and the recent publishes of a slot's log.
     fn first(slot_log: &SlotLog) -> RoomsPage {
+        let ids = slot_log.ids.recorded(slot_log.rooms.keys());
         RoomsPage {
             watermark: slot_log.watermark,
             published: slot_log.origins.published(slot_log.committed),
@@ -200,7 +201,7 @@ impl RoomsPage {
                 .resent_publishes()
                 .filter(|(_, position)| position.n <= slot_log.committed)
                 .collect(),
-            ids: slot_log.ids.recorded().filter(|(_, _, position)| position.n <= slot_log.committed).collect(),
+            ids: ids.filter(|(_, _, position)| position.n <= slot_log.committed).collect(),
             ..RoomsPage::starts_of(slot_log)
         }
     }
@@ -260,7 +261,7 @@ impl RoomsPage {
             slot_log.room(&part.key).refill(part.last, part.newest_ms, frames, limits);
         }
         if is_last {
-            slot_log.watermark = self.watermark;
+            slot_log.import_watermark(self.watermark);
         }
     }
 

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - The store receives everything in the order of the slots' effects, so this turn's appends precede a read, a scan, a
 //!   deletion, a marker or a confirmation.
-//! - The store never refuses an append; the slots apply backpressure instead.
+//! - The store never refuses an append; the slots apply backpressure instead. Only a new event of a room with a replay
+//!   is left out, if the store's index has no memory for it.
 //! - Nothing here waits.
 
 mod reads;
@@ -20,13 +21,17 @@ use persistence::{Query, Record, Status};
 use self::reads::Reads;
 use crate::{
     logging::log_limit::warn_limited,
-    metrics::DropReason,
+    metrics::{DropReason, Evicted},
+    runtime::{clock, memory_budget::Storing},
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
         counters::Tally,
         env::Env,
     },
 };
+
+/// An older frame comes from a backfill, a sort or a backup, and may be the last copy of a stored message.
+const NEW_FRAME_MS: u64 = 10_000;
 
 /// A shard's access to the store. Results arrive in the shard's mailbox.
 pub(super) struct StoreClient {
@@ -53,7 +58,16 @@ impl StoreClient {
                 tracing::error!(%error, slot = frame.slot, "failed to erase an edited message");
             }
         }
-        let Some(offsets) = frame.removes() else { return self.append(frame, body) };
+        let Some(offsets) = frame.removes() else {
+            if self.lacks_memory_for(frame) {
+                self.context.metrics.memory_evicted_bytes.of(Evicted::Unstored).inc_by(body.len() as u64);
+                warn_limited!(
+                    "the memory for the index of the history is full; new events are delivered but not stored"
+                );
+                return;
+            }
+            return self.append(frame, body);
+        };
         // A crash can separate the two writes. It must neither lose a message nor keep deleted ones behind their
         // deletion.
         let (before, after) = if frame.is_deletion() { (None, Some(body)) } else { (Some(body), None) };
@@ -63,6 +77,19 @@ impl StoreClient {
             tracing::error!(%error, slot = frame.slot, "failed to remove messages from a room's history");
         }
         after.into_iter().for_each(|body| self.append(frame, body));
+    }
+
+    fn lacks_memory_for(&self, frame: &Frame) -> bool {
+        let storing = self.context.pressure.storing();
+        if storing == Storing::All {
+            return false;
+        }
+        let (settings, room) = (self.context.settings(), &frame.room);
+        settings.policy.is_replay_room(room)
+            && frame.revision() == 0
+            && clock::wall_ms().saturating_sub(frame.time_ms) < NEW_FRAME_MS
+            && !settings.sync_namespaces.iter().any(|pattern| pattern.matches_shape(room.namespace()))
+            && (storing == Storing::Nothing || !self.context.store.indexes(frame.slot, room.as_bytes()))
     }
 
     /// Queues a frame for the store. `body` is the encoded frame.

@@ -46,6 +46,31 @@ async fn a_record_of_another_version_is_skipped() {
     assert_eq!(scanned(&mut store, &mut inbox, slot).await, [1, 3]);
 }
 
+#[tokio::test]
+async fn without_memory_for_its_index_the_store_takes_no_new_replay_room_and_then_no_new_replay_event() {
+    let config = "workers = { enabled = true, history = ['own'] }\nreplay.events = ['text']";
+    let (gateway, mut inbox) = gateway_with_inbox(config, NoHandler).unwrap();
+    let (mut store, context) = (StoreClient::new(gateway.env()), &gateway.env().context);
+    let new = |room, n| Frame { time_ms: clock::wall_ms(), ..frame(room, n) };
+    let apply = |store: &mut StoreClient, frames: &[Frame]| {
+        frames.iter().for_each(|frame| store.apply(frame, frame.encode(), &mut Tally::default()));
+        store.flush(&mut Tally::default());
+    };
+    apply(&mut store, &[new("known", 1)]);
+    let (confirm, confirmed) = tokio::sync::oneshot::channel();
+    context.store.confirm(|durable| confirm.send(durable).unwrap());
+    assert!(confirmed.await.unwrap());
+    for (storing, n) in [(Storing::KnownRooms, 2), (Storing::Nothing, 3)] {
+        context.pressure.set_replay_shares(None, storing);
+        let backfilled = Frame { time_ms: clock::wall_ms() - NEW_FRAME_MS, ..frame("moved", n) };
+        apply(&mut store, &[new("known", n), new("new", n), new("own", n), backfilled]);
+    }
+    for (room, expected) in [("known", &[1, 2][..]), ("new", &[]), ("own", &[2, 3]), ("moved", &[2, 3])] {
+        assert_eq!(scanned(&mut store, &mut inbox, frame(room, 1).slot).await, expected, "{room}");
+    }
+    assert!(context.metrics.memory_evicted_bytes.of(Evicted::Unstored).get() > 0);
+}
+
 fn open() -> (StoreClient, mailbox::Receiver<Message>) {
     let (gateway, inbox) = gateway_with_inbox("", NoHandler).unwrap();
     (StoreClient::new(gateway.env()), inbox)

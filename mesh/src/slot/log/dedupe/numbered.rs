@@ -1,0 +1,132 @@
+//! The positions of publishes that their sources have numbered, each until a time.
+//!
+//! A high-water mark would not do, because a publish can be resent after later ones, and needs its own position.
+//!
+//! Invariant: the newest `MAX` publishes stay until their times. Beyond a margin, older ones are evicted early.
+
+use std::{borrow::Borrow, time::Instant};
+
+use super::rows::Rows;
+use crate::slot::log::Position;
+
+/// The publishes of one slot that are never evicted early.
+pub(super) const MAX: usize = 16_384;
+/// An early eviction visits every row, so it removes this many at once.
+const MARGIN: usize = MAX / 8;
+/// The column of a row's time.
+const UNTIL: usize = 4;
+
+/// What is remembered of a publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Remembered {
+    pub(super) number: u64,
+    pub(super) position: Position,
+    /// Distinguishes publishes with the same source and number.
+    pub(super) tag: u32,
+}
+
+impl Remembered {
+    fn of([number, lineage, n, tag, _]: [u64; 5]) -> Remembered {
+        Remembered { number, position: Position { lineage, n }, tag: u32::try_from(tag).unwrap_or(0) }
+    }
+}
+
+/// Publishes by source and number.
+#[derive(Debug)]
+pub(super) struct Numbered<S> {
+    /// Sorted by source.
+    sources: Vec<(S, Rows<5>)>,
+    len: usize,
+    /// The rows' times count from here, in milliseconds.
+    began: Option<Instant>,
+}
+
+impl<S> Default for Numbered<S> {
+    fn default() -> Numbered<S> {
+        Numbered { sources: Vec::new(), len: 0, began: None }
+    }
+}
+
+impl<S: Ord> Numbered<S> {
+    /// With `now`, a publish whose time has passed is not found, even if it has not been evicted yet.
+    pub(super) fn get<Q: Ord + ?Sized>(&self, source: &Q, number: u64, now: Option<Instant>) -> Option<Remembered>
+    where
+        S: Borrow<Q>,
+    {
+        let row = self.sources[self.find(source).ok()?].1.get(number)?;
+        now.is_none_or(|now| self.millis(now) < row[UNTIL]).then(|| Remembered::of(row))
+    }
+
+    /// A publish that is still remembered keeps its original time.
+    pub(super) fn record<Q: Ord + ToOwned<Owned = S> + ?Sized>(
+        &mut self,
+        source: &Q,
+        Remembered { number, position, tag }: Remembered,
+        (now, until): (Instant, Instant),
+    ) where
+        S: Borrow<Q>,
+    {
+        self.began.get_or_insert(now);
+        let (now, until) = (self.millis(now), self.millis(until));
+        let at = self.find(source).unwrap_or_else(|at| {
+            self.sources.reserve_exact(1);
+            self.sources.insert(at, (source.to_owned(), Rows::default()));
+            at
+        });
+        let rows = &mut self.sources[at].1;
+        let known = rows.get(number).map(|row| row[UNTIL]);
+        let until = known.filter(|until| now < *until).unwrap_or(until);
+        rows.insert([number, position.lineage, position.n, tag.into(), until]);
+        self.len += usize::from(known.is_none());
+        if self.len > MAX + MARGIN {
+            self.evict_oldest();
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&S, Remembered)> {
+        self.sources.iter().flat_map(|(source, rows)| rows.iter().map(move |row| (source, Remembered::of(row))))
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        let now = self.millis(now);
+        self.retain_rows(|_, until| now < until);
+    }
+
+    pub(super) fn retain(&mut self, keeps: impl Fn(&S) -> bool) {
+        self.retain_rows(|source, _| keeps(source));
+    }
+
+    /// `heap` returns the bytes that a source has allocated.
+    pub(super) fn memory(&self, heap: impl Fn(&S) -> usize) -> usize {
+        let rows: usize = self.sources.iter().map(|(source, rows)| heap(source) + rows.memory()).sum();
+        rows + self.sources.capacity() * size_of::<(S, Rows<5>)>()
+    }
+
+    fn evict_oldest(&mut self) {
+        let mut times = Vec::from_iter(self.sources.iter().flat_map(|(_, rows)| rows.iter()).map(|row| row[UNTIL]));
+        let (older, &mut cutoff, _) = times.select_nth_unstable(self.len - MAX);
+        let mut ties = 0..older.iter().filter(|until| **until == cutoff).count();
+        self.retain_rows(|_, until| until > cutoff || (until == cutoff && ties.next().is_none()));
+    }
+
+    fn retain_rows(&mut self, mut keeps: impl FnMut(&S, u64) -> bool) {
+        self.sources.retain_mut(|(source, rows)| {
+            rows.retain(|row| keeps(source, row[UNTIL]));
+            rows.len() > 0
+        });
+        self.sources.shrink_to_fit();
+        self.len = self.sources.iter().map(|(_, rows)| rows.len()).sum();
+    }
+
+    fn find<Q: Ord + ?Sized>(&self, source: &Q) -> Result<usize, usize>
+    where
+        S: Borrow<Q>,
+    {
+        self.sources.binary_search_by(|(known, _)| known.borrow().cmp(source))
+    }
+
+    fn millis(&self, time: Instant) -> u64 {
+        let elapsed = self.began.map(|began| time.saturating_duration_since(began)).unwrap_or_default();
+        u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+    }
+}
