@@ -44,6 +44,9 @@ pub(crate) struct SlotsAnswer {
     /// The namespace and the name of each room with a damaged message on some node, up to 1,000 for each node.
     #[serde(default)]
     pub(crate) damaged_rooms: Vec<(String, String)>,
+    /// A folder on this node with the events of an earlier start with `--replay`. No call reads or erases those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unused_store: Option<String>,
 }
 
 /// `GET /api/history/slots`
@@ -53,7 +56,9 @@ pub(super) async fn slots(caller: Caller, _: Nothing) -> Result<SlotsAnswer, Api
     let expected_nodes = census.expected().max(census.present.len() + Census::crashed(context));
     let mut damaged = repair::damaged_rooms(context).await;
     damaged.retain(|(namespace, room)| history_limits(node, &RoomKey::new(namespace, room)).is_some());
+    let unused = context.settings().config.launch.as_ref().and_then(|launch| launch.unused_store.clone());
     Ok(SlotsAnswer {
+        unused_store: unused.filter(|folder| persistence::holds_store(folder)).map(|it| it.display().to_string()),
         slots: slots.into_iter().collect(),
         nodes: census.present.len(),
         expected_nodes,
@@ -79,6 +84,9 @@ pub(crate) struct ScanRequest {
 pub(crate) struct ScanAnswer {
     /// The messages, each with the `history.size` of its room. A room can have older messages beyond that size.
     pub(crate) frames: Vec<(EncodedFrame, u32)>,
+    /// With `headers_only`: the messages that are still stored, although their room's history no longer shows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hidden: Vec<EncodedFrame>,
     /// The request for the next page; `null` on the last one.
     pub(crate) next: Option<ScanRequest>,
     /// The slot's messages have moved, so the scan must begin again.
@@ -102,7 +110,12 @@ pub(super) async fn scan(caller: Caller, request: ScanRequest) -> Result<ScanAns
         .frames
         .iter()
         .filter_map(|frame| retained_size(node, frame).map(|size| (EncodedFrame(frame.encode()), size)));
-    Ok(ScanAnswer { frames: frames.collect(), next, moved: page.gap })
+    let is_hidden = |frame: &Frame| {
+        !is_internal(node, &frame.room) && !is_deleted(node, frame) && retained_size(node, frame).is_none()
+    };
+    let hidden = page.frames.iter().filter(|frame| request.headers_only && is_hidden(frame));
+    let hidden = hidden.map(|frame| EncodedFrame(frame.encode())).collect();
+    Ok(ScanAnswer { frames: frames.collect(), hidden, next, moved: page.gap })
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -157,17 +170,22 @@ fn is_valid(frame: &Frame) -> bool {
 fn retained_size(node: &Node, frame: &Frame) -> Option<u32> {
     let shown = history_limits(node, &frame.room)?;
     let is_expired = u128::from(clock::wall_ms().saturating_sub(frame.time_ms)) > shown.ttl.as_millis();
-    let is_deleted = frame.time_ms < node.context().tombstones.deleted_before(&frame.room);
-    (!is_expired && !is_deleted).then_some(shown.size)
+    (!is_expired && !is_deleted(node, frame)).then_some(shown.size)
+}
+
+fn is_deleted(node: &Node, frame: &Frame) -> bool {
+    frame.time_ms < node.context().tombstones.deleted_before(&frame.room)
 }
 
 /// How much of a room's history can be read; `None` if the room has none.
 fn history_limits(node: &Node, room: &RoomKey) -> Option<RetentionLimits> {
+    let settings = node.context().settings();
+    let policy = &settings.policy;
+    let has_history = !is_internal(node, room) && (!room.room().is_empty() || policy.is_replay_room(room));
+    Some(policy.show(room)).filter(|shown| shown.size > 0 && has_history)
+}
+
+fn is_internal(node: &Node, room: &RoomKey) -> bool {
     let name = room.room();
-    let is_internal = room.holds_edits()
-        || (name.is_empty() && !node.context().settings().policy.has_replay(name))
-        || recovery::is_record(name)
-        || crate::worker::user::is_room(name)
-        || node.is_socket_id(name);
-    Some(node.context().settings().policy.show(room)).filter(|shown| shown.size > 0 && !is_internal)
+    room.holds_edits() || recovery::is_record(name) || crate::worker::user::is_room(name) || node.is_socket_id(name)
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: such a default applies only to a key that no file, variable, flag or override sets.
 
-use std::{ffi::OsString, fmt, net::IpAddr};
+use std::{ffi::OsString, fmt, net::IpAddr, path::PathBuf};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,8 @@ pub(crate) struct Launch {
     pub(crate) http_options: HttpOptions,
     /// Why a single instance with `--replay` has no folder for its store.
     pub(crate) store_problem: Option<String>,
+    /// The folder that an earlier start with `--replay` has left, if this node does not use it.
+    pub(crate) unused_store: Option<PathBuf>,
 }
 
 /// The command that supervises an application.

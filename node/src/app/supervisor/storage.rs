@@ -4,6 +4,7 @@
 
 use std::{
     env,
+    ffi::OsString,
     fs::{self, DirBuilder},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
@@ -19,16 +20,20 @@ use crate::{
 };
 
 /// The launch that gives a single instance with a replay a store on disk, unless the operator has chosen the store.
+/// Any other launch only learns of the folder that an earlier one has left.
 pub(crate) fn place_store(configured: &NodeConfig) -> Option<Launch> {
     let is_decided = match configured.store.kind {
         StoreKind::Memory => configured.is_set_by_operator("store.kind"),
         // The rooms of `workers.history` may have events in the default folder.
         StoreKind::Sled => configured.is_set_by_operator("store.dir") || !configured.workers.history.is_empty(),
     };
-    if !configured.replay.is_on() || configured.has_mesh() || is_decided {
-        return None;
-    }
     let mut launch = configured.launch.clone()?;
+    if !configured.replay.is_on() || configured.has_mesh() || is_decided {
+        let used = configured.store.dir.canonicalize().ok().filter(|_| configured.store.kind == StoreKind::Sled);
+        let (folder, _) = locate(&launch).ok()?;
+        let is_unused = persistence::holds_store(&folder) && folder.canonicalize().ok() != used;
+        return is_unused.then_some(Launch { unused_store: Some(folder), ..launch });
+    }
     let default = |path, value: &str| Flag { name: "--replay", path, raw: Raw::Word(value.to_owned()) };
     launch.defaults.retain(|flag| flag.path != "store.kind");
     match create_folder(&launch) {
@@ -41,8 +46,8 @@ pub(crate) fn place_store(configured: &NodeConfig) -> Option<Launch> {
     Some(launch)
 }
 
-/// Creates the private folder that belongs to the application's directory, command and `PORT`.
-fn create_folder(launch: &Launch) -> anyhow::Result<String> {
+/// The private folder that belongs to the application's directory, command and `PORT`, and that directory.
+fn locate(launch: &Launch) -> anyhow::Result<(PathBuf, OsString)> {
     let absolute = |path: &PathBuf| path.is_absolute();
     let in_home = || Some(env::home_dir().filter(absolute)?.join(".local/state"));
     let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(absolute).or_else(in_home);
@@ -53,7 +58,11 @@ fn create_folder(launch: &Launch) -> anyhow::Result<String> {
     let (followed, port) = (followed.into_os_string(), env::var_os("PORT").unwrap_or_default());
     let parts = [&followed, &port, &launch.program].into_iter().chain(&launch.arguments);
     let hash = xxh3_64(&Vec::from_iter(parts.map(|part| part.as_encoded_bytes())).join(&0));
-    let folder = state.join(format!("starling/{hash:016x}"));
+    Ok((state.join(format!("starling/{hash:016x}")), followed))
+}
+
+fn create_folder(launch: &Launch) -> anyhow::Result<String> {
+    let (folder, followed) = locate(launch)?;
     let name = folder.to_str().context("the name of the folder for state is not UTF-8")?;
     let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
     // The file proves that the folder is writable, and shows an operator which application it belongs to.
@@ -74,6 +83,13 @@ pub(super) fn report(config: &NodeConfig) {
     let (store, replay) = (&config.store, &config.replay);
     if let Some(problem) = config.launch.as_ref().and_then(|launch| launch.store_problem.as_ref()) {
         tracing::warn!("the history has no folder of its own: {problem}; set STARLING_STORE__DIR");
+    }
+    if let Some(folder) = config.launch.as_ref().and_then(|launch| launch.unused_store.as_ref()) {
+        tracing::warn!(
+            "the events of an earlier start with --replay remain in {}, where they neither expire nor can be erased: \
+             delete that folder",
+            folder.display()
+        );
     }
     if replay.is_on() {
         let place = match store.kind {

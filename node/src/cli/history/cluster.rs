@@ -23,6 +23,7 @@ pub(super) struct Cluster<'a> {
     node: &'a AdminArgs,
     scan: RepeatedCall,
     restore: RepeatedCall,
+    visits_hidden: bool,
 }
 
 impl<'a> Cluster<'a> {
@@ -39,7 +40,17 @@ impl<'a> Cluster<'a> {
             Err(error) => return Err(error.into()),
         }
         let call = |path| RepeatedCall::new(node, path);
-        Ok(Cluster { node, scan: call("/api/history/scan")?, restore: call("/api/history/restore")? })
+        Ok(Cluster {
+            node,
+            scan: call("/api/history/scan")?,
+            restore: call("/api/history/restore")?,
+            visits_hidden: false,
+        })
+    }
+
+    /// Makes [`Cluster::headers`] also visit the messages that are still stored, but no longer part of a history.
+    pub(super) fn with_hidden(self) -> Cluster<'a> {
+        Cluster { visits_hidden: true, ..self }
     }
 
     pub(super) fn slots(&self) -> Result<SlotsAnswer, AdminError> {
@@ -62,7 +73,8 @@ impl<'a> Cluster<'a> {
             if page.moved {
                 return Ok(false);
             }
-            for (EncodedFrame(bytes), size) in page.frames {
+            let hidden = page.hidden.into_iter().filter(|_| self.visits_hidden).map(|frame| (frame, u32::MAX));
+            for (EncodedFrame(bytes), size) in hidden.chain(page.frames) {
                 visit(Frame::decode(bytes)?, size)?;
             }
             next = page.next;

@@ -12,7 +12,8 @@ use serde_json::json;
 
 use super::{cluster::Cluster, progress::Progress};
 use crate::{
-    cli::{Exit, admin_client::AdminArgs, print_error, print_line},
+    api::backup::SlotsAnswer,
+    cli::{Exit, admin_client::AdminArgs, fail, print_error, print_line},
     logging::terminal::printable,
     shard::audience::EVERYONE,
 };
@@ -74,11 +75,15 @@ pub(super) fn list(ListArgs { namespace, node }: &ListArgs) -> anyhow::Result<Ex
             print_line(printable(format!("{events:>7}  {newest}  {namespace:12}  {room}")));
         }
     }
-    check_presence(&cluster)
+    let found = cluster.slots()?;
+    if let Some(folder) = &found.unused_store {
+        print_error(printable(format!("warning: the events of an earlier start with --replay remain in {folder}")));
+    }
+    Ok(check_presence(&found))
 }
 
 pub(super) fn erase(EraseArgs { room, all, namespace, node, .. }: &EraseArgs) -> anyhow::Result<Exit> {
-    let (cluster, room) = (Cluster::connect(node)?, room.as_deref().unwrap_or(EVERYONE));
+    let (cluster, room) = (Cluster::connect(node)?.with_hidden(), room.as_deref().unwrap_or(EVERYONE));
     let slots = if *all { cluster.slots()?.slots } else { vec![RoomKey::new(namespace, room).slot()] };
     let (mut rooms, mut progress) = (scan(&cluster, &slots)?, Progress::new());
     rooms.retain(|stored| stored.namespace == *namespace && (*all || stored.room == room));
@@ -92,7 +97,15 @@ pub(super) fn erase(EraseArgs { room, all, namespace, node, .. }: &EraseArgs) ->
     } else {
         print_line(format_args!("erased {events} events of {rooms} rooms"));
     }
-    check_presence(&cluster)
+    let found = cluster.slots()?;
+    if let Some(folder) = &found.unused_store {
+        return Ok(fail(format_args!(
+            "the events of an earlier start with --replay remain in {}, which this node does not use: delete that \
+             folder, or erase them while a single instance runs with --replay",
+            printable(folder.clone())
+        )));
+    }
+    Ok(check_presence(&found))
 }
 
 /// The rooms of these slots that have events, by namespace and name.
@@ -113,14 +126,13 @@ fn scan(cluster: &Cluster<'_>, slots: &[u16]) -> anyhow::Result<Vec<Stored>> {
 }
 
 /// Warns if so many nodes are absent that they may hold both copies of a room.
-fn check_presence(cluster: &Cluster<'_>) -> anyhow::Result<Exit> {
-    let found = cluster.slots()?;
+fn check_presence(found: &SlotsAnswer) -> Exit {
     if found.nodes + usize::from(mesh::slot::COPIES) > found.expected_nodes {
-        return Ok(Exit::Ok);
+        return Exit::Ok;
     }
     let (present, expected) = (found.nodes, found.expected_nodes);
     print_error(format_args!(
         "warning: only {present} of {expected} nodes are present; the others may have more rooms"
     ));
-    Ok(Exit::Unhealthy)
+    Exit::Unhealthy
 }
