@@ -340,6 +340,8 @@ keys! {
             Give every node the same setting.";
         replay.last: "The most old events that a socket receives for one room.";
         replay.ttl: "How long an event is replayed.";
+        replay.hold: "How long a live event waits for the running handlers of a socket that has joined a room with old\n\
+            events. The socket then gets no replay. At most 5s.";
         replay.rooms: "Limits the replay to these rooms, as patterns such as \"chat:*\". Without any, it applies to all\n\
             rooms, and to broadcasts to a whole namespace.";
     [[server.certificates in certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\

@@ -11,17 +11,23 @@ pub(crate) struct Replay {
     pub(crate) last: usize,
     /// The age after which an event is no longer replayed.
     pub(crate) ttl: Duration,
+    /// How long a live event waits for the running handlers of a socket that has joined its room.
+    pub(crate) hold: Duration,
     /// The patterns of the rooms. Without any, all rooms and the namespaces themselves have a replay.
     pub(crate) rooms: Vec<String>,
 }
 
 impl Default for Replay {
     fn default() -> Replay {
-        Replay { events: Vec::new(), last: 100, ttl: Duration::from_secs(24 * 3_600), rooms: Vec::new() }
+        let (ttl, hold) = (Duration::from_secs(24 * 3_600), Duration::from_secs(3));
+        Replay { events: Vec::new(), last: 100, ttl, hold, rooms: Vec::new() }
     }
 }
 
 impl Replay {
+    /// A replay is given up so long after its join.
+    pub(crate) const WAIT_MAX: Duration = Duration::from_secs(5);
+
     pub(crate) fn is_on(&self) -> bool {
         !self.events.is_empty()
     }

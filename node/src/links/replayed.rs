@@ -4,7 +4,7 @@ use crate::{
     config::Replay,
     shard::{audience::EVERYONE, context::Context},
     worker::{
-        command::{Action, Broadcast, Command},
+        command::{Action, Broadcast, Bulk, BulkAction, Change, Command},
         replay::{self, Unstored},
         rooms,
     },
@@ -19,7 +19,7 @@ pub(super) fn is_stored(context: &Context, broadcast: &Broadcast) -> bool {
         && obstacle(context, broadcast, 1).is_none()
 }
 
-/// Logs why a command's event is not stored, if `config` names it.
+/// Logs why a command's event is not stored, if `config` names it, or that its join has no replay.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other commands have no event")]
 pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
     let (packet, why): (_, &dyn Fn() -> Option<Unstored>) = match command {
@@ -31,6 +31,12 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
         Command::BroadcastAck { broadcast, .. } => (&broadcast.packet, &|| Some(Unstored::Acks)),
         Command::Connection(_, Action::Write { packet, .. } | Action::Emit { packet, .. }) => {
             (packet, &|| Some(Unstored::OneSocket))
+        }
+        Command::Bulk(Bulk { action: BulkAction::Membership(Change::Join(joined)), .. }) => {
+            if joined.iter().any(|room| context.settings().policy.has_replay(&rooms::escape(room))) {
+                context.workers.replay_names().explain_bulk_join();
+            }
+            return;
         }
         _ => return,
     };

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use arc_swap::ArcSwap;
@@ -41,6 +41,7 @@ impl Unstored {
 pub(crate) struct ReplayNames {
     inactive: ArcSwap<Vec<usize>>,
     explained: Mutex<BTreeSet<(usize, Unstored)>>,
+    bulk_join: OnceLock<()>,
 }
 
 impl ReplayNames {
@@ -64,6 +65,16 @@ impl ReplayNames {
     /// Whether the event in these WebSocket frames has an active name.
     pub(crate) fn selects(&self, config: &Replay, frames: &[u8]) -> bool {
         index_of(config, frames).is_some_and(|index| self.is_active(index))
+    }
+
+    /// Logs once that only a socket's own join has a replay.
+    pub(crate) fn explain_bulk_join(&self) {
+        self.bulk_join.get_or_init(|| {
+            tracing::warn!(
+                "socketsJoin, or a join by another process, gives no replay: call socket.join or enter_room in the \
+                 socket's own process"
+            );
+        });
     }
 
     /// Logs a reason once for each name.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::socketio::RESERVED_EVENTS;
 
 use super::{Checker, HISTORY_TTL_MAX, HISTORY_TTL_MIN, HOUR};
-use crate::config::{Code, Size};
+use crate::config::{Code, Replay, Size};
 
 /// A worker pings every two seconds.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
@@ -67,6 +67,7 @@ fn check_replay(checker: &mut Checker<'_>) {
     let replay = &checker.config.replay;
     checker.within("replay.last", &replay.last, &1, &REPLAYED_MAX);
     checker.within("replay.ttl", &replay.ttl, &HISTORY_TTL_MIN, &HISTORY_TTL_MAX);
+    checker.within("replay.hold", &replay.hold, &Duration::ZERO, &Replay::WAIT_MAX);
     check_patterns(checker, "replay.rooms", &replay.rooms);
     for event in &replay.events {
         let problem = if !is_name(event, EVENT_BYTES_MAX) {

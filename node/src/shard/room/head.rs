@@ -11,6 +11,7 @@ pub(crate) struct Head {
     /// Present once the shard is subscribed.
     position: Option<Position>,
     requested: u32,
+    has_messages: bool,
 }
 
 impl Head {
@@ -18,10 +19,19 @@ impl Head {
         self.position
     }
 
+    /// Whether the room is known to have stored messages.
+    pub(crate) fn has_messages(&self) -> bool {
+        self.has_messages
+    }
+
+    pub(crate) fn note_messages(&mut self) {
+        self.has_messages = true;
+    }
+
     /// Takes the reply to a subscription, which messages may have overtaken. Returns whether it is the first position.
     pub(crate) fn handle_subscribed(&mut self, position: Position, now: u32) -> bool {
         let Some(known) = &mut self.position else {
-            *self = Head { position: Some(position), requested: now };
+            (self.position, self.requested) = (Some(position), now);
             return true;
         };
         if known.lineage != position.lineage || known.n < position.n {
@@ -32,6 +42,7 @@ impl Head {
 
     pub(crate) fn handle_message(&mut self, position: Position) {
         self.position = self.position.and(Some(position));
+        self.note_messages();
     }
 
     pub(crate) fn handle_gap(&mut self, position: Position) {

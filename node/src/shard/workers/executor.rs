@@ -361,8 +361,7 @@ pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Insta
         let members = gateway.members();
         let is_selected = |it: SocketRef| members.is_in(&it, room.room()) && !members.is_excluded(&it, &frame.except);
         keys.retain(|key| gateway.clients().socket_in(*key, room.namespace()).is_some_and(is_selected));
-        // A replay that is still to be read will have the message.
-        keys.retain(|key| gateway.workers().replays.get(room, *key).is_none());
+        keys.retain(|key| !gateway.workers_mut().replays.note_late(*key, &frame, now));
         gateway.delivery().multicast(keys.iter().copied(), room.namespace(), Message::of_frame(&frame));
         for key in keys {
             if let Some(socket) = gateway.clients().socket_in(key, room.namespace()) {

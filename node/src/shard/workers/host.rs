@@ -143,6 +143,9 @@ pub(crate) trait Host {
     /// The order, with what it examines operations against.
     fn scheduling(&mut self) -> (&mut Order, Recipients<'_>) {
         let Parts { fanout: Fanout { env, clients, rooms, .. }, workers, .. } = self.parts();
-        (&mut workers.order, Recipients::new(env, clients, rooms, &workers.connections, &workers.sessions))
+        (
+            &mut workers.order,
+            Recipients::new(env, clients, rooms, &workers.connections, &workers.sessions, &workers.replays),
+        )
     }
 }

@@ -145,9 +145,10 @@ impl<'a, G: Host> Membership<'a, G> {
         let known = rooms.find(room).and_then(|id| rooms.get(id));
         let is_subscribed = known.is_some_and(|room| !room.is_empty() || room.joining > 0);
         let is_newcomer = known.is_none_or(|room| room.head.position().is_none() && !room.contains(&socket.key));
+        let subscribes = !is_subscribed || is_newcomer;
         self.add_member(socket, room, false);
-        Replayer::new(self.gateway, room, self.now).note_join(socket);
-        if (is_subscribed && !is_newcomer) || self.check_name(room).is_err() {
+        Replayer::new(self.gateway, room, self.now).note_join(socket, subscribes);
+        if !subscribes || self.check_name(room).is_err() {
             return;
         }
         // Messages to a socket's id have been routed to it directly.
@@ -263,7 +264,10 @@ impl<'a, G: Host> Membership<'a, G> {
         match purpose {
             Purpose::Members => {}
             Purpose::Replay(count) => Replayer::new(self.gateway, &room, self.now).complete(count, &history, past),
-            Purpose::Newcomers(want) => CatchUp::new(self.gateway, &room, self.now).complete(want, &history, past),
+            Purpose::Newcomers(want) => {
+                CatchUp::new(self.gateway, &room, self.now).complete(want, &history, past);
+                Replayer::new(self.gateway, &room, self.now).complete_probe(LOOK_BACK as usize, &history, past);
+            }
             Purpose::OwnRoom(socket) => self.complete_own_room(&socket, &room, history),
             Purpose::Recovery(socket, to) => {
                 self.gateway.workers_mut().sessions.attempts.add_history(&socket, &history.frames);

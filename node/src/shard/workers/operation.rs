@@ -11,6 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::{
     connections::Connections,
     recovery::Sessions,
+    replay_waits::ReplayWaits,
     scheduler::{Footprint, World},
     selection::{self, Selector, room_key, room_keys},
     sequencer::Sequencer,
@@ -55,17 +56,19 @@ pub(crate) struct Recipients<'a> {
     env: &'a Env,
     selector: Selector<'a>,
     sessions: &'a Sessions,
+    replays: &'a ReplayWaits,
 }
 
 impl<'a> Recipients<'a> {
-    pub(crate) fn new(
+    pub(super) fn new(
         env: &'a Env,
         clients: &'a Clients,
         rooms: &'a Rooms,
         connections: &'a Connections,
         sessions: &'a Sessions,
+        replays: &'a ReplayWaits,
     ) -> Recipients<'a> {
-        Recipients { env, selector: Selector { clients, rooms, connections }, sessions }
+        Recipients { env, selector: Selector { clients, rooms, connections }, sessions, replays }
     }
 
     fn of(self, room: &RoomKey) -> impl Iterator<Item = ConnKey> + use<'a> {
@@ -89,7 +92,8 @@ pub(super) struct Snapshot<'a> {
 impl Snapshot<'_> {
     fn is_marker_ready(&self, publish: &Publish) -> bool {
         let room = publish.room_key();
-        self.sequencer.is_due(self.link, publish.number, &room)
+        (self.sequencer.is_due(self.link, publish.number, &room)
+            && !self.recipients.replays.is_probing(&room, self.now))
             || !self.recipients.awaits_frame(&room, publish)
             || self.sequencer.is_overdue(self.link, publish.number, self.now)
     }
@@ -126,6 +130,9 @@ impl World<Operation> for Snapshot<'_> {
                 if self.recipients.sessions.announcements.holds(*key) =>
             {
                 false
+            }
+            Step::Connection(key, Action::Write { .. } | Action::Emit { .. }, _) => {
+                !self.recipients.replays.holds_output(*key, self.now)
             }
             Step::AwaitJoin { join, .. } => join.strong_count() == 0,
             Step::Shared(Shared::Marker(publish)) => self.is_marker_ready(publish),

@@ -203,11 +203,12 @@ impl Order {
         self.is_stale = true;
     }
 
-    /// Ends one wait if workers wait for each other, and returns whether it did.
-    pub(super) fn break_cycle(&mut self, now: Instant) -> bool {
+    /// Ends one wait if workers wait for each other, and returns whether it did. A marker in a room that
+    /// `is_probed` waits for a read instead.
+    pub(super) fn break_cycle(&mut self, is_probed: impl Fn(&RoomKey) -> bool, now: Instant) -> bool {
         let oldest_marker = |(link, queue): (&LinkId, &Queue)| {
             let Step::Shared(Shared::Marker(publish)) = &queue.scheduler.oldest()?.step else { return None };
-            Some((*link, publish.number))
+            (!is_probed(&publish.room_key())).then_some((*link, publish.number))
         };
         let is_broken = self.sequencer.break_cycle(&self.queues.iter().filter_map(oldest_marker).collect(), now);
         self.is_stale |= is_broken;

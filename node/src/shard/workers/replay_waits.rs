@@ -1,6 +1,8 @@
 //! The joins that wait for their replay, each with the live events of its room that must follow that replay.
 //!
-//! Invariant: a wait has every stored event that its socket would have received since the join, in order.
+//! Invariants:
+//! - A wait has every stored event that its socket would have received since the join, in order.
+//! - A wait that has nothing to replay withholds nothing.
 
 use std::{
     cell::Cell,
@@ -15,9 +17,10 @@ use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 
 use super::delivery::Message;
 use crate::{
+    config::Replay,
     formats::{
         conn_key::ConnKey,
-        maps::{HashMap, OwnMap},
+        maps::{HashMap, OwnMap, OwnSet},
     },
     metrics::ReplayResult,
     shard::socket_ref::SocketRef,
@@ -25,9 +28,10 @@ use crate::{
 
 /// The time after a socket's handlers in which its page can mount or clear the list that shows the events.
 const PAGE_DELAY: Duration = Duration::from_millis(250);
-/// A replay is given up so long after its join, or when a live event has waited for `WITHHELD_MAX`.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Once the handlers have finished, a live event waits at least this long for the replay to be read.
 const WITHHELD_MAX: Duration = Duration::from_secs(3);
+/// For at most so long after a join, a worker's events wait until it is known whether the room has old ones.
+const PROBE_MAX: Duration = Duration::from_millis(250);
 /// The most memory of a shard's waits and their events.
 const BYTES_MAX: usize = 64 << 20;
 /// What a wait is charged for itself, its table entries and its read.
@@ -66,11 +70,26 @@ impl Withheld {
     }
 }
 
+/// Whether a room has old events for a socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Past {
+    /// The first read since the join has not returned.
+    Unknown,
+    Some,
+    /// That read found none. An event from before the join may still be on its way to the room's owner.
+    None,
+    /// As `None`, and a live event has been delivered, so no replay can precede it any more.
+    Overtaken,
+}
+
 /// One connection's wait in one room.
 pub(super) struct Wait {
     /// Absent until the join, which follows the worker's announcement.
     socket: Option<SocketRef>,
+    past: Past,
     withheld: Vec<Rc<Withheld>>,
+    /// Events from before the join that were stored after a live one. Like a replay, they wait for the handlers.
+    late: Vec<Withheld>,
     began: Instant,
     /// Absent while the socket's handlers run.
     due: Option<Instant>,
@@ -84,6 +103,18 @@ impl Wait {
 
     pub(super) fn withheld(&self) -> &[Rc<Withheld>] {
         &self.withheld
+    }
+
+    pub(super) fn late(&self) -> &[Withheld] {
+        &self.late
+    }
+
+    fn has_no_past(&self) -> bool {
+        matches!(self.past, Past::None | Past::Overtaken)
+    }
+
+    fn is_probing(&self, now: Instant) -> bool {
+        self.socket.is_some() && self.past == Past::Unknown && now < self.began + PROBE_MAX
     }
 
     /// Returns a test for whether a stored message is among the withheld events.
@@ -100,10 +131,21 @@ impl Wait {
         self.socket.is_some() && self.due.is_some_and(|due| due <= now)
     }
 
-    fn failure(&self, now: Instant) -> Option<ReplayResult> {
-        let has_waited = self.withheld.first().is_some_and(|oldest| oldest.since + WITHHELD_MAX <= now);
-        let why = if self.is_due(now) { ReplayResult::Unavailable } else { ReplayResult::SlowHandler };
-        (has_waited || self.began + WAIT_MAX <= now).then_some(why)
+    /// How the wait ends now without a read, if it does.
+    fn result(&self, hold: Duration, now: Instant) -> Option<ReplayResult> {
+        let most = if self.due.is_some() { hold.max(WITHHELD_MAX) } else { hold };
+        let has_waited = self.withheld.first().is_some_and(|oldest| oldest.since + most <= now);
+        let is_overdue = has_waited || self.began + Replay::WAIT_MAX <= now;
+        match (self.has_no_past(), self.is_due(now)) {
+            (true, true) => Some(ReplayResult::Sent),
+            (false, true) => is_overdue.then_some(ReplayResult::Unavailable),
+            (_, false) => is_overdue.then_some(ReplayResult::SlowHandler),
+        }
+    }
+
+    /// Whether ending the wait without a replay costs the socket an event.
+    pub(super) fn may_lose_events(&self) -> bool {
+        !self.has_no_past() || !self.late.is_empty()
     }
 }
 
@@ -112,6 +154,8 @@ struct Room {
     waits: OwnMap<ConnKey, Wait>,
     /// One read serves all waits that are due when its reply arrives.
     is_reading: bool,
+    /// The connections that have joined since the last read, and whose past is unknown.
+    unprobed: OwnSet<ConnKey>,
 }
 
 /// The waits of one shard.
@@ -149,7 +193,15 @@ impl ReplayWaits {
     }
 
     pub(super) fn begin(&mut self, room: &RoomKey, key: ConnKey, now: Instant) {
-        let wait = Wait { socket: None, withheld: Vec::new(), began: now, due: None, _charge: self.charge(WAIT_BYTES) };
+        let wait = Wait {
+            socket: None,
+            past: Past::Some,
+            withheld: Vec::new(),
+            late: Vec::new(),
+            began: now,
+            due: None,
+            _charge: self.charge(WAIT_BYTES),
+        };
         if self.rooms.entry(room.clone()).or_default().waits.insert(key, wait).is_none() {
             self.by_connection.entry(key).or_default().push(room.clone());
         }
@@ -162,6 +214,60 @@ impl ReplayWaits {
         Some(wait)
     }
 
+    /// Lets the room's next read decide whether a connection has to wait at all.
+    pub(super) fn probe(&mut self, room: &RoomKey, key: ConnKey) {
+        if let Some(room) = self.rooms.get_mut(room)
+            && let Some(wait) = room.waits.get_mut(&key)
+        {
+            wait.past = Past::Unknown;
+            room.unprobed.insert(key);
+        }
+    }
+
+    /// Takes the connections for which a read must decide that. They count as having a past until [`Self::open`].
+    pub(super) fn take_unprobed(&mut self, room: &RoomKey) -> Vec<ConnKey> {
+        let Some(Room { waits, unprobed, .. }) = self.rooms.get_mut(room) else { return Vec::new() };
+        let mut keys = Vec::from_iter(unprobed.drain());
+        keys.retain(|key| {
+            let unknown = waits.get_mut(key).filter(|wait| wait.past == Past::Unknown);
+            unknown.map(|wait| wait.past = Past::Some).is_some()
+        });
+        keys
+    }
+
+    /// Records that a connection has nothing to replay, and returns the events that have waited for that.
+    pub(super) fn open(&mut self, room: &RoomKey, key: ConnKey) -> Vec<Rc<Withheld>> {
+        let Some(wait) = self.get_mut(room, key) else { return Vec::new() };
+        wait.past = if wait.withheld.is_empty() { Past::None } else { Past::Overtaken };
+        std::mem::take(&mut wait.withheld)
+    }
+
+    /// Whether a worker's stored event to a room should wait for a read, so that it need not be withheld.
+    pub(super) fn is_probing(&self, room: &RoomKey, now: Instant) -> bool {
+        self.rooms.get(room).is_some_and(|Room { waits, unprobed, .. }| {
+            unprobed.iter().filter_map(|key| waits.get(key)).any(|wait| wait.is_probing(now))
+        })
+    }
+
+    /// Whether a connection's output should wait for a read, because it would overtake events that need not be withheld.
+    pub(super) fn holds_output(&self, key: ConnKey, now: Instant) -> bool {
+        let mut waits = self.by_connection.get(&key).into_iter().flatten().filter_map(|room| self.get(room, key));
+        waits.any(|wait| !wait.withheld.is_empty() && wait.is_probing(now))
+    }
+
+    /// Takes a stored event from before a connection's join. Returns false if the connection has no wait.
+    pub(super) fn note_late(&mut self, key: ConnKey, frame: &Frame, now: Instant) -> bool {
+        let Some(past) = self.get(&frame.room, key).map(|wait| wait.past) else { return false };
+        let late = (past == Past::Overtaken && !self.is_full())
+            .then(|| self.keep(frame.id.clone(), Message::of_frame(frame), 0, now));
+        if let Some(wait) = self.get_mut(&frame.room, key) {
+            wait.late.extend(late);
+            // Otherwise the replay will be read, and have the event.
+            wait.past = if past == Past::Overtaken { past } else { Past::Some };
+        }
+        true
+    }
+
     /// Records that the handlers which were running at a connection's joins have finished.
     pub(super) fn note_settled(&mut self, key: ConnKey, now: Instant) {
         for room in self.by_connection.get(&key).into_iter().flatten() {
@@ -169,6 +275,15 @@ impl ReplayWaits {
                 wait.due.get_or_insert(now + PAGE_DELAY);
             }
         }
+    }
+
+    /// Removes the connections that have nothing to replay from `keys`, because they are about to receive a live event.
+    pub(super) fn pass(&mut self, room: &RoomKey, keys: &mut Vec<ConnKey>) {
+        let Some(room) = self.rooms.get_mut(room) else { return };
+        keys.retain(|key| {
+            let open = room.waits.get_mut(key).filter(|wait| wait.has_no_past());
+            open.map(|wait| wait.past = Past::Overtaken).is_none()
+        });
     }
 
     /// Adds an event to the waits of `keys`. Returns the sockets for which it is the first.
@@ -180,10 +295,7 @@ impl ReplayWaits {
         message: Message<'_>,
         now: Instant,
     ) -> Vec<SocketRef> {
-        let Message { frames, stored, source, .. } = message;
-        let _charge = self.charge(size_of::<Withheld>() + frames.len() + keys.len() * size_of::<Rc<Withheld>>());
-        let (frames, position) = (frames.clone(), stored.map(|(_, at)| at));
-        let (event, mut first) = (Rc::new(Withheld { id, frames, position, source, since: now, _charge }), Vec::new());
+        let (event, mut first) = (Rc::new(self.keep(id, message, keys.len(), now)), Vec::new());
         let Some(room) = self.rooms.get_mut(room) else { return first };
         for key in keys {
             if let Some(wait) = room.waits.get_mut(key) {
@@ -195,7 +307,8 @@ impl ReplayWaits {
     }
 
     pub(super) fn take(&mut self, room: &RoomKey, key: ConnKey) -> Option<Wait> {
-        let waits = &mut self.rooms.get_mut(room)?.waits;
+        let Room { waits, unprobed, .. } = self.rooms.get_mut(room)?;
+        unprobed.remove(&key);
         let wait = waits.remove(&key)?;
         if waits.is_empty() {
             self.rooms.remove(room);
@@ -208,15 +321,19 @@ impl ReplayWaits {
         Some(wait)
     }
 
-    /// The waits that must end without a replay.
-    pub(super) fn overdue(&self, now: Instant) -> Vec<(RoomKey, ConnKey, ReplayResult)> {
+    /// The waits that end without a read. `hold` is `replay.hold`.
+    pub(super) fn ended(&self, hold: Duration, now: Instant) -> Vec<(RoomKey, ConnKey, ReplayResult)> {
         let waits = self.rooms.iter().flat_map(|(name, room)| room.waits.iter().map(move |wait| (name, wait)));
-        waits.filter_map(|(room, (key, wait))| wait.failure(now).map(|why| (room.clone(), *key, why))).collect()
+        waits.filter_map(|(room, (key, wait))| wait.result(hold, now).map(|why| (room.clone(), *key, why))).collect()
     }
 
-    /// The waits of a room whose replay may be sent.
+    /// The waits of a room that have a replay, and may be sent it.
     pub(super) fn due(&self, room: &RoomKey, now: Instant) -> impl Iterator<Item = (&ConnKey, &Wait)> {
-        self.rooms.get(room).into_iter().flat_map(|room| &room.waits).filter(move |(_, wait)| wait.is_due(now))
+        self.rooms
+            .get(room)
+            .into_iter()
+            .flat_map(|room| &room.waits)
+            .filter(move |(_, wait)| wait.is_due(now) && !wait.has_no_past())
     }
 
     /// The rooms that have a due wait and no read.
@@ -225,10 +342,25 @@ impl ReplayWaits {
         self.rooms.iter().filter(|(_, room)| needs_read(room)).map(|(name, _)| name.clone()).collect()
     }
 
+    pub(super) fn is_reading(&self, room: &RoomKey) -> bool {
+        self.rooms.get(room).is_some_and(|room| room.is_reading)
+    }
+
     pub(super) fn set_reading(&mut self, room: &RoomKey, is_reading: bool) {
         if let Some(room) = self.rooms.get_mut(room) {
             room.is_reading = is_reading;
         }
+    }
+
+    fn get_mut(&mut self, room: &RoomKey, key: ConnKey) -> Option<&mut Wait> {
+        self.rooms.get_mut(room)?.waits.get_mut(&key)
+    }
+
+    /// An event for this many waits.
+    fn keep(&self, id: ByteString, message: Message<'_>, waits: usize, now: Instant) -> Withheld {
+        let Message { frames, stored, source, .. } = message;
+        let _charge = self.charge(size_of::<Withheld>() + frames.len() + waits * size_of::<Rc<Withheld>>());
+        Withheld { id, frames: frames.clone(), position: stored.map(|(_, at)| at), source, since: now, _charge }
     }
 
     fn charge(&self, bytes: usize) -> Charge {
@@ -240,7 +372,9 @@ impl ReplayWaits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{runtime::clock, shard::socket_ref::Requester};
+    use crate::{formats::envelope::tests::frame_of, runtime::clock, shard::socket_ref::Requester};
+
+    const HOLD: Duration = Duration::from_secs(3);
 
     fn joined(now: Instant) -> (ReplayWaits, RoomKey, ConnKey) {
         let (mut waits, room, socket) =
@@ -254,13 +388,56 @@ mod tests {
     fn a_replay_is_due_250_ms_after_the_handlers_and_holds_a_live_event_for_3_s() {
         let start = clock::now();
         let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
-        assert!(waits.unread(at(4_999)).is_empty() && waits.overdue(at(4_999)).is_empty());
-        assert_eq!(waits.overdue(at(5_000)), [(room.clone(), key, ReplayResult::SlowHandler)]);
+        assert!(waits.unread(at(4_999)).is_empty() && waits.ended(HOLD, at(4_999)).is_empty());
+        assert_eq!(waits.ended(HOLD, at(5_000)), [(room.clone(), key, ReplayResult::SlowHandler)]);
         waits.note_settled(key, at(600));
         assert_eq!([849, 850].map(|ms| waits.unread(at(ms)).len()), [0, 1]);
         waits.withhold(&room, &[key], ByteString::new(), Message::of(&Bytes::new()), at(1_000));
-        assert!(waits.overdue(at(3_999)).is_empty());
-        assert_eq!(waits.overdue(at(4_000)), [(room, key, ReplayResult::Unavailable)]);
+        assert!(waits.ended(HOLD, at(3_999)).is_empty());
+        assert_eq!(waits.ended(HOLD, at(4_000)), [(room, key, ReplayResult::Unavailable)]);
+    }
+
+    #[test]
+    fn a_short_hold_applies_only_while_the_handlers_run() {
+        let start = clock::now();
+        let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
+        let hold = Duration::from_millis(100);
+        waits.withhold(&room, &[key], ByteString::new(), Message::of(&Bytes::new()), at(20));
+        assert_eq!([119, 120].map(|ms| waits.ended(hold, at(ms)).len()), [0, 1]);
+        waits.note_settled(key, at(110));
+        assert_eq!([3_019, 3_020].map(|ms| waits.ended(hold, at(ms)).len()), [0, 1]);
+    }
+
+    #[test]
+    fn events_wait_for_the_first_read_for_at_most_250_ms_and_a_join_alone_holds_no_output() {
+        let start = clock::now();
+        let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
+        waits.probe(&room, key);
+        assert!(
+            waits.is_probing(&room, at(249)) && !waits.is_probing(&room, at(250)) && !waits.holds_output(key, start)
+        );
+        waits.withhold(&room, &[key], ByteString::new(), Message::of(&Bytes::new()), start);
+        assert!(waits.holds_output(key, at(249)) && !waits.holds_output(key, at(250)));
+        assert_eq!(waits.take_unprobed(&room), [key]);
+        assert!(!waits.is_probing(&room, start) && !waits.holds_output(key, start));
+        assert_eq!(waits.open(&room, key).len(), 1);
+    }
+
+    #[test]
+    fn an_event_from_before_the_join_waits_for_the_handlers_although_the_room_seemed_empty() {
+        for has_live_event in [false, true] {
+            let start = clock::now();
+            let ((mut waits, room, key), due) = (joined(start), start + PAGE_DELAY);
+            waits.open(&room, key);
+            let mut keys = Vec::from_iter(has_live_event.then_some(key));
+            waits.pass(&room, &mut keys);
+            assert!(keys.is_empty() && !waits.get(&room, key).unwrap().may_lose_events());
+            assert!(waits.note_late(key, &Frame { room: room.clone(), ..frame_of("/", 1, "old".into()) }, start));
+            assert!(waits.ended(HOLD, due).is_empty() && waits.get(&room, key).unwrap().may_lose_events());
+            waits.note_settled(key, start);
+            let (late, read) = (waits.get(&room, key).unwrap().late().len(), waits.due(&room, due).count());
+            assert_eq!((late, waits.ended(HOLD, due).len(), read), if has_live_event { (1, 1, 0) } else { (0, 0, 1) });
+        }
     }
 
     #[test]

@@ -3,11 +3,16 @@
 //! The socket joins at once, as without a replay. From then on the room's stored events are withheld from it. When its
 //! handlers have finished, the shard reads the room's history, and replays the part that is not withheld.
 //!
+//! Unless the room is known to have stored events, the shard also reads it at the join. If that *probe* finds nothing to
+//! replay, nothing is withheld. The worker's events wait for the probe in their order, as they do for their commit.
+//!
 //! Invariants:
 //! - No other event, socket or operation waits for a replay.
+//! - No event from before the join is sent until the socket's handlers have finished.
 //! - However a wait ends, a connected socket receives its withheld events.
 
 use std::{
+    rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -22,7 +27,7 @@ use mesh::{
 use super::{
     delivery::{Message, unordered_source},
     host::Host,
-    replay_waits::Wait,
+    replay_waits::{Wait, Withheld},
     subscription::{LOOK_BACK, Purpose, Subscription},
     tracker::Tracker,
 };
@@ -44,10 +49,11 @@ pub(super) struct Replayer<'a, G> {
     now: Instant,
 }
 
-/// Ends the waits that have timed out, and reads the rooms of those that are due.
+/// Ends the waits that have timed out or have nothing to replay, and reads the rooms of those that are due.
 pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
-    for (room, key, why) in gateway.workers().replays.overdue(now) {
-        Replayer::new(gateway, &room, now).cancel(key, why);
+    for (room, key, result) in gateway.workers().replays.ended(gateway.env().settings.config.replay.hold, now) {
+        let mut replayer = Replayer::new(gateway, &room, now);
+        if result == ReplayResult::Sent { replayer.finish(key, &[]) } else { replayer.cancel(key, result) }
     }
     for room in gateway.workers().replays.unread(now) {
         // A newcomer has yet to receive some messages since its join, which would count as old ones.
@@ -85,8 +91,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
     }
 
-    /// Must follow each plain join.
-    pub(super) fn note_join(&mut self, socket: &SocketRef) {
+    /// Must follow each plain join. The subscription of a newcomer also serves as its probe.
+    pub(super) fn note_join(&mut self, socket: &SocketRef, is_newcomer: bool) {
         let Some(wait) = self.gateway.workers_mut().replays.note_join(self.room, socket) else { return };
         if !wait.withheld().is_empty() {
             Tracker::new(self.gateway, self.now).note_withheld(socket, self.room);
@@ -96,12 +102,51 @@ impl<'a, G: Host> Replayer<'a, G> {
         // The sessions that workers hold themselves need a token on each event.
         let owned = workers.connections.get(socket.key).filter(|owned| !owned.recoverable);
         match owned.filter(|_| is_storable && env.settings.policy.has_replay(name)) {
-            None => _ = self.end(socket.key, &[]),
+            None => _ = self.end(socket.key, None),
             Some(owned) if owned.returns.is_rejoining(socket, self.now) => {
                 self.skip(socket.key, ReplayResult::Returning);
             }
             Some(_) if workers.replays.is_full() => self.skip(socket.key, ReplayResult::Overflow),
-            Some(_) => self.gateway.workers_mut().order.sequencer_mut().add_joiner(self.room, socket.key, 0, self.now),
+            Some(_) => {
+                self.gateway.workers_mut().order.sequencer_mut().add_joiner(self.room, socket.key, 0, self.now);
+                self.probe(socket.key, is_newcomer);
+            }
+        }
+    }
+
+    fn probe(&mut self, key: ConnKey, is_newcomer: bool) {
+        let rooms = self.gateway.rooms();
+        if rooms.find(self.room).and_then(|id| rooms.get(id)).is_some_and(|room| room.head.has_messages()) {
+            return;
+        }
+        self.gateway.workers_mut().replays.probe(self.room, key);
+        if !is_newcomer && !self.gateway.workers().replays.is_reading(self.room) {
+            self.read(LOOK_BACK as usize);
+        }
+    }
+
+    /// Handles a read of `count` messages as the probe of the sockets that have joined since the last one. Its frames
+    /// from the index `past` on will be delivered live.
+    pub(super) fn complete_probe(&mut self, count: usize, history: &History, past: usize) {
+        // A newcomer has yet to receive some messages since its join, which would count as old ones.
+        if self.gateway.workers().newcomers.of(self.room).is_some() {
+            return;
+        }
+        let keys = self.gateway.workers_mut().replays.take_unprobed(self.room);
+        if keys.is_empty() {
+            return;
+        }
+        self.gateway.workers_mut().order.note_wait_ended();
+        let (old, is_all) = (self.old(history, past), history.complete && history.frames.len() < count);
+        if let Some(id) = self.gateway.rooms().find(self.room).filter(|_| !old.is_empty() || !is_all) {
+            self.gateway.rooms_mut().get_mut(id).into_iter().for_each(|room| room.head.note_messages());
+        }
+        for key in keys.into_iter().filter(|_| is_all) {
+            let Some(wait) = self.gateway.workers().replays.get(self.room, key) else { continue };
+            if let Some(socket) = wait.socket().filter(|socket| self.select(socket, wait, &old).is_empty()).cloned() {
+                let withheld = self.gateway.workers_mut().replays.open(self.room, key);
+                self.release(&socket, &withheld, &[]);
+            }
         }
     }
 
@@ -115,8 +160,9 @@ impl<'a, G: Host> Replayer<'a, G> {
         let gateway = &*self.gateway;
         let sockets = gateway.workers().replays.sockets(self.room);
         let sockets = sockets.filter(|it| gateway.members().is_in(it, self.room.room()) && selects(gateway, it));
-        let keys = Vec::from_iter(sockets.map(|socket| socket.key));
-        if keys.is_empty() || gateway.workers().replays.is_full() {
+        let mut keys = Vec::from_iter(sockets.map(|socket| socket.key));
+        self.gateway.workers_mut().replays.pass(self.room, &mut keys);
+        if keys.is_empty() || self.gateway.workers().replays.is_full() {
             keys.into_iter().for_each(|key| self.cancel(key, ReplayResult::Overflow));
             return Vec::new();
         }
@@ -138,7 +184,8 @@ impl<'a, G: Host> Replayer<'a, G> {
 
     /// Ends a connection's wait, if it has one, without a replay.
     pub(super) fn cancel(&mut self, key: ConnKey, why: ReplayResult) {
-        if self.gateway.workers().replays.get(self.room, key).is_some() {
+        if let Some(wait) = self.gateway.workers().replays.get(self.room, key) {
+            let why = if why == ReplayResult::Left || wait.may_lose_events() { why } else { ReplayResult::Sent };
             self.gateway.workers_mut().order.sequencer_mut().remove_joiner(self.room, key);
             self.skip(key, why);
         }
@@ -146,14 +193,24 @@ impl<'a, G: Host> Replayer<'a, G> {
 
     /// Handles the reply to a read of `count` messages. Its frames from the index `past` on will be delivered live.
     pub(super) fn complete(&mut self, count: usize, history: &History, past: usize) {
-        let old = Vec::from_iter(history.frames[..past].iter().map(Arc::as_ref).filter(|it| self.is_replayed(it)));
+        self.complete_probe(count, history, past);
+        let old = self.old(history, past);
         if old.len() < self.needed() && history.frames.len() >= count {
             return self.read(count.saturating_mul(4));
         }
         for key in Vec::from_iter(self.gateway.workers().replays.due(self.room, self.now).map(|(key, _)| *key)) {
-            let result = if self.end(key, &old) { ReplayResult::Sent } else { ReplayResult::Left };
-            self.gateway.env().context.metrics.worker_replays.of(result).inc();
+            self.finish(key, &old);
         }
+    }
+
+    fn old<'h>(&self, history: &'h History, past: usize) -> Vec<&'h Frame> {
+        history.frames[..past].iter().map(Arc::as_ref).filter(|frame| self.is_replayed(frame)).collect()
+    }
+
+    /// Ends a wait whose socket's handlers have finished.
+    fn finish(&mut self, key: ConnKey, old: &[&Frame]) {
+        let result = if self.end(key, Some(old)) { ReplayResult::Sent } else { ReplayResult::Left };
+        self.gateway.env().context.metrics.worker_replays.of(result).inc();
     }
 
     /// How many of the room's last events the due waits need.
@@ -177,36 +234,43 @@ impl<'a, G: Host> Replayer<'a, G> {
     }
 
     fn skip(&mut self, key: ConnKey, why: ReplayResult) {
-        let why = if self.end(key, &[]) { why } else { ReplayResult::Left };
+        let why = if self.end(key, None) { why } else { ReplayResult::Left };
         self.gateway.env().context.metrics.worker_replays.of(why).inc();
-        if !matches!(why, ReplayResult::Left | ReplayResult::Returning) {
+        if !matches!(why, ReplayResult::Sent | ReplayResult::Left | ReplayResult::Returning) {
             warn_limited!(reason = why.as_str(), "a socket has joined a room without its replay");
         }
     }
 
-    /// Ends a wait: sends its part of `old`, and then its withheld events. Returns whether the socket is still a member.
-    fn end(&mut self, key: ConnKey, old: &[&Frame]) -> bool {
+    /// Ends a wait: sends its part of `old`, and then its withheld events. Without `old` it sends nothing from before the
+    /// join. Returns whether the socket is still a member.
+    fn end(&mut self, key: ConnKey, old: Option<&[&Frame]>) -> bool {
         let Some(wait) = self.gateway.workers_mut().replays.take(self.room, key) else { return false };
         let Some(socket) = wait.socket().filter(|it| self.gateway.members().is_in(it, self.room.room())) else {
             return false;
         };
-        let old = self.select(socket, &wait, old);
+        let (late, old) = old.map(|old| (wait.late(), self.select(socket, &wait, old))).unwrap_or_default();
+        self.release(socket, wait.withheld(), &old);
+        late.iter().for_each(|event| self.send(socket, event.message(self.room)));
+        if let Some(id) = self.gateway.rooms().find(self.room) {
+            Tracker::new(self.gateway, self.now).note_history(socket, id, old.len() + late.len(), false);
+        }
+        true
+    }
+
+    /// Sends withheld events, and old ones, which are given newest first.
+    fn release(&mut self, socket: &SocketRef, withheld: &[Rc<Withheld>], old: &[&Frame]) {
         let mut unsent = old.iter().rev().peekable();
-        for (sent, event) in (1..).zip(wait.withheld()) {
+        for (sent, event) in (1..).zip(withheld) {
             // Another worker's event from before the join can follow a live one in the room's order.
             while let Some(frame) = unsent.next_if(|frame| !event.precedes(frame)) {
                 self.send(socket, Message::of_frame(frame));
             }
-            if sent == wait.withheld().len() {
+            if sent == withheld.len() {
                 Tracker::new(self.gateway, self.now).note_released(socket, self.room);
             }
             self.send(socket, event.message(self.room));
         }
         unsent.for_each(|frame| self.send(socket, Message::of_frame(frame)));
-        if let Some(id) = self.gateway.rooms().find(self.room) {
-            Tracker::new(self.gateway, self.now).note_history(socket, id, old.len(), false);
-        }
-        true
     }
 
     /// The messages of a socket's replay, newest first.
