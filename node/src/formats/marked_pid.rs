@@ -92,6 +92,11 @@ mod tests {
     }
 
     #[test]
+    fn the_pid_of_version_0_6_0_is_recognized() {
+        assert_eq!(Presented::of(Some(r#"{"pid":"5c0e71b39a42replayBacQ"}"#)), Presented::Marked(None));
+    }
+
+    #[test]
     fn the_other_fields_of_auth_keep_their_order_and_their_text() {
         let of = |rest: &str| Presented::of(Some(&format!(r#"{{"pid":"{}"{rest}}}"#, generate())));
         assert_eq!(of(r#","offset":"\ud83d""#), Presented::Marked(None));

@@ -17,6 +17,7 @@ pub(crate) mod missed;
 mod record;
 mod schedule;
 mod session;
+pub(crate) mod shown;
 mod trail;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};

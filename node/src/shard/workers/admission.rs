@@ -7,7 +7,9 @@ use std::{collections::HashSet, time::Instant};
 use bytestring::ByteString;
 use protocol::engine::session::CloseReason;
 
-use super::{closing::close, delivery::Message, host::Host, membership::Membership, tracker::Tracker};
+use super::{
+    closing::close, delivery::Message, host::Host, membership::Membership, returns::INHERITED_FOR, tracker::Tracker,
+};
 use crate::{
     config::Recovery,
     formats::marked_pid,
@@ -77,16 +79,24 @@ impl<'a, G: Host> Admission<'a, G> {
         if !owned.link.hello().replay {
             warn_limited!("a worker neither stores nor replays events: upgrade its package starling-worker");
         }
-        let needs_pid = owned.returns.admit(socket, self.now) && !connect.body().contains(r#""pid""#);
+        let needs_pid = owned.returns.can_take_pid(socket) && !connect.body().contains(r#""pid""#);
         needs_pid.then(|| connect.with_pid(&marked_pid::generate()))
     }
 
     /// Gives a new socket its session and its rooms.
     pub(super) fn start(&mut self, socket: &SocketRef, link: &Link, admit: Admit, credentials: Option<Credentials>) {
         let intent = admit.session.then(|| RecoveryIntent::of(Recovery::Always, Some(admit.packet.body()))).flatten();
+        let has_session = matches!(intent, Some(RecoveryIntent::Recover { .. }));
+        let owned = self.gateway.workers_mut().connections.get_mut(socket.key);
+        let inherited = owned.and_then(|owned| owned.returns.admit(socket, has_session, self.now));
         if let Some(RecoveryIntent::Recover { pid, .. }) = intent {
             let id = SessionId::new(&self.gateway.env().context, &pid);
             let mut session = Session::new(id, credentials.map(|it| it.hash_for(&pid)), Phase::Live);
+            if let Some(inherited) = inherited.filter(|positions| !positions.is_empty()) {
+                session.positions = inherited;
+                // That checkpoint drops them from the token.
+                self.gateway.schedule_checkpoint(self.now + INHERITED_FOR, socket);
+            }
             let mut tracker = Tracker::new(self.gateway, self.now);
             session.trail = Some(Box::default());
             tracker.open(socket, session);

@@ -8,9 +8,8 @@
 use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
-use protocol::socketio::ROOT_NAMESPACE;
 
-use super::{continuity, delivery::Message, host::Host, reporting, tracker::Tracker};
+use super::{continuity, host::Host, reporting, tracker::Tracker};
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
@@ -22,16 +21,8 @@ use crate::{
         recovery::{CHANGED, Session},
         socket_ref::SocketRef,
     },
-    worker::{
-        batch::WorkerMessage,
-        command::Action,
-        packet::{Kind, Packet},
-        reports::SocketHash,
-    },
+    worker::{batch::WorkerMessage, command::Action, packet::Kind, reports::SocketHash},
 };
-
-/// The event that only carries a token. A client takes tokens from nothing but events.
-const TOKEN_EVENT: &str = r#"["starling:token"]"#;
 
 /// Announces a disconnect before it takes effect, because its client could receive no token afterwards.
 pub(super) fn before_action(gateway: &mut impl Host, key: ConnKey, action: &Action, now: Instant) {
@@ -88,8 +79,5 @@ fn send_token(gateway: &mut impl Host, socket: &SocketRef, now: Instant) {
     positions.advance(CHANGED, trail.note_change(now_us));
     Tracker::new(gateway, now).mark_changed(socket);
     warn_limited!("no other node has confirmed the change of a session; it would not survive the loss of this machine");
-    let prefix = if socket.namespace == ROOT_NAMESPACE { String::new() } else { format!("{},", socket.namespace) };
-    if let Ok(packet) = Packet::new(format!("2{prefix}{TOKEN_EVENT}").into(), Vec::new()) {
-        gateway.delivery().send(socket.key, &socket.namespace, Message::of(packet.frames()));
-    }
+    Tracker::new(gateway, now).send_token(socket, None);
 }

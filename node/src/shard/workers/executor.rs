@@ -281,6 +281,9 @@ impl<G: Host> Executor<'_, G> {
         }
         self.notify_listeners(&publish.broadcast, Some(&room));
         self.broadcast(&publish.broadcast, Some((&room, publish.number)), frame.as_deref(), &skip.unwrap_or_default());
+        if let Some(frame) = frame.filter(|_| publish.is_for_replay) {
+            Replayer::new(self.gateway, &room, self.now).note_excepted(&frame);
+        }
         release_frames(self.gateway, &room, self.now);
         self.gateway.workers_mut().order.note_marker_delivered(&room);
     }

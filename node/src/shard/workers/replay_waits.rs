@@ -87,6 +87,8 @@ pub(super) struct Wait {
     /// Absent until the join, which follows the worker's announcement.
     socket: Option<SocketRef>,
     past: Past,
+    /// The client has reconnected, and its session's inherited positions narrow the replay.
+    is_returning: bool,
     withheld: Vec<Rc<Withheld>>,
     /// Events from before the join that were stored after a live one. Like a replay, they wait for the handlers.
     late: Vec<Withheld>,
@@ -105,11 +107,15 @@ impl Wait {
         &self.withheld
     }
 
+    pub(super) fn is_returning(&self) -> bool {
+        self.is_returning
+    }
+
     pub(super) fn late(&self) -> &[Withheld] {
         &self.late
     }
 
-    fn has_no_past(&self) -> bool {
+    pub(super) fn has_no_past(&self) -> bool {
         matches!(self.past, Past::None | Past::Overtaken)
     }
 
@@ -196,6 +202,7 @@ impl ReplayWaits {
         let wait = Wait {
             socket: None,
             past: Past::Some,
+            is_returning: false,
             withheld: Vec::new(),
             late: Vec::new(),
             began: now,
@@ -208,9 +215,9 @@ impl ReplayWaits {
     }
 
     /// Returns the wait that was announced for this join, if there is one.
-    pub(super) fn note_join(&mut self, room: &RoomKey, socket: &SocketRef) -> Option<&Wait> {
+    pub(super) fn note_join(&mut self, room: &RoomKey, socket: &SocketRef, is_returning: bool) -> Option<&Wait> {
         let wait = self.rooms.get_mut(room)?.waits.get_mut(&socket.key).filter(|wait| wait.socket.is_none())?;
-        wait.socket = Some(socket.clone());
+        (wait.socket, wait.is_returning) = (Some(socket.clone()), is_returning);
         Some(wait)
     }
 
@@ -380,7 +387,7 @@ mod tests {
         let (mut waits, room, socket) =
             (ReplayWaits::default(), RoomKey::new("/", "a"), Requester::Program.socket_ref());
         waits.begin(&room, socket.key, now);
-        assert!(waits.note_join(&room, &socket).is_some());
+        assert!(waits.note_join(&room, &socket, false).is_some());
         (waits, room, socket.key)
     }
 

@@ -11,6 +11,9 @@
 //! - No event from before the join is sent until the socket's handlers have finished.
 //! - However a wait ends, a connected socket receives its withheld events.
 
+#[cfg(test)]
+mod tests;
+
 use std::{
     rc::Rc,
     sync::Arc,
@@ -20,7 +23,7 @@ use std::{
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{History, Want},
+    slot::{History, Position, Want},
     wire::message::Frame,
 };
 
@@ -28,6 +31,7 @@ use super::{
     delivery::{Message, unordered_source},
     host::Host,
     replay_waits::{Wait, Withheld},
+    returns::Need,
     subscription::{LOOK_BACK, Purpose, Subscription},
     tracker::Tracker,
 };
@@ -36,7 +40,10 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::{Label as _, ReplayResult},
     runtime::clock,
-    shard::socket_ref::SocketRef,
+    shard::{
+        recovery::{room_hash, shown},
+        socket_ref::SocketRef,
+    },
     worker::{PUBLISH_ID_PREFIX, packet::Packet},
 };
 
@@ -93,7 +100,12 @@ impl<'a, G: Host> Replayer<'a, G> {
 
     /// Must follow each plain join. The subscription of a newcomer also serves as its probe.
     pub(super) fn note_join(&mut self, socket: &SocketRef, is_newcomer: bool) {
-        let Some(wait) = self.gateway.workers_mut().replays.note_join(self.room, socket) else { return };
+        if !self.gateway.workers().replays.has_room(self.room) {
+            return;
+        }
+        let need = self.gateway.workers().connections.get(socket.key).map(|it| it.returns.need(socket, self.now));
+        let replays = &mut self.gateway.workers_mut().replays;
+        let Some(wait) = replays.note_join(self.room, socket, need == Some(Need::Rest)) else { return };
         if !wait.withheld().is_empty() {
             Tracker::new(self.gateway, self.now).note_withheld(socket, self.room);
         }
@@ -103,9 +115,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         let owned = workers.connections.get(socket.key).filter(|owned| !owned.recoverable);
         match owned.filter(|_| is_storable && env.settings.policy.has_replay(name)) {
             None => _ = self.end(socket.key, None),
-            Some(owned) if owned.returns.is_rejoining(socket, self.now) => {
-                self.skip(socket.key, ReplayResult::Returning);
-            }
+            Some(_) if need == Some(Need::Nothing) => self.skip(socket.key, ReplayResult::Returning),
             Some(_) if workers.replays.is_full() => self.skip(socket.key, ReplayResult::Overflow),
             Some(_) => {
                 self.gateway.workers_mut().order.sequencer_mut().add_joiner(self.room, socket.key, 0, self.now);
@@ -146,6 +156,7 @@ impl<'a, G: Host> Replayer<'a, G> {
             if let Some(socket) = wait.socket().filter(|socket| self.select(socket, wait, &old).is_empty()).cloned() {
                 let withheld = self.gateway.workers_mut().replays.open(self.room, key);
                 self.release(&socket, &withheld, &[]);
+                self.note_shown(&socket, history, &old);
             }
         }
     }
@@ -199,7 +210,43 @@ impl<'a, G: Host> Replayer<'a, G> {
             return self.read(count.saturating_mul(4));
         }
         for key in Vec::from_iter(self.gateway.workers().replays.due(self.room, self.now).map(|(key, _)| *key)) {
-            self.finish(key, &old);
+            let Some(wait) = self.gateway.workers().replays.get(self.room, key) else { continue };
+            let (Some(socket), is_returning) = (wait.socket().cloned(), wait.is_returning()) else { continue };
+            let mut tracker = Tracker::new(self.gateway, self.now);
+            let inherited = tracker.positions(&socket).filter(|_| is_returning);
+            let last_shown = inherited.map_or(0, |positions| shown::last_offset(positions, &history.frames));
+            self.finish(key, &old[old.partition_point(|frame| frame.n <= last_shown)..]);
+            self.note_shown(&socket, history, &old);
+        }
+    }
+
+    /// Makes a session's token cover a room's `old` events, all of which its page now has, or has sent itself.
+    fn note_shown(&mut self, socket: &SocketRef, history: &History, old: &[&Frame]) {
+        let members = self.gateway.members();
+        let Some(newest) = old.last().filter(|_| members.is_in(socket, self.room.room())) else { return };
+        let (at, is_own) =
+            (Position { lineage: newest.lineage, n: newest.n }, members.is_excluded(socket, &newest.except));
+        let mut tracker = Tracker::new(self.gateway, self.now);
+        let Some(positions) = tracker.positions(socket) else { return };
+        let is_covered = positions.of(room_hash(self.room, at.lineage)) >= at.n;
+        // A token keeps only the positions of the present epoch.
+        if at.lineage != history.lineage || !(is_covered || is_own) {
+            shown::set_bookmark(positions, self.room, at);
+        }
+        if is_own && !is_covered {
+            tracker.send_token(socket, Some((self.room, at)));
+        }
+    }
+
+    /// Makes the tokens of the members that a stored event excepts cover it. They have sent it, and would otherwise
+    /// receive it in a replay under their next id.
+    pub(super) fn note_excepted(&mut self, frame: &Frame) {
+        for id in frame.exceptions() {
+            let Some(socket) = self.gateway.clients().find_socket(id) else { continue };
+            let wait = self.gateway.workers().replays.get(self.room, socket.key);
+            if wait.is_none_or(Wait::has_no_past) && self.gateway.members().is_in(&socket, self.room.room()) {
+                Tracker::new(self.gateway, self.now).send_token(&socket, Message::of_frame(frame).stored);
+            }
         }
     }
 

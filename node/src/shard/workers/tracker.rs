@@ -11,8 +11,10 @@ use mesh::{
     room::RoomKey,
     slot::{Position, Want},
 };
+use protocol::socketio::ROOT_NAMESPACE;
 
 use super::{
+    delivery::Message,
     host::Host,
     recovery::{RoomState, Tracked},
     subscription::{Purpose, Subscription},
@@ -21,11 +23,11 @@ use crate::{
     runtime::clock,
     shard::{
         disconnect::DisconnectScope,
-        recovery::{Checkpoint, Fence, Session, Trail, withheld_key},
+        recovery::{Checkpoint, Fence, Positions, Session, Trail, room_hash, shown, withheld_key},
         room::RoomId,
         socket_ref::SocketRef,
     },
-    worker::reports::SocketHash,
+    worker::{packet::Packet, reports::SocketHash},
 };
 
 /// The time between two sessions of a shard that are all renewed at once.
@@ -37,6 +39,7 @@ const POSITION_DELAY: Duration = Duration::from_secs(3);
 const UNKNOWN_SENDER_TIME: Duration = Duration::from_secs(60);
 /// A client may have filled its token with anything, so only this many such positions are kept.
 const UNKNOWN_POSITIONS_MAX: usize = 32;
+const TOKEN_EVENT: &str = r#"["starling:token"]"#;
 
 /// A view for updating sessions. Its methods do nothing for a socket without a trail.
 pub(crate) struct Tracker<'a, G> {
@@ -121,6 +124,26 @@ impl<'a, G: Host> Tracker<'a, G> {
         }
     }
 
+    /// The positions that the socket's next token would have.
+    pub(super) fn positions(&mut self, socket: &SocketRef) -> Option<&mut Positions> {
+        self.session(socket).map(|session| &mut session.positions)
+    }
+
+    /// Sends an event that only carries the token, because a client takes tokens from nothing but events. `stored` is
+    /// the position of a message that the token is to cover, although the client does not receive it.
+    pub(super) fn send_token(&mut self, socket: &SocketRef, stored: Option<(&RoomKey, Position)>) {
+        let prefix = if socket.namespace == ROOT_NAMESPACE { String::new() } else { format!("{},", socket.namespace) };
+        if self.session(socket).is_some()
+            && let Ok(packet) = Packet::new(format!("2{prefix}{TOKEN_EVENT}").into(), Vec::new())
+        {
+            self.gateway.delivery().send(
+                socket.key,
+                &socket.namespace,
+                Message { stored, ..Message::of(packet.frames()) },
+            );
+        }
+    }
+
     pub(crate) fn note_end(&mut self, socket: &SocketRef) {
         self.checkpoint_with_rooms(socket);
     }
@@ -156,8 +179,19 @@ impl<'a, G: Host> Tracker<'a, G> {
     /// Records that a room's members may have missed messages. A worker's client gets no notice, so it cannot recover.
     pub(crate) fn note_gap(&mut self, id: RoomId, position: Position) {
         let Some(room) = self.gateway.rooms_mut().get_mut(id) else { return };
+        let before = room.head.position().filter(|before| before.lineage != position.lineage);
         room.head.handle_gap(position);
         let room = room.key.clone();
+        if let Some(Position { lineage, .. }) =
+            before.filter(|_| self.gateway.env().settings.policy.is_replay_room(&room))
+        {
+            // The position of the earlier epoch is about to be pruned.
+            self.update_members(id, |Session { positions, .. }| {
+                if let Some(n) = positions.at(room_hash(&room, lineage)) {
+                    shown::set_bookmark(positions, &room, Position { lineage, n });
+                }
+            });
+        }
         self.gateway.workers_mut().sessions.attempts.note_gap(&room);
         self.update_members(id, |session| session.trail.iter_mut().for_each(|trail| trail.void()));
     }
@@ -184,8 +218,15 @@ impl<'a, G: Host> Tracker<'a, G> {
         let Some(joined) = self.rooms(socket) else { return };
         let known = self.gateway.workers().sessions.received.all();
         let may_lack_senders = self.gateway.env().context.absences.has_changed_within(UNKNOWN_SENDER_TIME, self.now);
+        let owned = self.gateway.workers().connections.get(socket.key);
+        let is_returning = owned.is_some_and(|owned| owned.returns.needs_inherited(socket, self.now));
         if let Some(mut session) = self.tracked(socket) {
-            session.prune_token(&joined, &known, if may_lack_senders { UNKNOWN_POSITIONS_MAX } else { 0 });
+            session.prune_token(
+                &joined,
+                &known,
+                if may_lack_senders { UNKNOWN_POSITIONS_MAX } else { 0 },
+                is_returning,
+            );
         }
     }
 

@@ -10,7 +10,7 @@ use mesh::{room::RoomKey, wire::message::Frame};
 use crate::{
     metrics::RecoveryResult,
     shard::recovery::{
-        CHANGED, Checkpoint, Departure, Fence, Kind, Positions, Record, Trail, room_hash, unordered_key,
+        CHANGED, Checkpoint, Departure, Fence, Kind, Positions, Record, Trail, room_hash, shown, unordered_key,
     },
     worker::{
         journal::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED},
@@ -273,7 +273,8 @@ impl ClaimedSession {
             known.extend(room.fence.map(|fence| room_hash(&key, fence.lineage)));
             known.extend(self.last.applied.iter().map(|(source, _)| unordered_key(&key, source)));
         }
-        let has_unknown = self.token.iter().any(|(key, _)| !known.contains(&key) && !self.trail.names(key));
+        let has_unknown =
+            self.token.iter().any(|(key, _)| !known.contains(&key) && !self.trail.names(key) && !shown::owns(key));
         if has_unknown { unfenced } else { BTreeSet::new() }
     }
 

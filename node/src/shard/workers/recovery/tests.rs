@@ -11,7 +11,9 @@ use crate::{
     policy::credentials::Credentials,
     runtime::clock,
     shard::{
-        recovery::{Checkpoint, Fence, Mode, Phase, Session, SessionId, Trail, missed::ClaimedSession, room_hash},
+        recovery::{
+            Checkpoint, Fence, Mode, Phase, Session, SessionId, Trail, missed::ClaimedSession, room_hash, shown,
+        },
         room::Rooms,
         socket_ref::Requester,
     },
@@ -147,8 +149,24 @@ fn a_token_keeps_only_the_positions_of_its_rooms_and_workers() {
     let keys = [WORKER, room_hash(&room.key, 1), room_hash(&room.key, 2), 99];
     session.positions = keys.into_iter().map(|key| (key, 1)).collect();
     let rooms = [room];
-    Tracked::of(&mut session).unwrap().prune_token(&rooms, &at(WORKER, 1), 2);
+    Tracked::of(&mut session).unwrap().prune_token(&rooms, &at(WORKER, 1), 2, false);
     assert_eq!(keys.map(|key| session.positions.of(key)), [1; 4]);
-    Tracked::of(&mut session).unwrap().prune_token(&rooms, &at(WORKER, 1), 1);
+    Tracked::of(&mut session).unwrap().prune_token(&rooms, &at(WORKER, 1), 1, false);
     assert_eq!(keys.map(|key| session.positions.of(key)), [1, 1, 0, 0]);
+}
+
+#[test]
+fn a_token_keeps_inherited_positions_while_its_page_returns_and_a_bookmark_until_its_room_has_a_position() {
+    let (mut session, _, room) = member();
+    session.positions = shown::inherit(&at(99 << 32, 1));
+    shown::set_bookmark(&mut session.positions, &room.key, mesh::slot::Position { lineage: 9, n: 1 });
+    let (own, bookmark, rooms) = (room_hash(&room.key, 1), shown::bookmark_key(&room.key), [room]);
+    let prune = |session: &mut Session, is_returning| {
+        Tracked::of(session).unwrap().prune_token(&rooms, &Positions::default(), 0, is_returning);
+        Vec::from_iter(session.positions.iter().map(|(key, _)| key))
+    };
+    assert_eq!(prune(&mut session, true).len(), 2);
+    assert_eq!(prune(&mut session, false), [bookmark]);
+    session.positions.advance(own, 6);
+    assert_eq!(prune(&mut session, false), [own]);
 }

@@ -6,7 +6,7 @@ use mesh::room::RoomKey;
 
 use crate::shard::{
     recovery::{
-        Checkpoint, Departure, Fence, JoinedRoom, Positions, RoomMark, Session, WORKER_ROOMS_MAX, room_hash,
+        Checkpoint, Departure, Fence, JoinedRoom, Positions, RoomMark, Session, WORKER_ROOMS_MAX, room_hash, shown,
         unordered_key,
     },
     room::{JoinOptions, RoomId},
@@ -103,15 +103,24 @@ impl<'a> Tracked<'a> {
     }
 
     /// Drops the positions that belong neither to the session's `rooms`, nor to the `workers`, nor to a checkpoint,
-    /// if there are more than `tolerated`.
-    pub(crate) fn prune_token(&mut self, rooms: &[RoomState], workers: &Positions, tolerated: usize) {
+    /// if there are more than `tolerated`. Those from the page's earlier session stay while it `is_returning`.
+    pub(crate) fn prune_token(
+        &mut self,
+        rooms: &[RoomState],
+        workers: &Positions,
+        tolerated: usize,
+        is_returning: bool,
+    ) {
         let Session { trail: Some(trail), positions, .. } = self.0 else { return };
         let mut keys: HashSet<u64> = workers.iter().map(|(source, _)| source).collect();
         for room in rooms {
             keys.extend(room.token_key());
+            if room.token_key().is_none_or(|key| positions.at(key).is_none()) {
+                keys.insert(shown::bookmark_key(&room.key));
+            }
             keys.extend(workers.iter().map(|(source, _)| unordered_key(&room.key, source)));
         }
-        let is_known = |key| keys.contains(&key) || trail.names(key);
+        let is_known = |key| keys.contains(&key) || trail.names(key) || (is_returning && shown::owns(key));
         if positions.iter().filter(|(key, _)| !is_known(*key)).count() > tolerated {
             positions.retain(is_known);
         }
