@@ -94,6 +94,8 @@ pub(crate) enum Trial {
     SyncCost,
     /// Measure what `--replay` costs, and check that 10,000 joins with 100 old events each lose nothing.
     Replay(scripts::Replay),
+    /// Send a million rooms, and ten minutes of events, to `--replay` in small cgroups; nothing may be killed.
+    ReplayMemory(scripts::ReplayMemory),
     /// Measure small differences in CPU time and memory between this build and a baseline, with a Node.js worker.
     Overhead(scripts::Overhead),
 }
@@ -128,6 +130,11 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
             install::machines()?;
             install::worker_js()?;
             scripts::run("bench/replay.mjs", options)
+        }
+        Trial::ReplayMemory(options) => {
+            install::machines()?;
+            install::worker_js()?;
+            scripts::run("tests/workers/replay/memory.mjs", options)
         }
         Trial::Storm(options) => install::worker_js().and_then(|_| scripts::run("bench/storm.mjs", options)),
         Trial::Routing(options) => scripts::routing(options),

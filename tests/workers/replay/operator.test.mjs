@@ -1,7 +1,7 @@
 // What an operator sees of `--replay`: where the history lies, its settings, refusals, and the commands for it.
 
 import assert from "node:assert/strict";
-import { readdirSync, statSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { isolate } from "../../support/machines.mjs";
@@ -98,6 +98,43 @@ test("an operator lists, erases and restores rooms and whole namespaces, and mem
   const fresh = await single(t).add();
   await history(fresh, "restore", backup);
   assert.deepEqual([await listed(fresh), await late(fresh)], [all, [4]]);
+});
+
+test("after the flag is removed, an erasure fails until the folder of the replay is gone", async (t) => {
+  const service = single(t, { cwd: freshFolder() });
+  const first = await service.add();
+  await (await Page.open(first, [["join", "lobby"], text("secret", "lobby")])).shown("lobby");
+  const second = await service.restart(first, { flags: [] });
+  const [, folder] = /earlier start with --replay remain in (\S+),/.exec(second.program.output);
+  for (const scope of ["--all", "lobby"]) {
+    const { code, output } = await second.command(["history", "erase", scope]);
+    assert.deepEqual([code, output.includes(`remain in ${folder}`)], [1, true], output);
+  }
+  rmSync(folder, { recursive: true });
+  assert.deepEqual(await history(second, "erase", "--all"), { rooms: 0, events: 0 });
+});
+
+test("in a configured store, an erasure also covers the events that are no longer shown without the flag", async (t) => {
+  const store = freshFolder();
+  const service = single(t, { env: { STARLING_STORE__DIR: store } });
+  const first = await service.add();
+  const page = await Page.open(first, [text("secret")]);
+  await page.until(() => page.texts.length > 0);
+  const second = await service.restart(first, { flags: [] });
+  const segments = join(store, "history/segments");
+  const isOnDisk = () => readdirSync(segments).some((file) => readFileSync(join(segments, file)).includes("secret"));
+  assert.deepEqual([await listed(second), isOnDisk()], [[], true]);
+  assert.deepEqual(await history(second, "erase", "--all"), { rooms: 1, events: 1 });
+  const third = await service.restart(second, { flags: REPLAY });
+  assert.deepEqual(await late(third), []);
+});
+
+test("the log states once that socketsJoin gives no replay", async (t) => {
+  const one = await single(t).add();
+  const page = await Page.open(one, [text("old", "a")]);
+  await page.do(["socketsJoin", "a"], ["socketsJoin", "b"]);
+  assert.deepEqual(await page.shown("a"), []);
+  assert.equal(one.program.output.match(/gives no replay/g).length, 1);
 });
 
 test("a setting that could store nothing is refused with the next step", async (t) => {

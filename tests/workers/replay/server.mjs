@@ -11,6 +11,7 @@ const starling = process.env.USES_HISTORY && (await (await import("../../../work
 const STEPS = {
   join: (socket, room) => void socket.join(room),
   leave: (socket, room) => void socket.leave(room),
+  socketsJoin: (socket, room) => socket.nsp.in(socket.id).socketsJoin(room),
   closeRoom: (socket, room) => socket.nsp.socketsLeave(room),
   emit: (socket, event, value, to, except) => void socket.nsp.to(to ?? []).except(except ?? []).emit(event, value),
   large: (socket, to) => void (to === socket.id ? socket : socket.nsp.to(to)).emit("large", "x".repeat(1_200_000)),

@@ -255,6 +255,35 @@ pub(crate) struct Replay {
     rooms: u32,
 }
 
+/// Options of `cargo xtask trial replay-memory`.
+#[derive(Args, Serialize)]
+pub(crate) struct ReplayMemory {
+    /// Instances of the service. One stores on disk, and a cluster in memory.
+    #[arg(long, default_value_t = 1)]
+    instances: u32,
+    /// The memory of each node and its application together, in MiB.
+    #[arg(long, default_value_t = 256)]
+    megabytes: u32,
+    /// The application's own cache, in MiB.
+    #[arg(long, default_value_t = 60)]
+    cache: u32,
+    /// Short-lived rooms of the scenario `rooms`.
+    #[arg(long, default_value_t = 1_000_000)]
+    rooms: u32,
+    /// Events to each of those rooms.
+    #[arg(long, default_value_t = 3)]
+    steps: u32,
+    /// Seconds of the scenario `events`.
+    #[arg(long, default_value_t = 600)]
+    seconds: u32,
+    /// Events a second, in both scenarios.
+    #[arg(long, default_value_t = 3_000)]
+    rate: u32,
+    /// Only the scenario with this name.
+    #[arg(long, default_value = "")]
+    only: String,
+}
+
 /// Options of `cargo xtask trial kill-store`.
 #[derive(Args, Serialize)]
 pub(crate) struct KillStore {

@@ -57,8 +57,11 @@ fn locate(launch: &Launch) -> anyhow::Result<(PathBuf, OsString)> {
     let followed = directory::choose(&current, env::var_os("PWD").map(PathBuf::from), &directory::aliases(&current));
     let (followed, port) = (followed.into_os_string(), env::var_os("PORT").unwrap_or_default());
     let parts = [&followed, &port, &launch.program].into_iter().chain(&launch.arguments);
-    let hash = xxh3_64(&Vec::from_iter(parts.map(|part| part.as_encoded_bytes())).join(&0));
-    Ok((state.join(format!("starling/{hash:016x}")), followed))
+    Ok((state.join(folder_name(parts)), followed))
+}
+
+fn folder_name<'a>(parts: impl Iterator<Item = &'a OsString>) -> String {
+    format!("starling/{:016x}", xxh3_64(&Vec::from_iter(parts.map(|part| part.as_encoded_bytes())).join(&0)))
 }
 
 fn create_folder(launch: &Launch) -> anyhow::Result<String> {
@@ -113,5 +116,16 @@ pub(super) fn report(config: &NodeConfig) {
         if let Err(error) = git_ignore::add(&store.dir, "/*\n") {
             tracing::warn!(%error, "cannot hide the data directory from Git");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_application_keeps_the_folder_that_version_0_6_0_gave_it() {
+        let parts = ["/usr", "3000", "node", "server.js"].map(OsString::from);
+        assert_eq!(folder_name(parts.iter()), "starling/79d4a1215fb82c22");
     }
 }

@@ -102,7 +102,7 @@ pub(super) fn erase(EraseArgs { room, all, namespace, node, .. }: &EraseArgs) ->
         return Ok(fail(format_args!(
             "the events of an earlier start with --replay remain in {}, which this node does not use: delete that \
              folder, or erase them while a single instance runs with --replay",
-            printable(folder.clone())
+            printable(folder)
         )));
     }
     Ok(check_presence(&found))
