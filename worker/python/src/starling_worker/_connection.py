@@ -83,6 +83,8 @@ class Socket:
     early_rooms: list[Hashable] = field(default_factory=list)
     early_events: Sequence[tuple[str | None, Packet]] = ()
     """The stored events from before its admission, each with its room. They follow that room's replay."""
+    later_events: Sequence[tuple[bool, Packet]] = ()
+    """The other events since the first of those, each with whether it has an ack. They follow the admission."""
     restored_rooms: set[str] = field(default_factory=set)
     """The rooms that the socket was restored with and has not left since."""
     state: bytes | None = None

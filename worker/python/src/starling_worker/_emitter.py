@@ -8,7 +8,7 @@ from socketio.packet import EVENT
 from . import _outgoing
 from ._connection import Socket
 from ._convert import arguments, as_list, encode, is_socket_id, payload_of, room_name
-from ._late_joins import defer_event
+from ._late_joins import defer_event, defer_later_event
 from ._links import Links
 from ._sockets import Sockets
 from ._wire import Packet, Target
@@ -151,7 +151,8 @@ class Emitter:
             if callback:
                 ack_id = self._server.manager._generate_ack_id(socket.sid, callback)
                 packet = encode(self._server.packet_class(EVENT, namespace=socket.namespace, data=payload, id=ack_id))
-            self._sockets.recovery.write(socket, packet, has_ack=callback is not None)
+            if not (socket.early_events and defer_later_event(socket, packet, has_ack=callback is not None)):
+                self._sockets.recovery.write(socket, packet, has_ack=callback is not None)
 
     def _broadcast_with_ack(self, target: Target, packet: Packet, callback: Callback) -> None:
         packet_class = self._server.packet_class

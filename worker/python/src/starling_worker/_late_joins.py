@@ -4,6 +4,7 @@ The caller holds the worker's lock, except for `begin_handler`.
 """
 
 import time
+from collections.abc import Sequence
 
 from . import _outgoing
 from ._connection import Connection, Socket
@@ -28,12 +29,22 @@ def announce_join(rules: StorageRules, socket: Socket, room: str | None) -> None
 
 def defer_event(socket: Socket, room: str | None, packet: Packet) -> bool:
     """Keeps a stored event for a socket in its connect handler, to follow its replay. Returns whether it did."""
-    if socket.restoring or len(socket.early_events) >= _EARLY_EVENTS:
-        return False
-    fits = sum(each.size for _, each in socket.early_events) < _EARLY_BYTES
+    fits = not socket.restoring and _has_space(socket.early_events)
     if fits:
         socket.early_events = [*socket.early_events, (room, packet)]
     return fits
+
+
+def defer_later_event(socket: Socket, packet: Packet, *, has_ack: bool) -> bool:
+    """Keeps an event that would overtake those of `defer_event`. Returns whether it did."""
+    fits = _has_space(socket.later_events)
+    if fits:
+        socket.later_events = [*socket.later_events, (has_ack, packet)]
+    return fits
+
+
+def _has_space(events: Sequence[tuple[object, Packet]]) -> bool:
+    return len(events) < _EARLY_EVENTS and sum(packet.size for _, packet in events) < _EARLY_BYTES
 
 
 def begin_handler(connection: Connection) -> float:

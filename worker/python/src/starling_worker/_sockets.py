@@ -377,3 +377,6 @@ class Sockets:
         for name, packet in early:
             if name is not None and name not in rooms:
                 self.recovery.write(socket, packet)
+        later, socket.later_events = socket.later_events, ()
+        for has_ack, packet in later:
+            self.recovery.write(socket, packet, has_ack=has_ack)
