@@ -95,11 +95,14 @@ pub(crate) enum Storing {
 impl Storing {
     pub(crate) const ALL: [Storing; 3] = [Storing::All, Storing::KnownRooms, Storing::Nothing];
 
-    /// The decision for indexes of `held` bytes, whose share is `most`.
-    pub(crate) fn of(held: u64, most: u64) -> Storing {
-        match held.checked_sub(most) {
+    /// The decision for indexes of `held` bytes, if everything but the users of the budget leaves `left`. They may also
+    /// take a part of the reserve, because what is not stored is lost for good.
+    pub(crate) fn of(held: u64, whole: u64, left: u64) -> Storing {
+        let budget = budget(whole, left);
+        let step = left.saturating_sub(budget) / 4;
+        match held.checked_sub(budget + step) {
             None => Storing::All,
-            Some(excess) if excess < most / 2 => Storing::KnownRooms,
+            Some(excess) if excess < step => Storing::KnownRooms,
             Some(_) => Storing::Nothing,
         }
     }
@@ -136,9 +139,14 @@ mod tests {
             let most = Shares { indexes, ..full }.divide(40 * MIB);
             assert_eq!(Shares { indexes, ..most }.retained(), 40 * MIB);
         }
-        let most = full.divide(40 * MIB).indexes;
-        let decisions = [39, 40, 59, 60].map(|held| Storing::of(held * MIB, most));
-        assert_eq!(decisions, [Storing::All, Storing::KnownRooms, Storing::KnownRooms, Storing::Nothing]);
+    }
+
+    #[test]
+    fn a_disk_stops_taking_new_rooms_and_then_all_events_while_half_of_the_reserve_is_free() {
+        for (left, held) in [(120, [59, 60, 79, 80]), (4_096, [3_903, 3_904, 3_967, 3_968])] {
+            let decisions = held.map(|held| Storing::of(held * MIB, 2 * left * MIB, left * MIB));
+            assert_eq!(decisions, [Storing::All, Storing::KnownRooms, Storing::KnownRooms, Storing::Nothing]);
+        }
     }
 
     #[test]

@@ -166,6 +166,16 @@ impl Sampler {
         Some(held.divide(budget))
     }
 
+    /// Memory that could be shed does not count here, because the index never gives anything back.
+    fn storing(&self, held: Shares, most: Shares) -> Storing {
+        match self.shared {
+            Some(SharedMemory { limit, available }) => {
+                Storing::of(held.indexes, limit, available + self.heap.returning + held.retained())
+            }
+            None => Storing::of(held.indexes, 0, most.indexes.saturating_mul(2)),
+        }
+    }
+
     fn enforce(&mut self, context: &NodeState, resident: u64, held: Shares, most: Shares) {
         let (journal, evicted) = (context.workers.journal(), &context.metrics.memory_evicted_bytes);
         journal.limit_to(usize::try_from(most.journal).unwrap_or(usize::MAX), clock::wall_us());
@@ -178,7 +188,7 @@ impl Sampler {
             let mut storing = Storing::All;
             if !has_store_in_memory(context) {
                 context.store.limit_index_to(most.indexes);
-                storing = Storing::of(held.indexes, most.indexes);
+                storing = self.storing(held, most);
             }
             context.pressure.set_replay_shares(may_exceed.then_some(most.records), storing);
         }
