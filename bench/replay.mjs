@@ -1,4 +1,4 @@
-// `cargo xtask trial replay`: what `--replay` costs, and whether a crowd of joiners loses anything.
+// `cargo xtask trial replay`: what `--replay` or `--retain` costs, and whether a crowd of joiners loses anything.
 //
 // One service has the flag and one has not. Both run at once, and get the same work in alternating slices, so a change in
 // the machine's speed affects both. The CPU time is that of the nodes and the applications together.
@@ -12,13 +12,17 @@ import { check, failedChecks, seconds, sum, waitFor } from "../tests/support/rep
 import { freshFolder } from "../tests/support/scratch.mjs";
 import { Service } from "../tests/support/service/service.mjs";
 import { cpuMs, descendants } from "../tests/support/usage.mjs";
+import { pause } from "../tests/support/wait.mjs";
 
 await isolate();
 
-const options = Object.fromEntries(["instances", "rounds", "slices", "joins", "rooms"].map((name) => [name, { type: "string" }]));
-const { instances, rounds, slices, joins, rooms } = Object.fromEntries(Object.entries(parseArgs({ options }).values).map(([name, value]) => [name, Number(value)]));
+const options = Object.fromEntries(["instances", "rounds", "slices", "joins", "rooms", "flag"].map((name) => [name, { type: "string" }]));
+const { values } = parseArgs({ options });
+const { instances, rounds, slices, joins, rooms } = Object.fromEntries(Object.entries(values).map(([name, value]) => [name, Number(value)]));
 const [CLIENTS, ROOM_SIZE, REPLAYED, PAYLOAD, RATIO_MAX] = [100, 10, 100, "x".repeat(128), 1.05];
-const FLAG = ["--replay", "named"];
+const [REPLAY, FLAG] = ["replay", values.flag].map((flag) => [`--${flag}`, "named"]);
+/** How often all clients join again, and the time in which their old events arrive. */
+const [REJOINS, REJOIN_MS] = [20, 500];
 
 /** @typedef {{ service: Service, clients: WebSocket[] }} Side */
 
@@ -76,32 +80,46 @@ async function measure(sides, event) {
   return sides.map((side, index) => (1000 * (cpuOf(side) - before[index]) * ROOM_SIZE) / (slices * CLIENTS));
 }
 
-async function compareCosts() {
+/** Each side's CPU time for one join of a room that has stored events, in microseconds. @param {Side[]} sides */
+async function measureJoins(sides) {
+  const before = sides.map(cpuOf);
+  for (let round = 0; round < REJOINS; round++) {
+    for (const { clients } of sides) await Promise.all(clients.map((client, index) => join(client, `r${Math.floor(index / ROOM_SIZE)}`)));
+    await pause(REJOIN_MS);
+  }
+  return sides.map((side, index) => (1000 * (cpuOf(side) - before[index])) / (REJOINS * CLIENTS));
+}
+
+/** @param {string[]} baseline the flags of the other side */
+async function compareCosts(baseline) {
   /** @type {Record<string, number[][]>} */
-  const costs = { other: [], named: [] };
+  const costs = { other: [], named: [], join: [] };
   for (let round = 0; round < rounds; round++) {
     // The side that is served first may have an advantage, so they take turns.
     const inTurn = (pair) => (round % 2 ? pair.toReversed() : pair);
-    const sides = await Promise.all(inTurn([FLAG, []]).map(startSide));
-    for (const [event, results] of Object.entries(costs)) {
+    const sides = await Promise.all(inTurn([FLAG, baseline]).map(startSide));
+    for (const event of ["other", "named"]) {
       await measure(sides, event);
-      results.push(inTurn(await measure(sides, event)));
+      costs[event].push(inTurn(await measure(sides, event)));
     }
+    costs.join.push(inTurn(await measureJoins(sides)));
     for (const { service } of sides) await service.close();
   }
-  const [other, named] = Object.values(costs).map((results) => {
+  const [other, named, joined] = Object.values(costs).map((results) => {
     const sorted = results.map(([cost, base]) => ({ cost, base, ratio: cost / base })).sort((a, b) => a.ratio - b.ratio);
     const { cost, base, ratio } = sorted[sorted.length >> 1];
     const spread = `${sorted[0].ratio.toFixed(3)} to ${sorted.at(-1).ratio.toFixed(3)}`;
     return { ratio, text: `${ratio.toFixed(3)} times the CPU time (${spread}): ${Math.round(cost)} µs instead of ${Math.round(base)} µs` };
   });
+  console.log(`${FLAG[0]} beside ${baseline[0] ?? "no flag"}:`);
   check(other.ratio <= RATIO_MAX, `an event that is not named, to a room of ${ROOM_SIZE}: ${other.text}`);
-  console.log(`a stored event: ${named.text}`);
+  check(baseline.length === 0 || named.ratio <= 1, `a stored event: ${named.text}`);
+  console.log(`a join: ${joined.text}`);
 }
 
 /** All clients join at once. Each must receive the old events, and then one that is sent when all have their acks. */
 async function joinCrowd() {
-  const service = await start(FLAG);
+  const service = await start(REPLAY);
   const writer = await connect(service, 0);
   for (let number = 0; number < REPLAYED; number++) for (let room = 0; room < rooms; room++) send(writer, `r${room}`, "named", number);
   const stored = async () => JSON.parse((await service.instances[0].command(["history", "list", "--json"])).stdout).rooms;
@@ -125,6 +143,7 @@ async function joinCrowd() {
   await service.close();
 }
 
-if (rounds > 0) await compareCosts();
+if (rounds > 0) await compareCosts([]);
+if (rounds > 0 && values.flag === "retain") await compareCosts(REPLAY);
 if (joins > 0) await joinCrowd();
 process.exit(failedChecks() > 0 ? 1 : 0);

@@ -30,6 +30,8 @@ application:
   flags: []
   # Names of the events that are stored, and replayed to a client that joins later, such as ["chat message"].
   replay: []
+  # Names of the events of which each room keeps the newest for every join, such as [score].
+  retain: []
   env: []
   envFrom: []
   # For the application and the node together. Default: `resources`.

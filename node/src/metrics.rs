@@ -255,6 +255,7 @@ metrics! {
     worker_order_skipped: By<WorkerWait, Counter> =
         "Messages of history rooms that a shard delivered without one of their two orders";
     worker_replays: By<ReplayResult, Counter> = "Joins of rooms that have a replay, by result";
+    worker_values: By<ReplayResult, Counter> = "Joins of rooms that retain events, by result";
     worker_gap_closes: By<WorkerGap, Counter> = "Connections of workers that were closed because they may have missed events";
     worker_operations_resent: Counter = "Operations that reached this node only because a worker resent them on a new link";
     worker_cause_waits: Counter = "Times a link paused for operations of other senders that its own node had seen";

@@ -34,6 +34,7 @@ pub(crate) mod refusal;
 pub(crate) mod replay;
 #[cfg(test)]
 mod tests;
+pub(crate) mod value_log;
 
 use crate::config::{
     Access, Class, Config, History, HistoryRule, Namespace, RECOVERY_WINDOW, Recovery, Relay, RoomRule,
@@ -159,9 +160,18 @@ impl Policy {
         self.replay.covers(room)
     }
 
-    /// As [`Policy::has_replay`], for any room of the store.
+    /// Whether a room keeps the values of `replay.retain`.
+    pub(crate) fn has_values(&self, room: &str) -> bool {
+        self.replay.has_values(room)
+    }
+
+    pub(crate) fn stores_for_joins(&self, room: &str) -> bool {
+        self.has_replay(room) || self.has_values(room)
+    }
+
+    /// Whether a room of the store has a replay, or is the log of a value.
     pub(crate) fn is_replay_room(&self, room: &RoomKey) -> bool {
-        !room.holds_edits() && self.has_replay(room.room())
+        !room.holds_edits() && (self.has_replay(room.room()) || value_log::parse(room.room()).is_some())
     }
 
     /// Takes over what is not configured from the policy that this one replaces on reload.
@@ -302,7 +312,7 @@ impl Retention for Policy {
     fn keep(&self, room: &RoomKey) -> RetentionLimits {
         let shown = self.show(room);
         let is_off = self.recovery(room.namespace()) == Recovery::Off && self.worker_retention.get().is_zero();
-        if is_off || recovery::is_record(room.room()) {
+        if is_off || recovery::is_record(room.room()) || value_log::parse(room.room()).is_some() {
             return shown;
         }
         let (size, ttl) = (shown.size.max(recovery::MISSED_MAX), shown.ttl.max(self.recovery_window(room.namespace())));

@@ -66,6 +66,7 @@ pub(crate) mod rendezvous;
 pub(crate) mod replay;
 pub(crate) mod reports;
 mod resend;
+pub(crate) mod retained;
 pub(crate) mod room_index;
 pub(crate) mod rooms;
 pub(crate) mod route;

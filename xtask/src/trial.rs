@@ -92,7 +92,7 @@ pub(crate) enum Trial {
     ExpiredRooms(scripts::ExpiredRooms),
     /// Measure the rate and the latency of publishes with and without a sync before the acknowledgement.
     SyncCost,
-    /// Measure what `--replay` costs, and check that 10,000 joins with 100 old events each lose nothing.
+    /// Measure what `--replay` or `--retain` costs, and check that 10,000 joins with 100 old events each lose nothing.
     Replay(scripts::Replay),
     /// Send a million rooms, and ten minutes of events, to `--replay` in small cgroups; nothing may be killed.
     ReplayMemory(scripts::ReplayMemory),

@@ -79,6 +79,9 @@ imagePullPolicy: {{ . }}
 {{- range .replay }}
 {{- $start = append $start (printf "--replay=%s" .) }}
 {{- end }}
+{{- range .retain }}
+{{- $start = append $start (printf "--retain=%s" .) }}
+{{- end }}
 command: {{ concat (.entrypoint | default list) $start (.flags | default list) (list "--") | toJson }}
 args: {{ toJson .command }}
 {{- with .envFrom }}

@@ -85,17 +85,22 @@ const faultsOf = (row) => FAULTS.filter(({ count }) => count(row) > 0);
 const marks = (row) =>
   faultsOf(row).map(({ label, title, tone, count }) => Object.assign(element("span", `fault ${tone}`, `${label}: ${number(count(row))}`), { title }));
 
-/** Whether each name of `--replay` is active. @type {Map<string, boolean>} */
+const REPLAY = { flag: "replay", state: "replayed", effect: "Its broadcasts are stored for clients that join later" };
+const RETAIN = { flag: "retain", state: "retained", effect: "Its newest broadcast in each room is sent at every join" };
+
+/** The names of `--replay` and `--retain`. @type {Map<string, typeof REPLAY & { active: boolean }>} */
 let replayed = new Map();
 
 /** @param {EventRow} row */
 function replayMark({ event, sent }) {
   /** @type {(tone: string, label: string, title: string) => HTMLElement[]} */
   const mark = (tone, label, title) => [Object.assign(element("span", `fault ${tone}`, label), { title })];
-  if (!replayed.has(event)) return [];
-  if (!replayed.get(event)) return mark("warn", "replay waits", "It begins when all instances have this name in --replay");
-  if (sent.count > 0) return mark("good", "replayed", "Its broadcasts are stored for clients that join later");
-  return mark("warn", "replayed, but not sent", "No client has received an event of this name in this period. Check its spelling in --replay");
+  const stored = replayed.get(event);
+  if (!stored) return [];
+  const { flag, state, effect, active } = stored;
+  if (!active) return mark("warn", `${flag} waits`, `It begins when all instances have this name in --${flag}`);
+  if (sent.count > 0) return mark("good", state, effect);
+  return mark("warn", `${state}, but not sent`, `No client has received an event of this name in this period. Check its spelling in --${flag}`);
 }
 
 /** The row of a name that was not used. @param {string} event @returns {EventRow} */
@@ -132,8 +137,10 @@ function render() {
 control("event-filter").addEventListener("input", render);
 
 /** @param {Replies["events"]} reply */
-export function showEvents({ events: used, replayed: names = [] }) {
-  replayed = new Map(names.map(({ event, active }) => [event, active]));
+export function showEvents({ events: used, replayed: names = [], retained = [] }) {
+  replayed = new Map();
+  for (const { event, active } of names) replayed.set(event, { ...REPLAY, active });
+  for (const { event, active } of retained) replayed.set(event, { ...RETAIN, active });
   const events = used.concat([...replayed.keys()].filter((event) => !used.some((row) => row.event === event)).map(unused));
   // Similar times rank equally, so that the rows do not change places at each refresh.
   /** @param {EventRow} row */

@@ -71,7 +71,7 @@ export interface Entry {
 /** By route. */
 export interface Replies {
   activity: { step_seconds: number; points: Point[]; cause_titles: Record<string, string>; missing_nodes: string[] };
-  events: { seconds: number; events: EventRow[]; missing_nodes: string[]; replayed?: { event: string; active: boolean }[] };
+  events: { seconds: number; events: EventRow[]; missing_nodes: string[]; replayed?: { event: string; active: boolean }[]; retained?: { event: string; active: boolean }[] };
   trace: { entries: Entry[]; complete_since: number; truncated: boolean; missing_nodes: string[] };
   workers: { enabled: boolean; nodes: { node: string; workers: Worker[]; waiting?: string; unbalanced?: string }[] };
   cluster: {

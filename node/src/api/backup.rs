@@ -47,6 +47,9 @@ pub(crate) struct SlotsAnswer {
     /// A folder on this node with the events of an earlier start with `--replay`. No call reads or erases those.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unused_store: Option<String>,
+    /// The names that may have retained events, each in a hidden room of its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) retained: Vec<String>,
 }
 
 /// `GET /api/history/slots`
@@ -58,6 +61,7 @@ pub(super) async fn slots(caller: Caller, _: Nothing) -> Result<SlotsAnswer, Api
     damaged.retain(|(namespace, room)| history_limits(node, &RoomKey::new(namespace, room)).is_some());
     let unused = context.settings().config.launch.as_ref().and_then(|launch| launch.unused_store.clone());
     Ok(SlotsAnswer {
+        retained: context.workers.retained_names().known(),
         unused_store: unused.filter(|folder| persistence::holds_store(folder)).map(|it| it.display().to_string()),
         slots: slots.into_iter().collect(),
         nodes: census.present.len(),

@@ -206,16 +206,22 @@ pub(super) struct Erase {
     room: String,
     #[serde(default = "root")]
     namespace: String,
+    /// Further names whose retained events are deleted. Those of `replay.retain` always are.
+    #[serde(default)]
+    retained: Vec<String>,
 }
 
 /// `POST /api/history/erase`
-pub(super) async fn erase(caller: Caller, Erase { room, namespace }: Erase) -> Result<Partial, ApiError> {
+pub(super) async fn erase(caller: Caller, Erase { room, namespace, retained }: Erase) -> Result<Partial, ApiError> {
     let node = &caller.state.node;
     drop(caller.emitter(&namespace)?);
     if room != EVERYONE {
         node.context().names.room(&room).map_err(ApiError::bad_request)?;
     }
-    Ok(node.delete_history(&RoomKey::new(&namespace, &room)).await?.into())
+    retained.iter().try_for_each(|name| node.context().names.room(name)).map_err(ApiError::bad_request)?;
+    let room = RoomKey::new(&namespace, &room);
+    node.delete_values(&room, &retained).await?;
+    Ok(node.delete_history(&room).await?.into())
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -112,7 +112,8 @@ async fn take_samples(metrics: &Metrics) {
 async fn review_names(node: &NodeState) {
     let metrics = &node.metrics;
     loop {
-        node.settings().config.replay.events.iter().for_each(|name| drop(metrics.events.declare(name)));
+        let replay = node.settings().config.replay.clone();
+        replay.events.iter().chain(&replay.retain).for_each(|name| drop(metrics.events.declare(name)));
         let names = metrics.events.review();
         if !names.is_empty() {
             // The application may have broadcast a name that it has received from a client of another node.

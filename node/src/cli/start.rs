@@ -20,6 +20,10 @@ pub(super) struct StartArgs {
     /// events [replay.events].
     #[arg(long, value_name = "EVENT")]
     replay: Vec<String>,
+    /// Keep the newest broadcast of this event in each room, and send it at every join and reconnect. Repeat it for more
+    /// events [replay.retain].
+    #[arg(long, value_name = "EVENT")]
+    retain: Vec<String>,
     /// Move clients to other instances when packets wait a second, and after a scale-out or a rollout
     /// [cluster.balance = "even"].
     #[arg(long)]
@@ -36,6 +40,9 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
     }
     if arguments.balance {
         sources.flags.push(commands::flag("--balance", "cluster.balance", "even"));
+    }
+    if !arguments.retain.is_empty() {
+        sources.flags.push(Flag { name: "--retain", path: "replay.retain", raw: Raw::List(arguments.retain) });
     }
     let launch = Launch { adapter: arguments.adapter, ..launch };
     let [client, admin] = free_addresses([0, 0]).map_err(|problem| vec![problem])?;

@@ -338,6 +338,8 @@ keys! {
 
         replay.events: "Names of events whose broadcasts are stored, and sent to a worker's socket when it joins their room.\n\
             Give every node the same setting.";
+        replay.retain: "Names of events of which each room keeps the newest, and sends it at every join and reconnect.\n\
+            replay.ttl and replay.rooms apply. Give every node the same setting.";
         replay.last: "The most old events that a socket receives for one room.";
         replay.ttl: "How long an event is replayed.";
         replay.hold: "How long a live event waits for the running handlers of a socket that has joined a room with old\n\

@@ -7,6 +7,8 @@ use std::time::Duration;
 pub(crate) struct Replay {
     /// The names of the events. Without any, nothing is replayed.
     pub(crate) events: Vec<String>,
+    /// The names of the events of which each room keeps only the newest.
+    pub(crate) retain: Vec<String>,
     /// The most events of one replay.
     pub(crate) last: usize,
     /// The age after which an event is no longer replayed.
@@ -20,7 +22,7 @@ pub(crate) struct Replay {
 impl Default for Replay {
     fn default() -> Replay {
         let (ttl, hold) = (Duration::from_secs(24 * 3_600), Duration::from_secs(3));
-        Replay { events: Vec::new(), last: 100, ttl, hold, rooms: Vec::new() }
+        Replay { events: Vec::new(), retain: Vec::new(), last: 100, ttl, hold, rooms: Vec::new() }
     }
 }
 
@@ -30,6 +32,15 @@ impl Replay {
 
     pub(crate) fn is_on(&self) -> bool {
         !self.events.is_empty()
+    }
+
+    /// The flag that has events stored, if there is one.
+    pub(crate) fn flag(&self) -> Option<&'static str> {
+        if self.is_on() { Some("--replay") } else { (!self.retain.is_empty()).then_some("--retain") }
+    }
+
+    pub(crate) fn stores(&self) -> bool {
+        self.flag().is_some()
     }
 
     /// The index of an event's name in `events`.

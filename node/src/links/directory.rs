@@ -97,6 +97,9 @@ pub(crate) struct NodeWorkers {
     /// Its `replay.events`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replay: Vec<String>,
+    /// Its `replay.retain`, each name with the time from which its values are sent, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) retain: BTreeMap<String, u64>,
     /// Why its last automatic rebalance gave up, unless the members have changed since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unbalanced: Option<String>,
@@ -185,6 +188,7 @@ pub(super) fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         application: node.application.sharing().report(clock::now()),
         replay: settings.config.replay.events.clone(),
         unbalanced: node.health.unbalanced(),
+        retain: node.workers.retained_names().advertised(&settings.config.replay),
     };
     with_address(entry, reachable)
 }
@@ -285,6 +289,11 @@ impl KnownPeers {
         let entries = request(node, peers.into_iter()).await;
         known().extend(entries);
         node.workers.replay_names().note_peers(&node.settings().config.replay, &known().values().map(|it| &it.replay));
+        node.workers.retained_names().note_peers(
+            &node.settings().config.replay,
+            &known().values().map(|it| &it.retain),
+            clock::wall_ms(),
+        );
         known().values().map(|entry| Address::of(entry, port)).collect()
     }
 }

@@ -89,7 +89,7 @@ impl<'a> Dispatcher<'a> {
         Dispatcher {
             context,
             tail: context.mesh.is_some().then(open_tail),
-            replay: Some(&context.settings().config.replay).filter(|replay| replay.is_on()).cloned(),
+            replay: Some(&context.settings().config.replay).filter(|replay| replay.stores()).cloned(),
             sample: Sample::new(&context.settings().config),
             batches: Batches::new(context, link.clone(), sender),
             link,

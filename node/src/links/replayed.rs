@@ -6,16 +6,18 @@ use crate::{
     worker::{
         command::{Action, Broadcast, Bulk, BulkAction, Change, Command},
         replay::{self, Unstored},
-        rooms,
+        retained, rooms,
     },
 };
 
-/// Whether an emitter's broadcast is stored for a replay.
+/// Whether an emitter's broadcast is stored for a replay, or as a value.
 pub(super) fn is_stored(context: &Context, broadcast: &Broadcast) -> bool {
     let settings = context.settings();
     let room = broadcast.target.rooms.first().map_or(EVERYONE.into(), |room| rooms::escape(room));
-    settings.policy.has_replay(&room)
-        && context.workers.replay_names().selects(&settings.config.replay, broadcast.packet.frames())
+    let (config, frames) = (&settings.config.replay, broadcast.packet.frames());
+    let is_active = |index: usize| context.workers.retained_names().floor(&config.retain[index]).is_some();
+    let is_replayed = settings.policy.has_replay(&room) && context.workers.replay_names().selects(config, frames);
+    (is_replayed || (settings.policy.has_values(&room) && retained::index_of(config, frames).is_some_and(is_active)))
         && obstacle(context, broadcast, 1).is_none()
 }
 
@@ -33,17 +35,19 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
             (packet, &|| Some(Unstored::OneSocket))
         }
         Command::Bulk(Bulk { action: BulkAction::Membership(Change::Join(joined)), .. }) => {
-            if joined.iter().any(|room| context.settings().policy.has_replay(&rooms::escape(room))) {
+            if joined.iter().any(|room| context.settings().policy.stores_for_joins(&rooms::escape(room))) {
                 context.workers.replay_names().explain_bulk_join();
             }
             return;
         }
         _ => return,
     };
-    if let Some(index) = replay::index_of(config, packet.frames())
+    let replayed = replay::index_of(config, packet.frames()).map(|index| &config.events[index]);
+    if let Some(name) =
+        replayed.or_else(|| retained::index_of(config, packet.frames()).map(|index| &config.retain[index]))
         && let Some(why) = why()
     {
-        context.workers.replay_names().explain(config, index, why);
+        context.workers.replay_names().explain(name, why);
     }
 }
 

@@ -218,7 +218,7 @@ fn welcome(context: &Context, hello: &Hello) -> Value {
             "ping_ms": liveness::ping_interval(context, hello).as_millis(),
             "carries": context.carries_links_of(hello),
             "history": settings.config.workers.history,
-            "replay": {"events": settings.config.replay.events, "rooms": settings.config.replay.rooms},
+            "replay": {"events": settings.config.replay.events, "rooms": settings.config.replay.rooms, "retain": settings.config.replay.retain},
         },
     })
 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::value_log;
 use crate::config::{History, NodeConfig, pattern::Pattern};
 
 /// Messages that a room retains beyond `replay.last`, because more arrive between a join and its read.
@@ -13,6 +14,8 @@ const MARGIN: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct ReplayRooms {
     needed: Option<History>,
+    /// How long a value is retained, if any name has values.
+    value_ttl: Option<Duration>,
     patterns: Vec<Pattern>,
     /// The rooms of `workers.history`, whose old events only the application requests.
     excluded: Vec<Pattern>,
@@ -24,6 +27,7 @@ impl ReplayRooms {
         let replay = &config.replay;
         ReplayRooms {
             needed: replay.is_on().then_some(History { size: replay.last + MARGIN, ttl: replay.ttl }),
+            value_ttl: (!replay.retain.is_empty()).then_some(replay.ttl),
             patterns: compile(&replay.rooms),
             excluded: compile(&config.workers.history),
         }
@@ -31,20 +35,30 @@ impl ReplayRooms {
 
     /// Whether a room has a replay. The empty name stands for the whole namespace.
     pub(super) fn covers(&self, room: &str) -> bool {
+        self.needed.is_some() && self.selects(room)
+    }
+
+    pub(super) fn has_values(&self, room: &str) -> bool {
+        self.value_ttl.is_some() && self.selects(room)
+    }
+
+    fn selects(&self, room: &str) -> bool {
         let is_in = |patterns: &[Pattern]| !room.is_empty() && patterns.iter().any(|it| it.matches_shape(room));
-        self.needed.is_some()
-            && !room.starts_with(char::is_control)
+        !room.starts_with(char::is_control)
             && (self.patterns.is_empty() || is_in(&self.patterns))
             && !is_in(&self.excluded)
     }
 
     /// Raises a room's limits to what its replay needs.
     pub(super) fn extend(&self, room: &str, limits: History) -> History {
+        if value_log::parse(room).is_some() {
+            return History { size: 1, ttl: self.value_ttl.unwrap_or(limits.ttl) };
+        }
         let Some(needed) = self.needed.as_ref().filter(|_| self.covers(room)) else { return limits };
         History { size: limits.size.max(needed.size), ttl: limits.ttl.max(needed.ttl) }
     }
 
     pub(super) fn ttl(&self) -> Option<Duration> {
-        self.needed.as_ref().map(|needed| needed.ttl)
+        self.needed.as_ref().map(|needed| needed.ttl).or(self.value_ttl)
     }
 }

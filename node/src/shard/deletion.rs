@@ -8,7 +8,7 @@ use super::{
     handler::{Code, Node, Page, Refused},
     stored_history::StoredHistory,
 };
-use crate::{runtime::clock, state::anti_entropy};
+use crate::{policy::value_log, runtime::clock, state::anti_entropy};
 
 impl Node {
     /// Deletes a room's history. Returns the names of the nodes that have not confirmed the room's new epoch.
@@ -17,11 +17,20 @@ impl Node {
     /// As for a publish.
     pub(crate) async fn delete_history(&self, room: &RoomKey) -> Result<Vec<String>, Refused> {
         let context = self.context();
+        self.delete_values(room, &context.workers.retained_names().known()).await?;
         if !StoredHistory::of(context).try_delete(room).await? {
             return self.add_tombstone(room).await;
         }
         let marks = context.tombstones.marks();
         Ok(anti_entropy::broadcast(context, marks, marks.next(room, clock::wall_ms())).await.unwrap_or_default())
+    }
+
+    /// Deletes a room's retained events of these names. A cluster with a node that cannot do so has never stored any.
+    pub(crate) async fn delete_values(&self, room: &RoomKey, names: &[String]) -> Result<(), Refused> {
+        for name in names {
+            StoredHistory::of(self.context()).try_delete(&value_log::of(room, name)).await?;
+        }
+        Ok(())
     }
 
     async fn add_tombstone(&self, room: &RoomKey) -> Result<Vec<String>, Refused> {

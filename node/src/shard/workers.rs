@@ -22,6 +22,7 @@
 //! | | `acks` | The acks for a worker's broadcasts |
 //! | | `storage`, `subscription` | The requests to the owners of rooms |
 //! | Replays | `replay_waits` | The joins that wait for old events, and the live events that wait behind them |
+//! | | `value_waits` | The joins that wait for retained events |
 //! | | `returns` | Which sockets belong to a client that has reconnected |
 //! | Moves | `resume` | The connections that move between workers |
 //! | | `claims` | The connections that wait until their worker alone has their key |
@@ -49,6 +50,7 @@
 //! | `membership` | Joins and leaves, with and without history |
 //! | `catch_up` | Sends a new member what was published before its subscription |
 //! | `replayer` | Sends a new member the old events of `replay.events` |
+//! | `retainer` | Sends a new member the newest events of `replay.retain` |
 //! | `tracker` | Keeps the session of a connected socket up to date |
 //!
 //! `journals` has the requests between nodes about the workers' journals, `reporting` those about their reports on
@@ -92,6 +94,7 @@ mod replayer;
 pub(crate) mod reporting;
 pub(crate) mod restorer;
 mod resume;
+pub(crate) mod retainer;
 mod returns;
 mod scheduler;
 mod selection;
@@ -101,3 +104,4 @@ pub(crate) mod storage;
 pub(crate) mod subscription;
 pub(crate) mod tracker;
 pub(crate) mod uplink;
+pub(crate) mod value_waits;

@@ -185,10 +185,13 @@ impl Sampler {
         let may_exceed = allocated.saturating_sub(held.journal + held.store) > most.caches;
         context.pressure.set_shares(may_exceed.then_some(most.caches), most.backlog);
         if has_replay(context) {
-            let mut storing = Storing::All;
-            if !has_store_in_memory(context) {
+            let is_on_disk = !has_store_in_memory(context);
+            let storing = if is_on_disk { self.storing(held, most) } else { Storing::All };
+            if !context.settings().config.replay.retain.is_empty() {
+                // Every sweep then drops the values that newer ones have replaced.
+                context.store.limit_index_to(0);
+            } else if is_on_disk {
                 context.store.limit_index_to(most.indexes);
-                storing = self.storing(held, most);
             }
             context.pressure.set_replay_shares(may_exceed.then_some(most.records), storing);
         }
@@ -209,7 +212,7 @@ fn has_store_in_memory(context: &NodeState) -> bool {
 }
 
 fn has_replay(context: &NodeState) -> bool {
-    context.settings().config.replay.is_on()
+    context.settings().config.replay.stores()
 }
 
 fn held(context: &NodeState) -> Shares {

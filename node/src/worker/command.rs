@@ -202,6 +202,8 @@ pub(crate) struct Hello {
     pub(crate) probes: bool,
     /// The worker applies `settings.replay` of `WELCOME`.
     pub(crate) replay: bool,
+    /// It also applies `settings.replay.retain`.
+    pub(crate) retain: bool,
     /// The last recoverable broadcast before this link.
     pub(crate) seq: u64,
     /// The last publish before this link.

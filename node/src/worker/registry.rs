@@ -27,6 +27,7 @@ use super::{
     reconnects::Reconnects,
     replay::ReplayNames,
     reports::Reports,
+    retained::RetainedNames,
     room_index::RoomIndex,
     tails::Tails,
 };
@@ -65,6 +66,7 @@ pub(crate) struct Registry {
     admissions: Totals,
     external: External,
     replay_names: ReplayNames,
+    retained_names: RetainedNames,
     census_wanted: Notify,
 }
 
@@ -144,6 +146,10 @@ impl Registry {
 
     pub(crate) fn replay_names(&self) -> &ReplayNames {
         &self.replay_names
+    }
+
+    pub(crate) fn retained_names(&self) -> &RetainedNames {
+        &self.retained_names
     }
 
     /// Is notified when a key waits for a new census.

@@ -40,7 +40,7 @@ impl Unstored {
 #[derive(Debug, Default)]
 pub(crate) struct ReplayNames {
     inactive: ArcSwap<Vec<usize>>,
-    explained: Mutex<BTreeSet<(usize, Unstored)>>,
+    explained: Mutex<BTreeSet<(String, Unstored)>>,
     bulk_join: OnceLock<()>,
 }
 
@@ -78,13 +78,9 @@ impl ReplayNames {
     }
 
     /// Logs a reason once for each name.
-    pub(crate) fn explain(&self, config: &Replay, index: usize, why: Unstored) {
-        if self.explained.lock().unwrap_or_else(PoisonError::into_inner).insert((index, why)) {
-            tracing::warn!(
-                "{:?} is delivered but not stored for replay when it {}",
-                config.events[index],
-                why.as_str()
-            );
+    pub(crate) fn explain(&self, name: &str, why: Unstored) {
+        if self.explained.lock().unwrap_or_else(PoisonError::into_inner).insert((name.to_owned(), why)) {
+            tracing::warn!("{:?} is delivered but not stored for replay when it {}", name, why.as_str());
         }
     }
 }

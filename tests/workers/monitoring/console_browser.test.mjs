@@ -46,12 +46,13 @@ async function assertLegible(page) {
 test("it marks the replayed events, and a name that the application does not send", async (context) => {
   const app = await Application.create(context);
   app.write("server.js", server(`io.on("connection", () => io.emit("chat message", "hello"));`));
-  const settings = saved(`store.kind = "memory"\nreplay.events = ["chat message", "${MARKUP}"]`);
+  const settings = saved(`store.kind = "memory"\nreplay.events = ["chat message", "${MARKUP}"]\nreplay.retain = ["score"]`);
   await app.start(["--config", settings, "node", "server.js"]).serving();
   const { page, faults } = await open(context, app.output.match(/the console is at (\S+)/)[1]);
   app.client();
   await page.waitForSelector('#events tr:has-text("chat message") .good:text-is("replayed")');
   await page.waitForSelector(`#events tr:has-text("${MARKUP}") .warn:text-is("replayed, but not sent")`);
+  await page.waitForSelector('#events tr:has-text("score") .warn:text-is("retained, but not sent")');
   await assertLegible(page);
   assert.deepEqual(faults, []);
 });

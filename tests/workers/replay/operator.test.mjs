@@ -105,7 +105,7 @@ test("after the flag is removed, an erasure fails until the folder of the replay
   const first = await service.add();
   await (await Page.open(first, [["join", "lobby"], text("secret", "lobby")])).shown("lobby");
   const second = await service.restart(first, { flags: [] });
-  const [, folder] = /earlier start with --replay remain in (\S+),/.exec(second.program.output);
+  const [, folder] = /earlier start with --replay or --retain remain in (\S+),/.exec(second.program.output);
   for (const scope of ["--all", "lobby"]) {
     const { code, output } = await second.command(["history", "erase", scope]);
     assert.deepEqual([code, output.includes(`remain in ${folder}`)], [1, true], output);
@@ -143,6 +143,8 @@ test("a setting that could store nothing is refused with the next step", async (
     [[...REPLAY, "--adapter=keep"], /--replay stores nothing while the application's adapter is kept: form a cluster, and then use --adapter listen/],
     [["--replay=chat:*"], /is a pattern.*name each event/],
     [["--replay=connect"], /is reserved/],
+    [[...REPLAY, "--retain=text"], /is already replayed or retained/],
+    [["--retain=score", "--adapter=keep"], /--retain stores nothing while/],
     [["--replay="], /needs 1 to 100 bytes/],
   ];
   for (const [flags, message] of refusals) {

@@ -3,14 +3,18 @@
 import { fileURLToPath } from "node:url";
 import { freshFolder } from "../../support/scratch.mjs";
 import { script, Service, WAIT_MS } from "../../support/service/service.mjs";
-import { until } from "../../support/wait.mjs";
+import { pause, until } from "../../support/wait.mjs";
 
 export const REPLAY = ["--replay", "text"];
+export const RETAIN = ["--retain", "score", "--retain", "clock"];
 export const range = (count, first = 0) => Array.from({ length: count }, (_, index) => first + index);
 export const beside = (path) => fileURLToPath(new URL(path, import.meta.url));
 
 /** The step that broadcasts `text`. Without a room it goes to the whole namespace. */
 export const text = (value, room = null, except = null) => ["emit", "text", value, room, except];
+
+/** The step that broadcasts `score`. @param {unknown} value @param {string | null} [room] */
+export const score = (value, room = null) => ["emit", "score", value, room, null];
 
 export function serviceOf(language, release, options) {
   const env = { XDG_STATE_HOME: freshFolder(), ...release.env };
@@ -60,4 +64,14 @@ export class Page {
     this.socket.connect();
     await this.until(() => this.socket.connected);
   }
+}
+
+/** The values that a new page receives in a room. @param {import("../../support/service/instance.mjs").Instance} instance @param {string} room */
+export async function valuesOf(instance, room) {
+  const [page, marker] = [await Page.open(instance), `marker ${++sentinels}`];
+  await page.do(["join", room]);
+  // No event can prove that no value follows, so this waits for that of another room, which is due later.
+  await page.do(score(marker, marker), ["sleep", 100], ["join", marker]);
+  await page.until(async () => page.events.some(([, value]) => value === marker) || (await page.do(["leave", marker], score(marker, marker), ["join", marker]), await pause(1000)));
+  return page.events.map(([, value]) => value).filter((value) => value !== marker);
 }

@@ -286,6 +286,7 @@ export class Worker implements Starling {
           probes: true,
           interest: true,
           replay: true,
+          retain: true,
           profile: this.#profiler.profile,
           resume: Boolean(this.#releaser),
           recover: this.#recover,

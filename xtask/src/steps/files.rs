@@ -55,6 +55,7 @@ const RULES: &[Rule] = &[
             "tests/workers/http/balancers",
             "tests/workers/http/sites",
             "tests/workers/presence/statuses_outages",
+            "tests/workers/replay/retain_deploys",
             "tests/workers/replay/returns",
             "tests/workers/routing/routing",
             "tests/workers/run/run_deploys",

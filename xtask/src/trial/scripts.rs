@@ -241,6 +241,9 @@ pub(crate) struct Replay {
     /// Instances of each service. One stores on disk, and a cluster in memory.
     #[arg(long, default_value_t = 1)]
     instances: u32,
+    /// The flag to measure. `retain` is also compared with `replay`.
+    #[arg(long, default_value = "replay", value_parser = ["replay", "retain"])]
+    flag: String,
     /// Rounds of the comparison of costs, each with new processes.
     #[arg(long, default_value_t = 5)]
     rounds: u32,

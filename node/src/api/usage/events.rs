@@ -32,9 +32,12 @@ pub(crate) struct EventsReport {
     /// The names in this node's `replay.events`, whether they were used or not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replayed: Vec<ReplayedEvent>,
+    /// The same for `replay.retain`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) retained: Vec<ReplayedEvent>,
 }
 
-/// A name of `replay.events`.
+/// A name of `replay.events` or `replay.retain`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ReplayedEvent {
     event: String,
@@ -84,5 +87,8 @@ pub(in crate::api) async fn events(caller: Caller, request: EventsRequest) -> Re
     let events = sums.into_iter().map(|(event, totals)| EventReport { event, totals }).collect();
     let names = node.settings().config.replay.events.clone().into_iter().enumerate();
     let replayed = names.map(|(at, event)| ReplayedEvent { event, active: node.workers.replay_names().is_active(at) });
-    Ok(EventsReport { seconds, events, missing_nodes, replayed: replayed.collect() })
+    let names = node.settings().config.replay.retain.clone().into_iter();
+    let retained =
+        names.map(|event| ReplayedEvent { active: node.workers.retained_names().floor(&event).is_some(), event });
+    Ok(EventsReport { seconds, events, missing_nodes, replayed: replayed.collect(), retained: retained.collect() })
 }

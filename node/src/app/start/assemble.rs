@@ -12,7 +12,7 @@ use crate::{
     api::Keys,
     auth::{Authenticator, Revoked},
     cluster::rebalance::Rebalancer,
-    config::{NodeConfig, Store, StoreKind},
+    config::{NodeConfig, Replay, Store, StoreKind},
     extensions::{
         admin_ui::AdminUiClients,
         backend::{self, BackendParts, Webhooks},
@@ -49,7 +49,7 @@ use crate::{
         threads::Threads,
         tombstones::Tombstones,
     },
-    worker::registry::Registry,
+    worker::{registry::Registry, retained::RetainedNames},
 };
 
 /// The receiving end of each shard's mailbox.
@@ -108,6 +108,7 @@ pub(super) fn assemble(
     let node = NodeId(config.cluster.ordinal);
     let link_shards = if config.packs_shards() { 1 } else { shards };
     let workers = if config.workers.enabled { Registry::new(shards, link_shards) } else { Registry::default() };
+    open_retained(&workers, config);
     settings.policy.retain_for_workers(workers.journal().shared_retention());
     let live = SharedSettings::new(ArcSwap::from_pointee(settings));
     let Layers { handler, headers, api_keys, visits } =
@@ -180,5 +181,14 @@ fn load_tombstones(store: &Store) -> Tombstones {
     match store.kind {
         StoreKind::Sled => Tombstones::read(&store.dir),
         StoreKind::Memory => Tombstones::default(),
+    }
+}
+
+/// Reads since when each name has been retained. The values in a folder that this node does not use become stale.
+fn open_retained(workers: &Registry, config: &NodeConfig) {
+    let dir = (config.store.kind == StoreKind::Sled).then_some(config.store.dir.as_path());
+    workers.retained_names().open(&config.replay, dir, clock::wall_ms());
+    if let Some(unused) = config.launch.as_ref().and_then(|launch| launch.unused_store.as_deref()) {
+        RetainedNames::default().open(&Replay::default(), Some(unused), 0);
     }
 }

@@ -21,8 +21,8 @@ pub(super) fn check(config: &NodeConfig, adapter: Option<&AdapterUse>) -> Result
                     bridge.redis, or use --adapter replace";
         return Err(text.to_owned());
     }
-    if *mode == AdapterMode::Keep && (config.replay.is_on() || !config.workers.history.is_empty()) {
-        let feature = if config.replay.is_on() { "--replay" } else { "workers.history" };
+    if *mode == AdapterMode::Keep && (config.replay.stores() || !config.workers.history.is_empty()) {
+        let feature = config.replay.flag().unwrap_or("workers.history");
         let first = if config.has_mesh() { "" } else { "form a cluster, and then " };
         return Err(format!(
             "{feature} stores nothing while the application's adapter is kept: {first}use --adapter listen"

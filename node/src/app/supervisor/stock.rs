@@ -70,6 +70,7 @@ pub(super) fn feature_that_needs_a_worker(config: &NodeConfig) -> Option<&'stati
         (config.server.tls.cert.is_some(), "server.tls"),
         (!config.workers.history.is_empty(), "workers.history"),
         (config.replay.is_on(), "--replay"),
+        (!config.replay.retain.is_empty(), "--retain"),
     ];
     features.into_iter().find_map(|(is_requested, feature)| is_requested.then_some(feature))
 }

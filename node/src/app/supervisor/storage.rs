@@ -28,13 +28,17 @@ pub(crate) fn place_store(configured: &NodeConfig) -> Option<Launch> {
         StoreKind::Sled => configured.is_set_by_operator("store.dir") || !configured.workers.history.is_empty(),
     };
     let mut launch = configured.launch.clone()?;
-    if !configured.replay.is_on() || configured.has_mesh() || is_decided {
+    if !configured.replay.stores() || configured.has_mesh() || is_decided {
         let used = configured.store.dir.canonicalize().ok().filter(|_| configured.store.kind == StoreKind::Sled);
         let (folder, _) = locate(&launch).ok()?;
         let is_unused = persistence::holds_store(&folder) && folder.canonicalize().ok() != used;
         return is_unused.then_some(Launch { unused_store: Some(folder), ..launch });
     }
-    let default = |path, value: &str| Flag { name: "--replay", path, raw: Raw::Word(value.to_owned()) };
+    let default = |path, value: &str| Flag {
+        name: configured.replay.flag().unwrap_or_default(),
+        path,
+        raw: Raw::Word(value.to_owned()),
+    };
     launch.defaults.retain(|flag| flag.path != "store.kind");
     match create_folder(&launch) {
         Ok(folder) => launch.defaults.push(default("store.dir", &folder)),
@@ -89,12 +93,12 @@ pub(super) fn report(config: &NodeConfig) {
     }
     if let Some(folder) = config.launch.as_ref().and_then(|launch| launch.unused_store.as_ref()) {
         tracing::warn!(
-            "the events of an earlier start with --replay remain in {}, where they neither expire nor can be erased: \
+            "the events of an earlier start with --replay or --retain remain in {}, where they neither expire nor can be erased: \
              delete that folder",
             folder.display()
         );
     }
-    if replay.is_on() {
+    if replay.stores() {
         let place = match store.kind {
             StoreKind::Sled => store.dir.display().to_string(),
             StoreKind::Memory if config.has_mesh() => {
@@ -102,9 +106,18 @@ pub(super) fn report(config: &NodeConfig) {
             }
             StoreKind::Memory => "memory, and ends with this instance".to_owned(),
         };
-        let names = Vec::from_iter(replay.events.iter().map(|name| format!("{name:?}"))).join(", ");
+        let quoted = |names: &[String]| Vec::from_iter(names.iter().map(|name| format!("{name:?}"))).join(", ");
         let (last, ttl) = (replay.last, humantime::format_duration(replay.ttl));
-        tracing::info!("replaying {names}: the last {last} events of a room, for {ttl}; the history is in {place}");
+        if replay.is_on() {
+            let names = quoted(&replay.events);
+            tracing::info!("replaying {names}: the last {last} events of a room, for {ttl}; the history is in {place}");
+        }
+        if !replay.retain.is_empty() {
+            let names = quoted(&replay.retain);
+            tracing::info!(
+                "retaining {names}: the newest event of each in a room, for {ttl}; the history is in {place}"
+            );
+        }
     }
     if store.kind == StoreKind::Sled && !config.origins.contains_key("store.dir") {
         tracing::warn!(

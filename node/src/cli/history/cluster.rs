@@ -118,9 +118,12 @@ impl<'a> Cluster<'a> {
         Ok(added)
     }
 
-    /// Deletes the history of a room.
-    pub(super) fn erase(&self, namespace: &str, room: &str) -> Result<(), AdminError> {
-        let request = json!({ "namespace": namespace, "room": room });
+    /// Deletes the history of a room, and its retained events of these names.
+    pub(super) fn erase(&self, namespace: &str, room: &str, retained: &[String]) -> Result<(), AdminError> {
+        let mut request = json!({ "namespace": namespace, "room": room });
+        if !retained.is_empty() {
+            request["retained"] = json!(retained);
+        }
         retry(|| admin_client::post::<Value>(self.node, "/api/history/erase", &request)).map(drop)
     }
 

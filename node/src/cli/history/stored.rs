@@ -1,7 +1,7 @@
 //! `starling history list` and `erase`: the rooms for which a running cluster has stored events.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -15,6 +15,7 @@ use crate::{
     api::backup::SlotsAnswer,
     cli::{Exit, admin_client::AdminArgs, fail, print_error, print_line},
     logging::terminal::printable,
+    policy::value_log,
     shard::audience::EVERYONE,
 };
 
@@ -53,6 +54,9 @@ struct Stored {
     room: String,
     events: u32,
     newest_ms: u64,
+    /// The names of the events that are retained. Each counts as one of `events`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    retained: Vec<String>,
 }
 
 fn namespace(name: &str) -> Result<String, &'static str> {
@@ -69,7 +73,7 @@ pub(super) fn list(ListArgs { namespace, node }: &ListArgs) -> anyhow::Result<Ex
         print_line("no events are stored");
     } else {
         print_line(format_args!("{:>7}  {:20}  {:12}  ROOM", "EVENTS", "NEWEST", "NAMESPACE"));
-        for Stored { namespace, room, events, newest_ms } in &rooms {
+        for Stored { namespace, room, events, newest_ms, .. } in &rooms {
             let newest = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*newest_ms));
             let room = if room == EVERYONE { "(everyone)" } else { room };
             print_line(printable(format!("{events:>7}  {newest}  {namespace:12}  {room}")));
@@ -77,19 +81,23 @@ pub(super) fn list(ListArgs { namespace, node }: &ListArgs) -> anyhow::Result<Ex
     }
     let found = cluster.slots()?;
     if let Some(folder) = &found.unused_store {
-        print_error(printable(format!("warning: the events of an earlier start with --replay remain in {folder}")));
+        print_error(printable(format!(
+            "warning: the events of an earlier start with --replay or --retain remain in {folder}"
+        )));
     }
     Ok(check_presence(&found))
 }
 
 pub(super) fn erase(EraseArgs { room, all, namespace, node, .. }: &EraseArgs) -> anyhow::Result<Exit> {
     let (cluster, room) = (Cluster::connect(node)?.with_hidden(), room.as_deref().unwrap_or(EVERYONE));
-    let slots = if *all { cluster.slots()?.slots } else { vec![RoomKey::new(namespace, room).slot()] };
+    let (SlotsAnswer { slots, retained, .. }, key) = (cluster.slots()?, RoomKey::new(namespace, room));
+    let of_room = retained.iter().map(|name| value_log::of(&key, name).slot()).chain([key.slot()]);
+    let slots = if *all { slots } else { Vec::from_iter(BTreeSet::from_iter(of_room)) };
     let (mut rooms, mut progress) = (scan(&cluster, &slots)?, Progress::new());
     rooms.retain(|stored| stored.namespace == *namespace && (*all || stored.room == room));
     for (done, stored) in rooms.iter().enumerate() {
         progress.report(format_args!("erased {done} of {} rooms", rooms.len()));
-        cluster.erase(namespace, &stored.room)?;
+        cluster.erase(namespace, &stored.room, &stored.retained)?;
     }
     let (events, rooms) = (rooms.iter().map(|stored| u64::from(stored.events)).sum::<u64>(), rooms.len());
     if node.json {
@@ -100,8 +108,8 @@ pub(super) fn erase(EraseArgs { room, all, namespace, node, .. }: &EraseArgs) ->
     let found = cluster.slots()?;
     if let Some(folder) = &found.unused_store {
         return Ok(fail(format_args!(
-            "the events of an earlier start with --replay remain in {}, which this node does not use: delete that \
-             folder, or erase them while a single instance runs with --replay",
+            "the events of an earlier start with --replay or --retain remain in {}, which this node does not use: delete that \
+             folder, or erase them while a single instance runs with that flag",
             printable(folder)
         )));
     }
@@ -121,8 +129,14 @@ fn scan(cluster: &Cluster<'_>, slots: &[u16]) -> anyhow::Result<Vec<Stored>> {
         progress.report(format_args!("read {done} of {} slots", slots.len()));
         rooms.extend(cluster.headers(*slot, add)?);
     }
-    let rooms = rooms.into_iter().filter(|(_, stored)| stored.events > 0);
-    Ok(rooms.map(|((namespace, room), stored)| Stored { namespace, room, ..stored }).collect())
+    let mut merged = BTreeMap::<(String, String), Stored>::new();
+    for ((namespace, room), Stored { events, newest_ms, .. }) in rooms.into_iter().filter(|(_, it)| it.events > 0) {
+        let (name, room) = value_log::parse(&room).map_or((None, &*room), |(name, room)| (Some(name), room));
+        let stored = merged.entry((namespace, room.to_owned())).or_default();
+        (stored.events, stored.newest_ms) = (stored.events + events, stored.newest_ms.max(newest_ms));
+        stored.retained.extend(name.map(str::to_owned));
+    }
+    Ok(merged.into_iter().map(|((namespace, room), stored)| Stored { namespace, room, ..stored }).collect())
 }
 
 /// Warns if so many nodes are absent that they may hold both copies of a room.

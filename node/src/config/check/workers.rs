@@ -12,6 +12,8 @@ use crate::config::{Code, Replay, Size};
 /// A worker pings every two seconds.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 const REPLAYED_MAX: usize = 10_000;
+/// A join reads each retained name, and has one bit for it.
+const RETAINED_MAX: usize = 64;
 /// A node reads only the beginning of a packet to find its name.
 const EVENT_BYTES_MAX: usize = 100;
 
@@ -29,6 +31,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         let needing = [
             ("workers.history", !workers.history.is_empty()),
             ("replay.events", config.replay.is_on()),
+            ("replay.retain", !config.replay.retain.is_empty()),
             ("workers.route_by", workers.route_by.is_some()),
             ("workers.serve_http", workers.serve_http),
         ];
@@ -69,18 +72,37 @@ fn check_replay(checker: &mut Checker<'_>) {
     checker.within("replay.ttl", &replay.ttl, &HISTORY_TTL_MIN, &HISTORY_TTL_MAX);
     checker.within("replay.hold", &replay.hold, &Duration::ZERO, &Replay::WAIT_MAX);
     check_patterns(checker, "replay.rooms", &replay.rooms);
-    for event in &replay.events {
+    if replay.retain.len() > RETAINED_MAX {
+        checker.refuse(
+            Code::Range,
+            "replay.retain",
+            format!("\"replay.retain\" has more than {RETAINED_MAX} names"),
+            "",
+        );
+    }
+    let replayed = replay.events.iter().map(|event| ("replay.events", "--replay 'chat message'", event, false));
+    let retained = replay.retain.iter().enumerate().map(|(at, event)| {
+        (
+            "replay.retain",
+            "--retain score",
+            event,
+            replay.events.iter().chain(&replay.retain[..at]).any(|it| it == event),
+        )
+    });
+    for (path, example, event, is_repeated) in replayed.chain(retained) {
         let problem = if !is_name(event, EVENT_BYTES_MAX) {
             format!("needs 1 to {EVENT_BYTES_MAX} bytes of text")
         } else if event.contains('*') {
             "is a pattern".to_owned()
         } else if RESERVED_EVENTS.contains(&event.as_str()) {
             "is reserved by Socket.IO".to_owned()
+        } else if is_repeated {
+            "is already replayed or retained".to_owned()
         } else {
             continue;
         };
-        let hint = "name each event that the application broadcasts, as in --replay 'chat message'";
-        checker.refuse(Code::Value, "replay.events", format!("{event:?} in \"replay.events\" {problem}"), hint);
+        let hint = format!("name each event that the application broadcasts once, as in {example}");
+        checker.refuse(Code::Value, path, format!("{event:?} in \"{path}\" {problem}"), &hint);
     }
 }
 

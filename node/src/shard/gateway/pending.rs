@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Answer, History, Position, RequestId},
+    slot::{Answer, History, Position, Publish, RequestId},
     wire::message::Refusal,
 };
 use slab::Slab;
@@ -25,7 +25,7 @@ use crate::{
         handler::{Ack, Code, Refused, host::Call},
         room::{JoinOptions, RoomId, overlap::is_digest},
         socket_ref::{NO_CONNECTION, SocketRef},
-        workers::subscription::Subscription,
+        workers::{subscription::Subscription, value_waits::ValueRead},
     },
 };
 
@@ -87,6 +87,8 @@ pub(super) enum Request {
     },
     /// A write of the record of a connected socket's session.
     WriteRecord,
+    /// A read of a retained event for the sockets that have joined its room, or else the write of one.
+    Value(Option<Box<ValueRead>>),
     /// A read or write of the records of this bucket of users.
     Bucket(u8),
     /// A request whose reply goes to a task as it is.
@@ -103,6 +105,14 @@ pub(super) struct PendingPublish {
     pub(super) outbound: Option<Box<Outbound>>,
     /// The copy for the webhook, sent if the message gets an offset.
     pub(super) webhook: Option<Box<PublishedMessage>>,
+    /// The copy of a retained event, stored if the publish succeeds.
+    pub(super) value: Option<Box<Publish>>,
+}
+
+impl PendingPublish {
+    pub(super) fn new(room: &RoomKey, started: Instant) -> PendingPublish {
+        PendingPublish { room: room.clone(), started, outbound: None, webhook: None, value: None }
+    }
 }
 
 /// A join that its slot has not replied to yet.
@@ -125,9 +135,12 @@ impl Request {
             Request::Publish(_) | Request::Join(_) => 1,
             Request::History(_) | Request::Presence | Request::List => HISTORY_WEIGHT,
             Request::Bulk => BULK_WEIGHT,
-            Request::Group { .. } | Request::WriteRecord | Request::Bucket(_) | Request::Task(_) | Request::Decided => {
-                0
-            }
+            Request::Group { .. }
+            | Request::WriteRecord
+            | Request::Value(_)
+            | Request::Bucket(_)
+            | Request::Task(_)
+            | Request::Decided => 0,
         }
     }
 }

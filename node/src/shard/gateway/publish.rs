@@ -30,6 +30,7 @@ use super::{
     pending::{NO_POSITION, PendingPublish, Request},
 };
 use crate::{
+    policy::value_log,
     runtime::{clock, pressure::Level},
     shard::{
         delivery::epochs,
@@ -37,7 +38,9 @@ use crate::{
         export::Outbound,
         handler::{Outcome, Refused},
         message::{HandlerMessage, Message},
+        room::overlap::is_digest,
         socket_ref::{Requester, SocketRef},
+        workers::storage::value_log_of,
     },
     worker::PUBLISH_ID_PREFIX,
 };
@@ -58,9 +61,12 @@ impl Gateway {
             return self.publish_to_socket(socket_ref, place, publish, now);
         }
         self.start_waiting_joins(socket_ref, &publish.room, now);
-        let outbound = copy_for_bridge(&self.env, socket_ref, &publish);
-        let webhook = self.webhooks.copy_message(&publish);
-        let request = PendingPublish { room: publish.room.clone(), started: now, outbound, webhook };
+        let mut request = PendingPublish::new(&publish.room, now);
+        if value_log::parse(publish.room.room()).is_none() {
+            request.outbound = copy_for_bridge(&self.env, socket_ref, &publish);
+            request.webhook = self.webhooks.copy_message(&publish);
+            request.value = copy_for_value_log(&self.env, &publish);
+        }
         let ask = self.pending.insert(socket_ref, Request::Publish(request));
         self.slots.publish(publish, ask, &mut self.outgoing, now);
         ask.token
@@ -75,7 +81,7 @@ impl Gateway {
         if !is_stored {
             return self.pending.insert_ready(socket_ref, Ok(NO_POSITION));
         }
-        let request = PendingPublish { room: publish.room.clone(), started: now, outbound: None, webhook: None };
+        let request = PendingPublish::new(&publish.room, now);
         let ask = self.pending.insert(socket_ref, Request::Publish(request));
         self.slots.publish(publish, ask, &mut self.outgoing, now);
         ask.token
@@ -91,6 +97,10 @@ impl Gateway {
         self.tally.note_published(Requester::source(socket_ref), u64::from(result.is_ok()));
         self.tally.note_publish_reply(request.started);
         let position = epochs::public_position(&self.env, &request.room, result?);
+        if let Some(value) = request.value {
+            let ask = self.pending.insert(&Requester::Program.socket_ref(), Request::Value(None));
+            self.slots.publish(*value, ask, &mut self.outgoing, clock::now());
+        }
         if let Some(outward) = request.outbound {
             self.outgoing.send_to_bridge(*outward);
         }
@@ -192,6 +202,14 @@ fn is_external(env: &Env, publish: &Publish) -> bool {
 
 fn is_workers(env: &Env, publish: &Publish) -> bool {
     env.settings.config.workers.enabled && publish.id.starts_with(PUBLISH_ID_PREFIX)
+}
+
+/// The copy of a retained event of the HTTP API or the Redis bridge. Digests only keep the members of several rooms from
+/// receiving an event twice.
+fn copy_for_value_log(env: &Env, publish: &Publish) -> Option<Box<Publish>> {
+    let room = value_log_of(env, || publish.room.clone(), &publish.payload)?;
+    let is_for_whole_room = is_external(env, publish) && publish.except.iter().all(|name| is_digest(name));
+    is_for_whole_room.then(|| Box::new(Publish { room, except: Vec::new(), ..publish.clone() }))
 }
 
 fn copy_for_bridge(env: &Env, socket_ref: &SocketRef, publish: &Publish) -> Option<Box<Outbound>> {

@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Publish, Want},
+    slot::{Answer, Publish, Want},
 };
 use protocol::{
     engine::session::CloseReason,
@@ -15,10 +15,12 @@ use protocol::{
 use super::{
     Gateway,
     outgoing::Task,
-    pending::{JoinRequest, NO_POSITION, Then},
+    pending::{self, JoinRequest, NO_POSITION, Then},
 };
 use crate::{
     formats::conn_key::ConnKey,
+    logging::log_limit::warn_limited,
+    metrics::DropReason,
     policy::refusal::Refused,
     runtime::clock,
     shard::{
@@ -34,9 +36,11 @@ use crate::{
         workers::{
             host::{Host, Parts},
             membership::Membership,
+            retainer,
             state::Workers,
             storage::Request,
             subscription::Subscription,
+            value_waits::ValueRead,
         },
     },
 };
@@ -103,6 +107,12 @@ impl Host for Gateway {
             Err(why) => self.pending.insert_ready(&requester, Err(why)),
         };
         self.pending.set_then(token, reply_to(request, want));
+    }
+
+    fn read_value(&mut self, read: ValueRead) {
+        let log = read.log().clone();
+        let ask = self.pending.insert(&Requester::Program.socket_ref(), pending::Request::Value(Some(Box::new(read))));
+        self.slots.read_history(&log, Want::Last(1), ask, &mut self.outgoing);
     }
 
     fn activate_session(&mut self, socket: &SocketRef, now: Instant) {
@@ -178,6 +188,17 @@ impl Host for Gateway {
 }
 
 impl Gateway {
+    /// Handles the reply to the read of a retained event, or to its write.
+    pub(super) fn complete_value(&mut self, read: Option<Box<ValueRead>>, answer: Answer) {
+        if let Some(read) = read {
+            let history = if let Answer::History(Ok(history)) = &answer { Some(history) } else { None };
+            retainer::complete(self, &read, history, clock::now());
+        } else if let Answer::Published(Err(why)) = answer {
+            self.tally.dropped.push(DropReason::Store);
+            warn_limited!(?why, "a retained event was delivered but not stored");
+        }
+    }
+
     /// Passes the reply to `Host::subscribe` to worker mode.
     pub(super) fn complete_subscription(&mut self, subscription: Subscription, outcome: Result<Outcome, Refused>) {
         let history = match outcome {

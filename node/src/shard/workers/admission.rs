@@ -72,7 +72,11 @@ impl<'a, G: Host> Admission<'a, G> {
 
     /// The CONNECT packet for a client that must be recognized when it returns, and has no session to show for that.
     fn with_marked_pid(&mut self, socket: &SocketRef, connect: &Packet) -> Option<Packet> {
-        if !self.gateway.env().settings.config.replay.is_on() {
+        let (config, link) = (&self.gateway.env().settings.config.replay, self.gateway.workers().link_of(socket.key)?);
+        if !config.retain.is_empty() && !link.hello().retain {
+            warn_limited!("a worker does not retain events: upgrade its package starling-worker");
+        }
+        if !config.is_on() {
             return None;
         }
         let owned = self.gateway.workers_mut().connections.get_mut(socket.key)?;

@@ -23,6 +23,7 @@ use super::{
     recovery::Missing,
     replayer,
     restorer::Restorer,
+    retainer,
     selection::room_key,
     state::Workers,
     storage::{self, Request},
@@ -171,7 +172,7 @@ impl<'a, G: Host> Driver<'a, G> {
                     self.gateway.workers_mut().sessions.received.advance(source, position);
                 }
                 if let Shared::Marker(publish) = &shared {
-                    let room = publish.room_key();
+                    let room = storage::stored_in(self.gateway.env(), publish);
                     if !self.gateway.workers_mut().order.sequencer_mut().open_marker(
                         link.id(),
                         publish.number,
@@ -306,6 +307,7 @@ impl<'a, G: Host> Driver<'a, G> {
         Balancer::new(self.gateway, now).handle_timeout();
         Membership::new(self.gateway, now).retry();
         replayer::handle_tick(self.gateway, now);
+        retainer::handle_tick(self.gateway, now);
     }
 
     fn forget_links(&mut self) {

@@ -27,6 +27,7 @@ use super::{
     replayer::{self, Replayer},
     restorer::Restorer,
     resume::{Evacuation, Phase},
+    retainer,
     selection::{audience, room_key},
     sequencer::Release,
     subscription::HistoryJoin,
@@ -115,7 +116,7 @@ impl<G: Host> Executor<'_, G> {
             }
             Action::Decline { namespace } => Restorer::new(self.gateway, self.now).decline(key, &namespace),
             Action::AwaitReplay { room, early } => Replayer::new(self.gateway, &room, self.now).announce(key, &early),
-            Action::Settled => self.gateway.workers_mut().replays.note_settled(key, self.now),
+            Action::Settled => self.gateway.workers_mut().note_settled(key, self.now),
             Action::Drain => self.gateway.delivery().await_drain(key),
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
@@ -208,6 +209,7 @@ impl<G: Host> Executor<'_, G> {
         stored: Option<&Frame>,
         skip: &[ConnKey],
     ) {
+        retainer::note_broadcast(self.gateway, broadcast);
         let Broadcast { target, volatile, position, seq, packet } = broadcast;
         let (peers, link) = (&mut self.gateway.workers_mut().peers, self.link.id());
         let mut with_token = None;
@@ -247,6 +249,7 @@ impl<G: Host> Executor<'_, G> {
     }
 
     fn broadcast_with_ack(&mut self, broadcast: &Broadcast, timeout: Duration, reply: &JointReply) {
+        retainer::note_broadcast(self.gateway, broadcast);
         let Broadcast { target, volatile, packet, .. } = broadcast;
         let recipients = self.gateway.selector().select(target, self.link.id());
         if recipients.is_empty() {

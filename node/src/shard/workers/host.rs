@@ -16,7 +16,7 @@ use protocol::{
 
 use super::{
     delivery::Delivery, handshakes::Handshaker, operation::Recipients, order::Order, selection::Selector,
-    state::Workers, storage::Request, subscription::Subscription,
+    state::Workers, storage::Request, subscription::Subscription, value_waits::ValueRead,
 };
 use crate::{
     auth::identity::Identity,
@@ -63,6 +63,8 @@ pub(crate) trait Host {
     fn submit(&mut self, request: Request, message: Result<Option<Publish>, Refused>, now: Instant);
     /// Reads a page of history. The request gets its reply after this call has returned.
     fn read(&mut self, request: Request, page: Result<(RoomKey, Want), Refused>);
+    /// Reads the log of a value. The reply goes to `retainer::complete`, after this call has returned.
+    fn read_value(&mut self, read: ValueRead);
     /// Counts a session that has become live, and schedules the renewal of its record.
     fn activate_session(&mut self, socket: &SocketRef, now: Instant);
     /// Writes a session's record if it has changed and no write is in flight.

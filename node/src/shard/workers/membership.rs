@@ -26,6 +26,7 @@ use super::{
     delivery::Message,
     host::Host,
     replayer::Replayer,
+    retainer,
     selection::room_key,
     storage,
     subscription::{ALL_RETAINED, HistoryJoin, LOOK_BACK, Purpose, Subscription},
@@ -171,6 +172,7 @@ impl<'a, G: Host> Membership<'a, G> {
         let Some(rooms) = self.gateway.clients().socket(socket).map(|socket| &socket.rooms) else { return };
         let Some(at) = rooms.iter().position(|room| *room == id) else { return };
         Replayer::new(self.gateway, room, self.now).cancel(socket.key, ReplayResult::Left);
+        retainer::note_leave(self.gateway, room, socket);
         self.gateway.delivery().take_from_rooms(socket.key);
         if let Some(socket) = self.gateway.clients_mut().socket_mut(socket) {
             socket.rooms.swap_remove(at);

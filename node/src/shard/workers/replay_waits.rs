@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The time after a socket's handlers in which its page can mount or clear the list that shows the events.
-const PAGE_DELAY: Duration = Duration::from_millis(250);
+pub(super) const PAGE_DELAY: Duration = Duration::from_millis(250);
 /// Once the handlers have finished, a live event waits at least this long for the replay to be read.
 const WITHHELD_MAX: Duration = Duration::from_secs(3);
 /// For at most so long after a join, a worker's events wait until it is known whether the room has old ones.
@@ -105,6 +105,10 @@ impl Wait {
 
     pub(super) fn withheld(&self) -> &[Rc<Withheld>] {
         &self.withheld
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.due
     }
 
     pub(super) fn is_returning(&self) -> bool {

@@ -31,6 +31,7 @@ use super::{
     delivery::{Message, unordered_source},
     host::Host,
     replay_waits::{Wait, Withheld},
+    retainer,
     returns::Need,
     subscription::{LOOK_BACK, Purpose, Subscription},
     tracker::Tracker,
@@ -106,17 +107,22 @@ impl<'a, G: Host> Replayer<'a, G> {
         let need = self.gateway.workers().connections.get(socket.key).map(|it| it.returns.need(socket, self.now));
         let replays = &mut self.gateway.workers_mut().replays;
         let Some(wait) = replays.note_join(self.room, socket, need == Some(Need::Rest)) else { return };
+        let due = wait.due();
         if !wait.withheld().is_empty() {
             Tracker::new(self.gateway, self.now).note_withheld(socket, self.room);
         }
-        let (env, workers, name) = (self.gateway.env(), self.gateway.workers(), self.room.room());
-        let is_storable = name.is_empty() || (env.context.names.room(name).is_ok() && !env.context.is_socket_id(name));
+        let (context, name) = (&self.gateway.env().context, self.room.room());
+        let is_storable = name.is_empty() || (context.names.room(name).is_ok() && !context.is_socket_id(name));
         // The sessions that workers hold themselves need a token on each event.
-        let owned = workers.connections.get(socket.key).filter(|owned| !owned.recoverable);
-        match owned.filter(|_| is_storable && env.settings.policy.has_replay(name)) {
+        let owned = self.gateway.workers().connections.get(socket.key);
+        let is_served = is_storable && owned.is_some_and(|owned| !owned.recoverable);
+        if is_served {
+            retainer::note_join(self.gateway, self.room, socket, due, self.now);
+        }
+        match need.filter(|_| is_served && self.gateway.env().settings.policy.has_replay(name)) {
             None => _ = self.end(socket.key, None),
-            Some(_) if need == Some(Need::Nothing) => self.skip(socket.key, ReplayResult::Returning),
-            Some(_) if workers.replays.is_full() => self.skip(socket.key, ReplayResult::Overflow),
+            Some(Need::Nothing) => self.skip(socket.key, ReplayResult::Returning),
+            Some(_) if self.gateway.workers().replays.is_full() => self.skip(socket.key, ReplayResult::Overflow),
             Some(_) => {
                 self.gateway.workers_mut().order.sequencer_mut().add_joiner(self.room, socket.key, 0, self.now);
                 self.probe(socket.key, is_newcomer);

@@ -233,6 +233,16 @@ impl Sequencer {
         }
     }
 
+    /// Whether the `newest` frame of a value's log is about to be replaced by a publish that this shard has delivered, or
+    /// has a marker that is still to come, with those of older events. Neither lasts longer than [`TIMEOUT`].
+    pub(super) fn is_outdated(&mut self, log: &RoomKey, newest: &[Arc<Frame>], now: Instant) -> bool {
+        let is_recent = |frame: &Frame| Duration::from_millis(clock::wall_ms().saturating_sub(frame.time_ms)) < TIMEOUT;
+        let links = Vec::from_iter(self.publishers.keys().copied());
+        links.iter().for_each(|link| self.confirm(*link, log, newest, !newest.is_empty()));
+        links.iter().any(|link| self.is_unconfirmed(*link, log, now))
+            || newest.last().is_some_and(|frame| self.awaits_marker(frame) && is_recent(frame))
+    }
+
     /// Finds workers that wait for each other: each one's oldest marker is behind a frame of the next. If there are
     /// such, makes one of those markers overdue and returns true.
     pub(super) fn break_cycle(&mut self, oldest_markers: &BTreeMap<LinkId, u64>, now: Instant) -> bool {

@@ -22,13 +22,18 @@ use super::{
     replay_waits::ReplayWaits,
     resume::{Balance, Evacuations, Stickiness},
     subscription::Retries,
+    value_waits::ValueWaits,
 };
 use crate::{
     config::route_by::RouteBy,
     formats::conn_key::ConnKey,
     runtime::clock,
-    shard::{connection::clients::Clients, env::Env, room::Rooms},
-    worker::{PUBLISH_ID_PREFIX, link::Link, rooms::unescape},
+    shard::{
+        connection::clients::Clients,
+        env::Env,
+        room::{Rooms, overlap::is_digest},
+    },
+    worker::{PUBLISH_ID_PREFIX, link::Link, retained, rooms::unescape},
 };
 
 /// How often timeouts are checked while anything waits.
@@ -52,6 +57,7 @@ pub(crate) struct Workers {
     pub(super) doubts: Doubts,
     pub(super) newcomers: Newcomers,
     pub(super) replays: ReplayWaits,
+    pub(super) values: ValueWaits,
     pub(super) recent_leaves: RecentLeaves,
     enabled: bool,
     has_had_listeners: bool,
@@ -90,6 +96,13 @@ impl Workers {
                 room.head.handle_message(Position { lineage: frame.lineage, n: frame.n });
             }
         }
+        if !self.values.is_empty()
+            && self.values.has_room(&frame.room)
+            && frame.except.iter().all(|name| is_digest(name))
+            && let Some(name) = retained::index_of(&env.settings.config.replay, &frame.payload)
+        {
+            self.values.note_live(&frame.room, name, |_| false);
+        }
         let may_be_withheld = self.newcomers.of(&frame.room).is_some() || self.replays.has_room(&frame.room);
         self.enabled && self.order.take_frame(frame, may_be_withheld, clock::now)
     }
@@ -100,6 +113,12 @@ impl Workers {
             self.order.note_member(room, member);
             self.interest.add(unescape(room.room()));
         }
+    }
+
+    /// Records that the handlers which were running at a connection's joins have finished.
+    pub(super) fn note_settled(&mut self, key: ConnKey, now: Instant) {
+        self.replays.note_settled(key, now);
+        self.values.note_settled(key, now);
     }
 
     /// Has the workers' broadcasts to a room routed to this shard, although it may have no member here.
@@ -163,6 +182,7 @@ impl Workers {
             && self.retries.is_idle()
             && self.evacuations.is_empty()
             && self.replays.is_empty()
+            && self.values.is_empty()
             && self.doubts.is_empty()
             && self.balance.is_idle()
             && !self.sessions.has_unwritten()

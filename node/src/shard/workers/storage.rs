@@ -19,14 +19,17 @@ use serde_json::{Value, json};
 use crate::{
     formats::envelope,
     logging::log_limit::warn_limited,
-    policy::refusal::{Code, Refused},
+    policy::{
+        refusal::{Code, Refused},
+        value_log,
+    },
     shard::{audience::Audience, env::Env, room::overlap},
     worker::{
         batch::Share,
         command::{Publish, Range},
         event::{Event, Item},
         link::Link,
-        publish_id, rooms,
+        publish_id, retained, rooms,
     },
 };
 
@@ -43,9 +46,23 @@ pub(crate) struct Request {
     pub(super) _share: Share,
 }
 
+/// The log in which a message to a room is stored instead, if its name is retained.
+pub(crate) fn value_log_of(env: &Env, room: impl FnOnce() -> RoomKey, frames: &[u8]) -> Option<RoomKey> {
+    let config = &env.settings.config.replay;
+    let (name, room) = (&config.retain[retained::index_of(config, frames)?], room());
+    env.settings.policy.has_values(room.room()).then(|| value_log::of(&room, name))
+}
+
+/// The room of the store that receives a message.
+pub(super) fn stored_in(env: &Env, publish: &Publish) -> RoomKey {
+    value_log_of(env, || publish.room_key(), publish.broadcast.packet.frames()).unwrap_or_else(|| publish.room_key())
+}
+
 /// Whether a message is submitted to its room's owner. If not, its markers deliver it without waiting.
 pub(super) fn is_stored(env: &Env, publish: &Publish) -> bool {
-    !is_only_delivered(env, publish) && check(env, publish).is_ok()
+    value_log_of(env, || publish.room_key(), publish.broadcast.packet.frames()).is_none()
+        && !is_only_delivered(env, publish)
+        && check(env, publish).is_ok()
 }
 
 /// The room of a socket id has no history: the gateway would deliver the message in addition to its marker. A replay
@@ -81,7 +98,8 @@ pub(super) fn message(env: &Env, link: &Link, publish: &Publish) -> Result<Optio
     packed.extend(except.drain(except.len().min(NAMED_MAX)..));
     except.extend(packed.chunks(Audience::ROOMS_MAX).map(overlap::digest));
     Ok(Some(slot::Publish {
-        room: RoomKey::new(&target.namespace, &publish.room),
+        room: value_log_of(env, || publish.room_key(), publish.broadcast.packet.frames())
+            .unwrap_or_else(|| RoomKey::new(&target.namespace, &publish.room)),
         flags: 0,
         id: publish_id(&link.hello().id, publish.number).into(),
         from: Default::default(),

@@ -1,7 +1,8 @@
 // Which broadcasts the nodes store. Their settings differ during a rolling deploy.
 //
 // A room has a history if any node gives it one, because the new code may already use it. An event is replayed only if
-// all nodes name it, because the clients of another node would not be recognized when they reconnect.
+// all nodes name it, because the clients of another node would not be recognized when they reconnect. A retained
+// event takes the same path, and the node stores it apart.
 
 import type { NodeSettings } from "../wire/inbound.js";
 import type { Target } from "../wire/outbound.js";
@@ -58,8 +59,9 @@ export class StorageRules {
   #combine(): void {
     const all = [...this.#byNode.values()];
     this.#history = [...new Set(all.flatMap(({ history }) => history))];
-    const isShared = (event: string) => all.every(({ replay }) => replay?.events.includes(event));
-    this.#events = new Set(all[0]?.replay?.events.filter(isShared));
+    const shared = (list: "events" | "retain") =>
+      all[0]?.replay?.[list]?.filter((event) => all.every(({ replay }) => replay?.[list]?.includes(event))) ?? [];
+    this.#events = new Set([...shared("events"), ...shared("retain")]);
     this.#replayRooms = all.map(({ replay }) => replay?.rooms ?? []).filter((patterns) => patterns.length > 0);
   }
 }

@@ -14,7 +14,7 @@ export interface NodeSettings {
   redis?: boolean;
   history: string[];
   /** Absent if the node does not take AWAIT_REPLAY. */
-  replay?: { events: string[]; rooms: string[] };
+  replay?: { events: string[]; rooms: string[]; retain?: string[] };
   recovery_window_ms?: number;
   /** The interval of the node's PING on this link. */
   ping_ms?: number;

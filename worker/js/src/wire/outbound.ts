@@ -36,6 +36,7 @@ export interface Hello {
   probes: boolean;
   interest: boolean;
   replay: boolean;
+  retain: boolean;
   seq: number;
   number: number;
   resume: boolean;

@@ -94,6 +94,7 @@ class Links:
             "interest": True,
             "tolerant": True,
             "replay": True,
+            "retain": True,
             "seq": 0,
             "number": self._published,
             "revision": 6,

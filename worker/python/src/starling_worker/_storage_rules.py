@@ -1,7 +1,8 @@
 """Which broadcasts the nodes store. Their settings differ during a rolling deploy.
 
 A room has a history if any node gives it one, because the new code may already use it. An event is replayed only if all
-nodes name it, because the clients of another node would not be recognized when they reconnect.
+nodes name it, because the clients of another node would not be recognized when they reconnect. A retained event
+takes the same path, and the node stores it apart.
 """
 
 import re
@@ -17,6 +18,10 @@ def _compile(patterns: Iterable[str]) -> list[re.Pattern[str]]:
 
 def _matches(patterns: list[re.Pattern[str]], room: str) -> bool:
     return any(pattern.fullmatch(room) for pattern in patterns)
+
+
+def _shared(replays: Sequence[Json], key: str) -> set[str]:
+    return set.intersection(*(set(each.get(key, ())) for each in replays)) if replays else set()
 
 
 class StorageRules:
@@ -57,5 +62,5 @@ class StorageRules:
     def _combine(self) -> None:
         self._history = _compile({pattern for settings in self._by_node.values() for pattern in settings["history"]})
         replays = [settings.get("replay", {"events": [], "rooms": []}) for settings in self._by_node.values()]
-        self._events = set.intersection(*(set(each["events"]) for each in replays)) if replays else set()
+        self._events = _shared(replays, "events") | _shared(replays, "retain")
         self._replay_rooms = [_compile(each["rooms"]) for each in replays if each["rooms"]]

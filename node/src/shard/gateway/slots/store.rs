@@ -22,6 +22,7 @@ use self::reads::Reads;
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{DropReason, Evicted},
+    policy::value_log,
     runtime::{clock, memory_budget::Storing},
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
@@ -85,11 +86,13 @@ impl StoreClient {
             return false;
         }
         let (settings, room) = (self.context.settings(), &frame.room);
+        // A value replaces the previous one, which would otherwise be sent in its place.
+        let spares_known = storing == Storing::KnownRooms || value_log::parse(room.room()).is_some();
         settings.policy.is_replay_room(room)
             && frame.revision() == 0
             && clock::wall_ms().saturating_sub(frame.time_ms) < NEW_FRAME_MS
             && !settings.sync_namespaces.iter().any(|pattern| pattern.matches_shape(room.namespace()))
-            && (storing == Storing::Nothing || !self.context.store.indexes(frame.slot, room.as_bytes()))
+            && !(spares_known && self.context.store.indexes(frame.slot, room.as_bytes()))
     }
 
     /// Queues a frame for the store. `body` is the encoded frame.

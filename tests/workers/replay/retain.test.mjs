@@ -1,0 +1,84 @@
+// Which joins receive the values of `--retain`, and what an operator does with them, on one instance.
+
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { describe, test } from "node:test";
+import { isolate } from "../../support/machines.mjs";
+import { freshFolder } from "../../support/scratch.mjs";
+import { LANGUAGES } from "../../support/service/service.mjs";
+import { pause } from "../../support/wait.mjs";
+import { Page, range, REPLAY, RETAIN, score, serviceOf, text, valuesOf } from "./pages.mjs";
+
+await isolate();
+
+/** @param {number} value @param {string | null} room */
+const clock = (value, room) => ["emit", "clock", value, room, null];
+
+describe("retained events", { concurrency: true }, () => {
+  for (const language of LANGUAGES) {
+    test(language, async (t) => {
+      const one = await serviceOf(language, { mode: "keep", flags: [...RETAIN, ...REPLAY] }, { test: t }).add();
+      const writer = await Page.open(one);
+
+      await t.test("every join and reconnect brings the newest event of each name, oldest first", async () => {
+        await writer.do(score("1:0", "final"), score("2:0", "final"), score("0:7", "friendly"), ["sleep", 5], ...range(300).map((n) => clock(n, "final")));
+        const page = await Page.open(one, [["join", "final"]]);
+        await page.until(() => page.events.length >= 2);
+        await page.reconnect(one, () => writer.do(score("2:1", "final")));
+        await page.until(() => page.events.length >= 4);
+        assert.deepEqual(page.events, [["score", "2:0"], ["clock", 299], ["clock", 299], ["score", "2:1"]]);
+      });
+
+      await t.test("a namespace has values too, and a room can have both a replay and values", async () => {
+        await (await Page.open(one, undefined, { namespace: "/other" })).do(score("all"), text("line"));
+        const page = await Page.open(one, undefined, { namespace: "/other" });
+        await page.until(() => page.events.length >= 2);
+        assert.deepEqual(page.events.toSorted(), [["score", "all"], ["text", "line"]]);
+      });
+
+      await t.test("a live event does not wait, and no older value follows it", async () => {
+        await writer.do(clock(1, "live"), ["sleep", 5], score("0:0", "live"));
+        const page = await Page.open(one);
+        const atAck = await new Promise((resolve) => page.socket.emit("do", [["join", "live"], clock(2, "live")], () => resolve([...page.events])));
+        await page.until(() => page.events.length >= 2);
+        assert.deepEqual([atAck, page.events], [[["clock", 2]], [["clock", 2], ["score", "0:0"]]]);
+      });
+
+      await t.test("a visitor that a slow handler refuses receives no value", async () => {
+        await writer.do(score("secret", "closed"), score("public", "open"));
+        const page = await Page.open(one);
+        await page.do(["join", "closed"], ["sleep", 600], ["leave", "closed"], ["join", "open"]);
+        await page.until(() => page.events.length > 0);
+        await pause(300);
+        assert.deepEqual(page.events, [["score", "public"]]);
+      });
+    });
+  }
+
+  test("values come from the HTTP API too, last through a restart, and are listed, backed up and erased with their room", async (t) => {
+    const env = { STARLING_SERVER__ADMIN_LISTEN: "127.0.0.1:3001" };
+    const service = serviceOf("node", { mode: "keep", flags: RETAIN, cwd: freshFolder(), env }, { test: t });
+    const first = await service.add();
+    await (await Page.open(first)).do(score("1:0", "a"), score("2:0", "a"), clock(9, "a"));
+    const published = await first.command(["publish", "b", "score", '"0:7"']);
+    assert.equal(published.code, 0, published.output);
+    assert.deepEqual(await valuesOf(first, "b"), ["0:7"]);
+
+    const second = await service.restart(first, { flags: ["--retain", "score"] });
+    const history = async (/** @type {typeof first} */ instance, /** @type {string[]} */ ...words) => {
+      const { code, stdout, output } = await instance.command(["history", ...words, "--json"]);
+      assert.equal(code, 0, output);
+      return JSON.parse(stdout);
+    };
+    // The HTTP API's event is also in its room's own history.
+    const listed = async () => (await history(second, "list")).rooms.filter(({ room }) => !room.startsWith("marker")).map(({ room, events, retained }) => `${room} ${events} ${retained.toSorted()}`);
+    assert.deepEqual([await valuesOf(second, "a"), await listed()], [["2:0"], ["a 2 clock,score", "b 2 score"]]);
+    const backup = join(freshFolder(), "backup");
+    await history(second, "backup", backup);
+    assert.deepEqual([await history(second, "erase", "a"), await listed(), await valuesOf(second, "a")], [{ rooms: 1, events: 2 }, ["b 2 score"], []]);
+
+    const fresh = await service.add({ cwd: freshFolder() });
+    await history(fresh, "restore", backup);
+    assert.deepEqual((await valuesOf(fresh, "a")).toSorted(), ["2:0", 9]);
+  });
+});
