@@ -106,9 +106,7 @@ pub(super) fn assemble(
     let behind = backend::start(config, opened.generation, &metrics, health.clone());
     let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
-    let link_shards = if config.packs_shards() { 1 } else { shards };
-    let workers = if config.workers.enabled { Registry::new(shards, link_shards) } else { Registry::default() };
-    open_retained(&workers, config);
+    let workers = registry(config, shards);
     settings.policy.retain_for_workers(workers.journal().shared_retention());
     let live = SharedSettings::new(ArcSwap::from_pointee(settings));
     let Layers { handler, headers, api_keys, visits } =
@@ -184,11 +182,14 @@ fn load_tombstones(store: &Store) -> Tombstones {
     }
 }
 
-/// Reads since when each name has been retained. The values in a folder that this node does not use become stale.
-fn open_retained(workers: &Registry, config: &NodeConfig) {
+/// Also reads since when each name has been retained. The values in a folder that this node does not use become stale.
+fn registry(config: &NodeConfig, shards: usize) -> Registry {
+    let link_shards = if config.packs_shards() { 1 } else { shards };
+    let workers = if config.workers.enabled { Registry::new(shards, link_shards) } else { Registry::default() };
     let dir = (config.store.kind == StoreKind::Sled).then_some(config.store.dir.as_path());
     workers.retained_names().open(&config.replay, dir, clock::wall_ms());
     if let Some(unused) = config.launch.as_ref().and_then(|launch| launch.unused_store.as_deref()) {
         RetainedNames::default().open(&Replay::default(), Some(unused), 0);
     }
+    workers
 }

@@ -189,9 +189,9 @@ impl Host for Gateway {
 
 impl Gateway {
     /// Handles the reply to the read of a retained event, or to its write.
-    pub(super) fn complete_value(&mut self, read: Option<Box<ValueRead>>, answer: Answer) {
+    pub(super) fn complete_value(&mut self, read: Option<Box<ValueRead>>, answer: &Answer) {
         if let Some(read) = read {
-            let history = if let Answer::History(Ok(history)) = &answer { Some(history) } else { None };
+            let history = if let Answer::History(Ok(history)) = answer { Some(history) } else { None };
             retainer::complete(self, &read, history, clock::now());
         } else if let Answer::Published(Err(why)) = answer {
             self.tally.dropped.push(DropReason::Store);
