@@ -4,7 +4,7 @@ use crate::{
     config::Replay,
     shard::{audience::EVERYONE, context::Context},
     worker::{
-        command::{Action, Broadcast, Bulk, BulkAction, Change, Command},
+        command::{Action, Broadcast, Command},
         replay::{self, Unstored},
         retained, rooms,
     },
@@ -21,7 +21,7 @@ pub(super) fn is_stored(context: &Context, broadcast: &Broadcast) -> bool {
         && obstacle(context, broadcast, 1).is_none()
 }
 
-/// Logs why a command's event is not stored, if `config` names it, or that its join has no replay.
+/// Logs why a command's event is not stored, if `config` names it.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other commands have no event")]
 pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
     let (packet, why): (_, &dyn Fn() -> Option<Unstored>) = match command {
@@ -33,12 +33,6 @@ pub(super) fn explain(context: &Context, config: &Replay, command: &Command) {
         Command::BroadcastAck { broadcast, .. } => (&broadcast.packet, &|| Some(Unstored::Acks)),
         Command::Connection(_, Action::Write { packet, .. } | Action::Emit { packet, .. }) => {
             (packet, &|| Some(Unstored::OneSocket))
-        }
-        Command::Bulk(Bulk { action: BulkAction::Membership(Change::Join(joined)), .. }) => {
-            if joined.iter().any(|room| context.settings().policy.stores_for_joins(&rooms::escape(room))) {
-                context.workers.replay_names().explain_bulk_join();
-            }
-            return;
         }
         _ => return,
     };

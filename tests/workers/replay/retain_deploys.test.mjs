@@ -28,12 +28,13 @@ test("instances in two languages", async (t) => {
   });
 
   await t.test("a recovered page receives the retained events that it has missed", async () => {
-    const [writer, page] = [await Page.open(all[0]), await Page.open(all[1], [["join", "kept"]])];
+    const [writer, page] = [await Page.open(all[1]), await Page.open(all[0], [["join", "kept"]])];
     await writer.do(score(1, "kept"));
     await page.until(() => page.events.length === 1);
-    await page.reconnect(all[1], () => writer.do(score(2, "kept"), score(3, "kept")));
+    await page.reconnect(all[0], () => writer.do(score(2, "kept"), score(3, "kept")));
     await page.until(() => page.events.length >= 3);
     assert.deepEqual([page.events.map(([, value]) => value), page.socket.recovered], [[1, 2, 3], true]);
+    assert.doesNotMatch(service.output, /gives no replay/);
   });
 
   await t.test("the events of emitters are retained", async () => {

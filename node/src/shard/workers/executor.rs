@@ -304,6 +304,7 @@ impl<G: Host> Executor<'_, G> {
                         Change::Join(rooms) => connections.notify_joined(&socket, rooms),
                         Change::Leave(rooms) => connections.notify_left(&socket, rooms),
                     }
+                    replayer::explain_bulk(self.gateway, &socket, change);
                     Membership::new(self.gateway, self.now).apply(&socket, change);
                 }
                 // The sender disconnects its own sockets, unless it has just released them.

@@ -45,7 +45,7 @@ use crate::{
         recovery::{room_hash, shown},
         socket_ref::SocketRef,
     },
-    worker::{PUBLISH_ID_PREFIX, packet::Packet},
+    worker::{PUBLISH_ID_PREFIX, command::Change, packet::Packet, rooms::room_key},
 };
 
 const SOCKET_ID_CHARS: usize = 20;
@@ -78,6 +78,19 @@ pub(super) fn cancel_all(gateway: &mut impl Host, socket: &SocketRef, now: Insta
         if room.namespace() == &*socket.namespace {
             Replayer::new(gateway, &room, now).cancel(socket.key, ReplayResult::Left);
         }
+    }
+}
+
+/// Logs if a bulk operation is about to add a member without a replay. Workers also use one to restore a session's rooms.
+pub(super) fn explain_bulk(gateway: &impl Host, socket: &SocketRef, change: &Change) {
+    let (Change::Join(names), settings) = (change, &gateway.env().settings) else { return };
+    let lacks_replay = |room: RoomKey| {
+        settings.policy.stores_for_joins(room.room())
+            && !gateway.members().is_in(socket, room.room())
+            && gateway.workers().replays.get(&room, socket.key).is_none()
+    };
+    if settings.config.replay.stores() && names.iter().map(|name| room_key(&socket.namespace, name)).any(lacks_replay) {
+        gateway.env().context.workers.replay_names().explain_bulk_join();
     }
 }
 
