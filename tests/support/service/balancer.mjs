@@ -15,7 +15,7 @@ import { until } from "../wait.mjs";
  */
 
 /** `any` is round robin. `user` hashes the query parameter of that name, and `address` the visitor's address. */
-const ROUTING = { any: "", user: "hash $user consistent;", address: "hash $remote_addr;" };
+const ROUTING = { any: "", random: "random;", user: "hash $user consistent;", address: "hash $remote_addr;" };
 const WAIT_MS = 60_000;
 
 /** A reload closes idle connections, which could fail a visitor's request, so none is kept. @param {string} servers @param {Balancing} balancing */

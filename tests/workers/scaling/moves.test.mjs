@@ -76,7 +76,8 @@ for (const language of LANGUAGES) {
 describe("in either language", { concurrency: 3 }, () => {
   test("with --balance a new replica gets its share after a minute, and otherwise stays empty", async (t) => {
     const scaleOut = async (/** @type {string[]} */ flags) => {
-      const service = await startReplicas("node", 1, { test: t, flags });
+      // Without other traffic, round robin can send each client's four requests to the two replicas in the same order.
+      const service = await startReplicas("node", 1, { test: t, flags, balancing: { routing: "random" } });
       const users = new Users(service);
       await users.fill(60);
       await service.add();
