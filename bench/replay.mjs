@@ -72,7 +72,8 @@ const cpuOf = ({ service }) => sum(service.instances.flatMap(({ program: { child
 async function measure(sides, event) {
   const before = sides.map(cpuOf);
   for (let slice = 0; slice < slices; slice++) {
-    for (const { clients } of sides) {
+    // The side that is served first has a disadvantage of some percent.
+    for (const { clients } of slice % 2 ? sides.toReversed() : sides) {
       for (let first = 0; first < CLIENTS; first += ROOM_SIZE) send(clients[first], `r${first / ROOM_SIZE}`, event, slice);
       await Promise.all(clients.map((client) => once(client, "42")));
     }
@@ -95,7 +96,7 @@ async function compareCosts(baseline) {
   /** @type {Record<string, number[][]>} */
   const costs = { other: [], named: [], join: [] };
   for (let round = 0; round < rounds; round++) {
-    // The side that is served first may have an advantage, so they take turns.
+    // The sides also take turns at starting first.
     const inTurn = (pair) => (round % 2 ? pair.toReversed() : pair);
     const sides = await Promise.all(inTurn([FLAG, baseline]).map(startSide));
     for (const event of ["other", "named"]) {

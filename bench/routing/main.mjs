@@ -13,18 +13,18 @@ import { countLossAtKills } from "./kills.mjs";
 import { saturate } from "./saturation.mjs";
 import { ALL, ONE, Side, SYSTEMS } from "./side.mjs";
 
-const DEFAULTS = { application: "node", sizes: "3,12", rounds: "5", bytes: "100", workers: "8", kills: "10", faults: "3", senders: "1", against: "" };
+const DEFAULTS = { application: "node", sizes: "3,12", rounds: "5", bytes: "100", workers: "8", kills: "10", faults: "3", senders: "1", against: "", events: "150" };
 const { values } = parseArgs({ options: Object.fromEntries(Object.entries(DEFAULTS).map(([name, value]) => [name, { type: "string", default: value }])) });
 const [rounds, bytes, workers, kills, faults] = [values.rounds, values.bytes, values.workers, values.kills, values.faults].map(Number);
-const [EVENTS, GAP_MS, IDLE_MS, SETTLE_MS] = [150, 10, 10_000, 3000];
+const [EVENTS, GAP_MS, IDLE_MS, SETTLE_MS] = [Number(values.events), 10, 10_000, 3000];
 /** Node.js compiles a function only after many calls. */
 const WARM_UP_EVENTS = values.application === "node" ? 3000 : 100;
 
 /** Returns the rows of the table for clusters of this size. @param {number} size @returns {Promise<string[]>} */
 async function compare(size) {
-  const sides = Object.keys(SYSTEMS).map((system) => new Side(system, values.application, size));
-  if (other) sides.splice(1, 0, new Side("QUIC", values.application, size, other));
-  sides.unshift(new Side("QUIC", values.application, 1));
+  const create = (system, instances, build) => new Side(system, values.application, instances, build);
+  // Two builds differ little, so no other cluster runs beside them or between their turns.
+  const sides = other ? [create("QUIC", size), create("QUIC", size, other)] : [create("QUIC", 1), ...Object.keys(SYSTEMS).map((it) => create(it, size))];
   try {
     for (const side of sides) await side.start(Number(values.senders));
     for (const side of sides) await side.send({ room: ALL, events: WARM_UP_EVENTS, gapMs: 0, bytes });
