@@ -226,6 +226,9 @@ enum ConfigCommand {
         /// Print the problems as JSON, to standard output.
         #[arg(long)]
         json: bool,
+        /// Check it for `starling start` instead of `starling serve`.
+        #[arg(long)]
+        start: bool,
         #[command(flatten)]
         serve: ServeArgs,
     },
@@ -237,6 +240,9 @@ enum ConfigCommand {
         /// Print the configuration as JSON, with origins.
         #[arg(long)]
         json: bool,
+        /// Use the defaults of `starling start` instead of those of `starling serve`.
+        #[arg(long)]
+        start: bool,
         #[command(flatten)]
         serve: ServeArgs,
     },

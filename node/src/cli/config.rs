@@ -6,13 +6,15 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::Path;
 
-use super::{ConfigCommand, Exit, ServeArgs, fail, print_error, print_line, report, sources};
-use crate::config::{self, Problem};
+use super::{ConfigCommand, Exit, ServeArgs, fail, print_error, print_line, report, sources, start};
+use crate::config::{self, NodeConfig, Problem};
+
+type Loaded = Result<NodeConfig, Vec<Problem>>;
 
 pub(super) fn run(command: &ConfigCommand, overrides: &str) -> Exit {
     match command {
-        ConfigCommand::Check { json, serve } => check(*json, serve, overrides),
-        ConfigCommand::Show { origin, json, serve } => show(*origin, *json, serve, overrides),
+        ConfigCommand::Check { json, start, serve } => check(*json, load(*start, serve, overrides)),
+        ConfigCommand::Show { origin, json, start, serve } => show(*origin, *json, load(*start, serve, overrides)),
         ConfigCommand::Init { file: Some(path) } => create(path),
         ConfigCommand::Init { file: None } => {
             print_line(config::example().trim_end());
@@ -29,8 +31,22 @@ pub(super) fn run(command: &ConfigCommand, overrides: &str) -> Exit {
     }
 }
 
-fn check(json: bool, arguments: &ServeArgs, overrides: &str) -> Exit {
-    let (exit, problems) = match sources::load(arguments, overrides) {
+fn load(is_for_start: bool, arguments: &ServeArgs, overrides: &str) -> Loaded {
+    if is_for_start {
+        return start::plan(arguments, overrides);
+    }
+    let mut loaded = sources::load(arguments, overrides);
+    if let Err(problems) = &mut loaded
+        && let (Some(last), Ok(_)) = (problems.last_mut(), start::plan(arguments, overrides))
+    {
+        let hint = last.hint.take().map(|hint| format!("{hint}; ")).unwrap_or_default();
+        last.hint = Some(format!("{hint}if these settings are for `starling start`, add --start"));
+    }
+    loaded
+}
+
+fn check(json: bool, loaded: Loaded) -> Exit {
+    let (exit, problems) = match loaded {
         Ok(loaded) => (Exit::Ok, loaded.warnings),
         Err(problems) => (Exit::BadConfig, problems),
     };
@@ -46,8 +62,8 @@ fn check(json: bool, arguments: &ServeArgs, overrides: &str) -> Exit {
     exit
 }
 
-fn show(origin: bool, json: bool, arguments: &ServeArgs, overrides: &str) -> Exit {
-    let loaded = match sources::load(arguments, overrides) {
+fn show(origin: bool, json: bool, loaded: Loaded) -> Exit {
+    let loaded = match loaded {
         Ok(loaded) => loaded,
         Err(problems) => return report(&problems),
     };

@@ -26,6 +26,8 @@ pub(crate) struct Launch {
     pub(crate) command: LaunchCommand,
     /// `--adapter`. Without it, each process decides by whether the application has an adapter.
     pub(crate) adapter: Option<AdapterMode>,
+    /// `start --port`: the port on which the application listens.
+    pub(crate) port: Option<u16>,
     /// Keys of the admin port in addition to `[[admin.keys]]`. The supervisor passes on the first of each role.
     pub(crate) keys: Vec<HeldKey>,
     /// Set if the node is in a cluster of identical instances.

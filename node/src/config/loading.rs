@@ -1,7 +1,8 @@
 //! Builds a [`NodeConfig`] from its sources, or from what a program has loaded.
 
 use super::{
-    Launch, Loaded, NodeConfig, Problem, Sources, check, defaults, instances, key::Diagnostics, source, spelling,
+    Launch, Loaded, NodeConfig, Problem, Sources, check, defaults, instances, key::Diagnostics, mistaken_variable,
+    source, spelling,
 };
 
 impl NodeConfig {
@@ -33,6 +34,7 @@ impl NodeConfig {
         defaults::apply_dependent_defaults(&mut config, sources.file.is_some());
         config.apply_number();
         problems.extend(instances::warn_if_ignored(&config, sources));
+        problems.extend(config.launch.iter().flat_map(|launch| mistaken_variable::instead_of_flags(launch, sources)));
         // If a text is not valid TOML, all its values are missing, and cross-key rules would report false problems.
         if is_readable {
             check::check(&config, &mut problems);

@@ -2,7 +2,10 @@
 //!
 //! Invariant: a name that resembles nothing gets no hint, because applications and platforms can use the prefix too.
 
-use super::key::{KEYS, Key, OTHER_NAMES};
+use super::{
+    Code, Launch, Problem, Sources,
+    key::{KEYS, Key, OTHER_NAMES},
+};
 
 /// What users set for clusters, commands and worker packages, without the prefix. These set no key by their name.
 const KNOWN: [&str; 11] =
@@ -22,11 +25,21 @@ pub(super) fn hint(name: &str) -> Option<String> {
     let meant = match letters(name).strip_prefix("starling")? {
         "config" | "configfile" => return Some("name the file with --config".to_owned()),
         "adapter" => "--adapter".to_owned(),
+        word if word.starts_with("recover") => "--recover".to_owned(),
+        word if word.starts_with("resume") => "--resume".to_owned(),
         "datadir" => "STARLING_STORE__DIR".to_owned(),
         "workers" => "--workers or STARLING_WORKERS__ENABLED".to_owned(),
         word => abbreviated(word).or_else(|| mistyped(word))?,
     };
     Some(format!("did you mean {meant}?"))
+}
+
+/// Warnings about the variables that a worker package reads, if the operator has set one instead of its flag.
+pub(super) fn instead_of_flags(launch: &Launch, sources: &Sources) -> Vec<Problem> {
+    let pairs = [("STARLING_RECOVER", "--recover", launch.recover), ("STARLING_RESUME", "--resume", launch.resume)];
+    let mistaken = pairs.into_iter().filter(|(name, _, has_flag)| !has_flag && sources.variable(name).is_some());
+    let warning = |name| Problem::new(Code::Ignored, format!("the node ignores the variable {name}"));
+    mistaken.map(|(name, flag, _)| warning(name).hint(format!("pass {flag} to turn that on"))).collect()
 }
 
 /// Finds the key whose variable equals `name` when separators and letter case are ignored.

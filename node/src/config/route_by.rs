@@ -1,6 +1,8 @@
 //! `workers.route_by`: the part of a connection that selects its worker.
 
-use super::value::{Raw, Setting, quote, word};
+use std::fmt;
+
+use super::value::{Raw, Setting, quote, text};
 
 /// Where a connection's routing key comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,23 +16,30 @@ pub(crate) enum RouteBy {
 
 impl Setting for RouteBy {
     fn read(raw: &Raw) -> Result<Self, String> {
-        let text = word(raw).unwrap_or_default();
-        let parts = text.split_once(':').map(|(kind, name)| (kind.trim(), name.trim()));
-        let parsed = match parts.filter(|(_, name)| !name.is_empty()) {
+        let text = text(raw).unwrap_or_default().trim();
+        let (kind, name) = text.split_once(':').unwrap_or_default();
+        let kind = kind.trim().to_ascii_lowercase();
+        let parsed = match Some((kind.as_str(), name.trim())).filter(|(_, name)| !name.is_empty()) {
             Some(("query", name)) => Some(RouteBy::Query(name.to_owned())),
             Some(("cookie", name)) => Some(RouteBy::Cookie(name.to_owned())),
             Some(("header", name)) => name.parse().ok().map(RouteBy::Header),
-            _ => (text == "namespace").then_some(RouteBy::Namespace),
+            _ => text.eq_ignore_ascii_case("namespace").then_some(RouteBy::Namespace),
         };
         parsed.ok_or_else(|| r#"needs "query:NAME", "cookie:NAME", "header:NAME" or "namespace""#.to_owned())
     }
 
     fn literal(&self) -> String {
-        quote(&match self {
-            RouteBy::Query(name) => format!("query:{name}"),
-            RouteBy::Cookie(name) => format!("cookie:{name}"),
-            RouteBy::Header(name) => format!("header:{name}"),
-            RouteBy::Namespace => "namespace".to_owned(),
-        })
+        quote(&self.to_string())
+    }
+}
+
+impl fmt::Display for RouteBy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RouteBy::Query(name) => write!(f, "query:{name}"),
+            RouteBy::Cookie(name) => write!(f, "cookie:{name}"),
+            RouteBy::Header(name) => write!(f, "header:{name}"),
+            RouteBy::Namespace => f.write_str("namespace"),
+        }
     }
 }

@@ -19,7 +19,7 @@ use super::{
     worker_wait::{WaitError, is_ready, until_offered},
 };
 use crate::{
-    config::NodeConfig,
+    config::{NodeConfig, route_by::RouteBy},
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::{Label as _, RelayCause, WorkerHandshake},
@@ -115,6 +115,7 @@ pub(super) async fn offer<B>(
         await_old_connection(shard, client).await;
     }
     let route = route_key(&settings.config, request);
+    warn_if_no_keys(shard, &settings.config, route);
     let is_old = new_session.legacy_query.is_some();
     let mut deadline = clock::now() + settings.config.socketio.connect_timeout;
     for _ in 0..OFFERS_MAX {
@@ -206,6 +207,18 @@ async fn await_old_connection(shard: &Shard, client: &ClientInfo) {
 
 fn route_key<B>(config: &NodeConfig, request: &Request<B>) -> Option<RouteKey> {
     config.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request))
+}
+
+fn warn_if_no_keys(shard: &Shard, config: &NodeConfig, route: Option<RouteKey>) {
+    if let Some(by) = config.workers.route_by.as_ref().filter(|by| **by != RouteBy::Namespace)
+        && shard.context().workers.key_check().is_never_found(route)
+    {
+        tracing::warn!(
+            "workers.route_by routes nothing so far, because no handshake has had {:?}: compare the name and its letter \
+             case with what your clients send in their first request",
+            by.to_string()
+        );
+    }
 }
 
 fn note_deferred(shard: &Shard, client: &ClientInfo) {

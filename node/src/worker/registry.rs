@@ -29,6 +29,7 @@ use super::{
     reports::Reports,
     retained::RetainedNames,
     room_index::RoomIndex,
+    route::KeyCheck,
     tails::Tails,
 };
 use crate::{
@@ -62,6 +63,7 @@ pub(crate) struct Registry {
     uses_presence: AtomicBool,
     emitted: Inbox,
     reconnects: Reconnects,
+    key_check: KeyCheck,
     pacing: Pacing,
     admissions: Totals,
     external: External,
@@ -159,6 +161,10 @@ impl Registry {
 
     pub(crate) fn pacing(&self) -> &Pacing {
         &self.pacing
+    }
+
+    pub(crate) fn key_check(&self) -> &KeyCheck {
+        &self.key_check
     }
 
     pub(crate) fn reconnects(&self) -> &Reconnects {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{Finding, machine, network, storage};
 use crate::{
-    cli::{ServeArgs, admin_client::AdminArgs, launch::free_addresses, sources, status, target::Endpoint},
-    config::{Launch, Problem, commands, outline::Outline},
+    cli::{ServeArgs, admin_client::AdminArgs, start, status, target::Endpoint},
+    config::{Problem, outline::Outline},
     platform,
     state::reloads::Description,
 };
@@ -25,11 +25,7 @@ pub(super) fn examine_running(instances: Vec<Description>) -> Vec<Finding> {
 
 /// Checks what `starling start` would find with this process's variables.
 pub(super) fn examine_planned(arguments: &ServeArgs, overrides: &str) -> Result<Vec<Finding>, Vec<Problem>> {
-    let (mut launch, mut gathered) = (Launch { processes: 1, ..Launch::default() }, sources::gather(arguments));
-    commands::add_shared_defaults(commands::START, &mut launch, &mut gathered);
-    let [client, admin] = free_addresses([0, 0]).map_err(|problem| vec![problem])?;
-    let loaded = commands::load_start(launch, [&client, &admin], &gathered, overrides);
-    let config = sources::warn_if_unread(arguments, loaded)?;
+    let config = start::plan(arguments, overrides)?;
     let outline = Outline { open_files: platform::raise_open_file_limit(), ..config.outline() };
     let own = [Some(config.cluster.mesh_listen), config.cluster.advertise];
     let mut findings = vec![Finding::ok(INSTANCE, "a new one of `starling start`, because STARLING_CLUSTER is set")];

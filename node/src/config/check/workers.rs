@@ -99,11 +99,27 @@ fn check_replay(checker: &mut Checker<'_>) {
         } else if is_repeated {
             "is already replayed or retained".to_owned()
         } else {
+            warn_if_not_one_name(checker, path, event);
             continue;
         };
         let hint = format!("name each event that the application broadcasts once, as in {example}");
         checker.refuse(Code::Value, path, format!("{event:?} in \"{path}\" {problem}"), &hint);
     }
+}
+
+/// An event can have such a name, so this is no error.
+fn warn_if_not_one_name(checker: &mut Checker<'_>, path: &str, event: &str) {
+    let quotes = ['"', '\'', '`', '“', '”', '‘', '’'];
+    let (found, hint) = if event.contains(',') {
+        ("has a comma", "for several events, repeat the flag or write a list")
+    } else if event.starts_with(quotes) || event.ends_with(quotes) {
+        ("has quotes", "remove them, unless they are part of the event's name")
+    } else if event.trim() != event {
+        ("has a space at one end", "remove it, unless it is part of the event's name")
+    } else {
+        return;
+    };
+    checker.refuse(Code::Ignored, path, format!("{event:?} in \"{path}\" counts as one name, and {found}"), hint);
 }
 
 fn is_name(text: &str, bytes_max: usize) -> bool {

@@ -1,21 +1,29 @@
 //! Generates `docs/reference/configuration-keys.md` from the key tables, and checks that the page is current.
 
-use std::{fmt::Write, fs};
+use std::{collections::BTreeMap, fmt::Write, fs};
 
 use super::host_info;
 use crate::config::{
-    ApiKey, Channel, Config, KEYS, Namespace, NodeConfig, RoomRule,
+    ApiKey, Channel, Config, KEYS, Launch, Namespace, NodeConfig, RoomRule, Sources, commands,
     defaults::defaults,
     key::{Line, Rendered, lines},
 };
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration-keys.md");
 const UPDATE: &str = "UPDATE_DOCS";
+/// The defaults of `start` that are no single value, or that the node applies in place of the key's.
+const DESCRIBED: [(&str, &str); 4] = [
+    ("server.listen", "A free port on loopback"),
+    ("server.admin_listen", "A free port on loopback"),
+    ("store.kind", "`\"memory\"`, unless you set `store.dir` or `--config`, or one instance has a replay"),
+    ("log.filter", "Warnings and the supervisor's messages, unless you set `--config`"),
+];
 const HEAD: &str = "# Configuration keys
 
 This page is generated from the code. [Configuration](configuration.md) describes the sources and the syntax of values.
 Where a default depends on the host or on other keys, the table shows an example and describes the rule.
-`\"\"` means that a key is not set.
+`\"\"` means that a key is not set. \"Under `start`\" has the default of `starling start` where that differs.
+That command also [adopts the application's options](handshakes.md), and `starling config show --start` prints the values for your own settings.
 ";
 
 #[test]
@@ -36,12 +44,28 @@ fn page() -> String {
     config.bridge.redis.channels = vec![Channel::default()];
     config.certificates = vec![config.server.tls.clone()];
     let mut page = HEAD.to_owned();
-    write_tables(&mut page, "", &lines(KEYS, &config));
+    write_tables(&mut page, "", &lines(KEYS, &config), &defaults_of_start());
     page
 }
 
+/// What differs between the two commands without any settings, as table cells.
+fn defaults_of_start() -> BTreeMap<&'static str, String> {
+    let (mut launch, mut sources) = (Launch::default(), Sources::of_text(None));
+    commands::add_shared_defaults(commands::START, &mut launch, &mut sources);
+    let start = commands::load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &sources, "").unwrap();
+    let values = |config: &NodeConfig| -> BTreeMap<_, _> {
+        let value = |line: Line| if let Rendered::Value(value) = line.shown { Some((line.path, value)) } else { None };
+        lines(KEYS, config).into_iter().filter_map(value).collect()
+    };
+    let of_serve = values(&NodeConfig::from(defaults(&sources.facts)));
+    let differing = values(&start).into_iter().filter(|(path, value)| of_serve[path] != *value);
+    let mut cells: BTreeMap<_, _> = differing.map(|(path, value)| (path, format!("`{value}`"))).collect();
+    cells.extend(DESCRIBED.map(|(path, text)| (path, text.to_owned())));
+    cells
+}
+
 /// Writes one table for each section and each repeated table. `parent` is the path of the enclosing repeated table.
-fn write_tables(page: &mut String, parent: &str, lines: &[Line]) {
+fn write_tables(page: &mut String, parent: &str, lines: &[Line], of_start: &BTreeMap<&str, String>) {
     let mut section = "";
     for line in lines {
         let (path, meaning) = (format!("{parent}{}", line.path), escape(line.doc));
@@ -51,18 +75,20 @@ fn write_tables(page: &mut String, parent: &str, lines: &[Line]) {
                 if parent.is_empty() && std::mem::replace(&mut section, own) != own {
                     write_heading(page, &format!("`[{own}]`"));
                 }
-                writeln!(page, "| `{path}` | {} | `{default}` | {meaning} |", type_of(&path, default)).unwrap();
+                let (kind, start) = (type_of(&path, default), of_start.get(path.as_str()).map_or("", String::as_str));
+                writeln!(page, "| `{path}` | {kind} | `{default}` | {start} | {meaning} |").unwrap();
             }
             Rendered::Rows(rows) => {
                 write_heading(page, &format!("`[[{path}]]`\n\n{meaning}"));
-                write_tables(page, &format!("{path}."), &rows[0]);
+                write_tables(page, &format!("{path}."), &rows[0], of_start);
             }
         }
     }
 }
 
 fn write_heading(page: &mut String, heading: &str) {
-    write!(page, "\n## {heading}\n\n| Key | Type | Default | Meaning |\n|---|---|---|---|\n").unwrap();
+    write!(page, "\n## {heading}\n\n| Key | Type | Default | Under `start` | Meaning |\n|---|---|---|---|---|\n")
+        .unwrap();
 }
 
 /// The type of a key, derived from its default as a TOML literal. The path decides where the default cannot.

@@ -106,7 +106,7 @@ fn a_variable_that_resembles_a_key_is_reported_with_the_right_name() {
         ("STARLING_CONNECT_RATE", "STARLING_WORKERS__CONNECT_RATE"),
         ("STARLING_REDIS_URL", "STARLING_BRIDGE__REDIS__URL"),
         ("STARLING_CLUSTR", "STARLING_CLUSTER?"),
-        ("STARLING_RECOVERY", "STARLING_RECOVER?"),
+        ("STARLING_RECOVERY", "--recover?"),
         ("STARLING_LOG_FROMAT", "STARLING_LOG__FORMAT"),
         ("STARLING_ADAPTER", "--adapter"),
     ] {
