@@ -6,11 +6,13 @@
 //! | `execution`, `group`, `ending` | One run of the command with its graceful stop, its process group, and its exit |
 //! | `input`, `output` | Its standard streams |
 //! | `environment`, `directory`, `preload` | Its variables, its directory, and the worker packages |
-//! | `control`, `members` | The connections on which its workers announce themselves and get requests |
+//! | `env_files` | Warns about variables that its environment files set in vain |
+//! | `control`, `members` | The connections on which its workers announce themselves and get requests. `control.md` specifies them |
 //! | `workers` | Those workers as the node sees them |
 //! | `claims` | Which of its Node.js processes are the application |
+//! | `placement`, `facts` | Decide what becomes of each of its HTTP servers, and gather the facts for that |
 //! | `site`, `ports`, `stock` | Where the node listens in its place, or why it listens by itself |
-//! | `unloaded`, `reservation` | Keep an application without the worker package out of a cluster |
+//! | `unloaded`, `reservation` | Find the servers in which Starling has not loaded, and keep them from the port |
 //! | `adapter` | Checks and reports how its rooms are shared |
 //! | `privileges` | Warns if only the node runs as root |
 //! | `storage` | Chooses and reports where its history lies |
@@ -33,14 +35,17 @@ mod control;
 mod deploy;
 mod directory;
 mod ending;
+mod env_files;
 mod environment;
 mod exclusive;
 mod execution;
+mod facts;
 mod group;
 mod input;
 mod local_socket;
 mod members;
 mod output;
+mod placement;
 mod ports;
 mod preload;
 mod privileges;
@@ -125,6 +130,7 @@ impl Supervisor {
 
 async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, troubles: &Troubles) -> anyhow::Result<()> {
     storage::report(&context.settings().config);
+    ports::reserve_named(context);
     let (signals, environment, control) =
         (Signals::default(), Environment::new(launch)?, Control::bind(context.clone()).await?);
     let control = shared.control.get_or_init(|| control);

@@ -57,6 +57,14 @@ pub(crate) fn bind(Binding { address, ipv6_only, is_shared }: Binding) -> io::Re
     Ok(socket.into())
 }
 
+/// Keeps other sockets from a port on all interfaces. The kernel refuses connections there, as at a free port.
+pub(crate) fn occupy(port: u16) -> io::Result<Socket> {
+    let socket = platform::bound_socket(bindable((Ipv6Addr::UNSPECIFIED, port).into()), |_| Ok(()))?;
+    // With this option, Linux would let another socket listen on the port.
+    socket.set_reuse_address(false)?;
+    Ok(socket)
+}
+
 /// The address with an IPv4-mapped IP, as a dual-stack socket reports it, converted to IPv4.
 pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())

@@ -25,8 +25,8 @@ use rustix::net::SendFlags;
 use socket2::SockRef;
 
 pub(crate) use self::processes::{
-    bind_local_socket, ended_children, ephemeral_ports, group_members, ignores_hangup, local_sockets, open_files,
-    program_and_variable, program_of, user_of,
+    arguments_of, bind_local_socket, ended_children, ephemeral_ports, group_members, ignores_hangup, local_sockets,
+    open_files, parent_of, program_and_variable, program_of, user_of,
 };
 use super::{BACKLOG, ProcessStats, ResourceLimits, SharedMemory, bound_socket};
 

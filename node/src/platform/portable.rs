@@ -129,6 +129,14 @@ pub(crate) fn program_of(_pid: u32) -> Option<PathBuf> {
     None
 }
 
+pub(crate) fn arguments_of(_pid: u32) -> Vec<String> {
+    Vec::new()
+}
+
+pub(crate) fn parent_of(_pid: u32) -> Option<u32> {
+    None
+}
+
 pub(crate) fn user_of(_pid: u32) -> Option<u32> {
     None
 }

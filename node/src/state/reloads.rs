@@ -9,17 +9,17 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::config::outline::Outline;
+use crate::{config::outline::Outline, runtime::clock};
 
 const RESULTS_MAX: usize = 16;
 /// The customary name of the link to an application's latest release.
@@ -94,10 +94,16 @@ pub(crate) struct DeploySummary {
     pub(crate) refused: u64,
     /// The HTTP requests that received a status of 500 or above.
     pub(crate) failed_requests: u64,
+    /// Whether a stock server has served before or after the deploy. The figures then lack its clients and requests.
+    #[serde(default)]
+    pub(crate) stock: bool,
 }
 
 impl fmt::Display for DeploySummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.stock {
+            return f.write_str("clients and requests were not counted, because a stock server receives them itself");
+        }
         write!(f, "clients: {} before, {} after; ", self.clients_before, self.clients_after)?;
         if self.resumed > 0 {
             write!(f, "{} resumed, ", self.resumed)?;
@@ -157,7 +163,11 @@ pub(crate) struct Reloads {
     /// The updates that no reload has used yet, with their tickets.
     offers: Mutex<VecDeque<(u64, Update)>>,
     failed_requests: AtomicU64,
+    holds: Mutex<Vec<Weak<Instant>>>,
 }
+
+/// Extends a restart's wait for the application, until its time or until it is dropped.
+pub(crate) type Hold = Arc<Instant>;
 
 impl Reloads {
     pub(crate) fn note_failed_request(&self) {
@@ -170,7 +180,7 @@ impl Reloads {
     }
 
     /// Sets the final summary of the reload that ended last, and adds `advice` to its warning.
-    pub(crate) fn settle(&self, summary: DeploySummary, advice: Option<String>) {
+    pub(crate) fn settle(&self, summary: DeploySummary, advice: impl Iterator<Item = String>) {
         self.recent.send_modify(|reloads| {
             if let Some((_, report)) = reloads.iter_mut().rfind(|(_, report)| !report.running) {
                 report.summary = Some(summary);
@@ -201,10 +211,21 @@ impl Reloads {
 
     /// Whether the application is being stopped and started, so that requests should wait for it.
     pub(crate) fn is_restarting(&self) -> bool {
-        self.recent
-            .borrow()
-            .back()
-            .is_some_and(|(options, last)| last.running && options.strategy != Strategy::StartFirst)
+        let stops_first =
+            |(options, last): &(ReloadOptions, ReloadReport)| last.running && options.strategy != Strategy::StartFirst;
+        let is_running = self.recent.borrow().back().is_some_and(stops_first);
+        is_running || self.holds().iter().filter_map(Weak::upgrade).any(|until| clock::now() < *until)
+    }
+
+    pub(crate) fn hold(&self, until: Instant) -> Hold {
+        let (hold, mut holds) = (Arc::new(until), self.holds());
+        holds.retain(|hold| hold.strong_count() > 0);
+        holds.push(Arc::downgrade(&hold));
+        hold
+    }
+
+    fn holds(&self) -> MutexGuard<'_, Vec<Weak<Instant>>> {
+        self.holds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Requests a reload. Returns `None` while another one runs.

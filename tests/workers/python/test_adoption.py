@@ -217,3 +217,25 @@ async def test_read_of_the_local_rooms_is_reported(clients, tmp_path):
         assert "manager.rooms" not in service.log()
         assert await (await clients.connect(service.url)).call("members", timeout=TIMEOUT) == 1
         await service.prints("the application reads manager.rooms")
+
+
+OLD_WERKZEUG = """
+import os, socketio, werkzeug.serving
+app = socketio.WSGIApp(socketio.Server(async_mode="threading"))
+werkzeug.serving.run_simple("127.0.0.1", int(os.environ["PORT"]), app, use_reloader=True, threaded=True)
+"""
+
+
+@pytest.mark.parametrize(
+    ("release", "command", "reason"),
+    [
+        ("uvicorn==0.20.0", "python -m wrapped plain", "it has Uvicorn 0.20.0, and a worker needs 0.21"),
+        ("werkzeug==2.1.2", "python {script}", "it has Werkzeug 2.1.2, and a worker needs 2.2.3"),
+    ],
+)
+async def test_old_http_server_is_named(tmp_path, release, command, reason):
+    (script := tmp_path / "old.py").write_text(OLD_WERKZEUG)
+    with instance(tmp_path, f"{pinned(tmp_path / 'old', release)} {command.format(script=script)}") as service:
+        await service.prints(f"serves as a stock server, because {reason}")
+        await service.listens()
+        assert (await handshake(service.url, "polling"))[0] == 200

@@ -85,7 +85,7 @@ pub(super) fn variables(
     let is_plain =
         (server.tls.cert.is_none() && !server.proxy_protocol) || !node.settings().config.has_public_client_port();
     let url = is_plain.then(|| format!("http://{}", SocketAddr::new(host, server.listen.port())));
-    let own = previous.or_else(|| node.application.ports().addresses().first().map(SocketAddr::port));
+    let own = previous.or_else(|| node.application.ports().numbers().first().copied());
     [
         ("STARLING_RUN_DEVELOPMENT", node.settings().config.development.then(|| "1".to_owned())),
         ("STARLING_RUN_NODE_URL", url),

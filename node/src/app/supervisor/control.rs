@@ -1,21 +1,5 @@
 //! The control connections of the workers in the application's processes: lines of text on a loopback port.
-//!
-//! | Line | Sender | Meaning |
-//! |---|---|---|
-//! | An [`Announcement`] as JSON | worker | First, and again when its options change |
-//! | `accepted` | supervisor | The node has adopted those options |
-//! | `refused TEXT` | supervisor | The process must not serve, and is about to be ended |
-//! | `received N` | worker | So many more messages have arrived through the application's adapter |
-//! | `reads TABLE` | worker | The application has read a table with the rooms of this process only |
-//! | `drain WINDOW RESPONSES` | supervisor | Close within the window, and wait so long for HTTP responses |
-//! | `drained` | worker | It has closed |
-//! | `settle RESPONSES NEEDS_HANDLER` | supervisor | Finish the work in progress, and keep the clients |
-//! | `settled`, `declined` | worker | It is ready for its signal, or must be drained first |
-//! | `isolate FLAG` | supervisor | Whether another generation runs, whose clients a plain process must not reach |
-//! | `leaving FLAG` | supervisor | Whether the node may be closing the worker's connections |
-//!
-//! Times are in milliseconds, and flags are 0 or 1. A worker before revision 2 gets only `accepted` and `drain WINDOW`.
-//! The same port takes the requests of `claims` and `site`.
+//! `control.md` specifies them, and the requests of `claims` and `site` on the same port.
 //!
 //! Invariants:
 //! - A connection belongs to the execution whose token it presents. Any other is closed.
@@ -44,7 +28,7 @@ use tokio::{
 use super::{
     adapter,
     adoption::{ServerOptions, adopt},
-    claims,
+    claims, facts,
     members::{Members, Requests},
     ports::{self, Ports},
     site::{self, Action},
@@ -87,6 +71,8 @@ pub(super) struct Control {
     context: Arc<Context>,
     listener: TcpListener,
     executions: Mutex<HashMap<String, Weak<Members>>>,
+    /// The namespace in which the application last had a `connection` listener: `/`, `*` for another, or none.
+    connection_listener: Mutex<Option<&'static str>>,
 }
 
 impl Control {
@@ -95,6 +81,7 @@ impl Control {
             context,
             listener: TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?,
             executions: Mutex::default(),
+            connection_listener: Mutex::default(),
         })
     }
 
@@ -107,6 +94,15 @@ impl Control {
         executions.retain(|_, members| members.strong_count() > 0);
         executions.insert(token.clone(), Arc::downgrade(&members));
         Ok((format!("{}:{token}", self.listener.local_addr()?.port()), members))
+    }
+
+    /// The variable with which a new process keeps its clients waiting until it has its predecessor's listener.
+    pub(super) fn expected_listener(&self) -> Option<(&'static str, &'static str)> {
+        self.connection_listener.lock().unwrap_or_else(PoisonError::into_inner).map(|it| ("STARLING_RUN_LISTENER", it))
+    }
+
+    fn note_listener(&self, namespace: Option<&'static str>) {
+        *self.connection_listener.lock().unwrap_or_else(PoisonError::into_inner) = namespace;
     }
 
     pub(super) fn has_plain_execution(&self) -> bool {
@@ -179,8 +175,8 @@ impl Control {
     /// Performs a request about an execution's site. Returns the reply, or the reason for refusing the execution.
     async fn perform(&self, members: &Members, request: site::Request) -> Result<String, String> {
         let (node, site, site::Request { action, replace, failed, .. }) = (&self.context, members.site(), request);
-        // A migration reports `loaded` too, and the server after it may still lack the package.
-        members.reservation().release(!matches!(action, Action::Loaded(_)));
+        // A migration or a tool sends these two as well, and the server after it may still lack the package.
+        members.reservation().release(!matches!(action, Action::Loaded(_) | Action::Place(_)));
         if let (Action::Stock(reason), true) = (&action, failed) {
             if timeout(SIBLINGS_TIMEOUT, members.until_all(|_| false)).await.is_err() {
                 tracing::error!(reason, "a process cannot be a worker like the others, so it ends");
@@ -189,6 +185,7 @@ impl Control {
             site.note_failure();
         }
         match action {
+            Action::Place(report) => return Ok(facts::reply(node, members.processes(), report).await),
             Action::Certificate(credentials) => match credentials.parse() {
                 Ok(certificate) => {
                     site.set_certificate(Some(certificate));
@@ -300,6 +297,9 @@ impl Control {
                     Some(b"declined") => members.update(&id, |member| member.settled = Some(false)),
                     Some(b"reads adapter.rooms") => self.report_rooms(&members, "adapter.rooms"),
                     Some(b"reads manager.rooms") => self.report_rooms(&members, "manager.rooms"),
+                    Some(b"listener /") => self.note_listener(Some("/")),
+                    Some(b"listener *") => self.note_listener(Some("*")),
+                    Some(b"listener none") => self.note_listener(None),
                     Some(line) => match received_in(line) {
                         Some(messages) => self.context.application.sharing().note_received(messages, clock::now()),
                         None => announced = serde_json::from_slice(line).ok(),

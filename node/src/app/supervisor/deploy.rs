@@ -27,6 +27,9 @@ use crate::{
     trace::{Kind, Note},
 };
 
+const HOLDS_VISITORS: &str = "a restart holds visitors whom another instance could serve: use `starling reload` if the \
+                              application can run twice, and otherwise take this instance out of the balancer first";
+
 /// A request to replace a runner's process.
 pub(super) struct Request {
     options: ReloadOptions,
@@ -77,6 +80,7 @@ pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Reque
         let command = if options.strategy == Strategy::Restart { "restart" } else { "reload" };
         node.trace.add(Note::general(Kind::Deploy, &format!("a {command} has begun")));
         let count = Count::begin(node);
+        let has_peers = node.workers.links().iter().any(|link| link.is_foreign() && link.is_open());
         let addresses = node.application.ports().addresses();
         let failure = replace_all(node, options, runners).await.err();
         // After a failed restart, requests wait at the old addresses for the next process.
@@ -104,7 +108,8 @@ pub(super) async fn serve(launcher: &Launcher<'_>, runners: &[mpsc::Sender<Reque
         }
         let summary = count.summary(true);
         let advice = count.advice().inspect(|advice| tracing::warn!("{advice}"));
-        node.reloads.settle(summary, advice);
+        let for_cluster = (has_peers && options.strategy == Strategy::Restart).then(|| HOLDS_VISITORS.to_owned());
+        node.reloads.settle(summary, advice.into_iter().chain(for_cluster));
         node.trace.add(Note::general(Kind::Deploy, &format!("the {command} {result}; {summary}")));
     }
 }

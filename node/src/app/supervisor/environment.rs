@@ -9,13 +9,16 @@ use std::{
     io::{self, IsTerminal},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use anyhow::{Context as _, anyhow};
 use tokio::process::Command;
 
-use super::{directory, preload, stock};
+use super::{directory, facts, preload};
 use crate::{
     config::{AdapterMode, KeyRole, KeyRow, Launch, NodeConfig, SECRET_VARIABLES, read_api_key},
     state::reloads::{Folders, Update},
@@ -39,6 +42,7 @@ pub(super) struct Environment {
     /// The directory of the first release.
     first: PathBuf,
     source: Mutex<Source>,
+    omits_preload: AtomicBool,
 }
 
 impl Environment {
@@ -47,7 +51,8 @@ impl Environment {
         let aliases = directory::aliases(&first);
         let followed = directory::choose(&first, env::var_os("PWD").map(PathBuf::from), &aliases);
         let folders = Folders { followed, running: first.clone(), aliases };
-        Ok(Environment { launch, first, source: Mutex::new(Source { folders, variables: env::vars_os().collect() }) })
+        let source = Mutex::new(Source { folders, variables: env::vars_os().collect() });
+        Ok(Environment { launch, first, source, omits_preload: AtomicBool::default() })
     }
 
     pub(super) fn processes(&self) -> u16 {
@@ -83,9 +88,27 @@ impl Environment {
         self.source().variables.keys().filter(is_removed).map(|name| name.to_string_lossy().into_owned()).collect()
     }
 
+    /// The value of one of the operator's variables.
+    pub(super) fn variable(&self, name: &str) -> Option<OsString> {
+        self.source().variables.get(OsStr::new(name)).cloned()
+    }
+
     /// The value of the operator's variable `PORT`.
     pub(super) fn port(&self) -> Option<u16> {
-        self.source().variables.get(OsStr::new("PORT"))?.to_str()?.parse().ok()
+        self.variable("PORT")?.to_str()?.parse().ok()
+    }
+
+    /// Starts all later processes without the preload for Node.js. Returns whether that is new.
+    pub(super) fn omit_preload(&self) -> bool {
+        !self.omits_preload.swap(true, Relaxed)
+    }
+
+    pub(super) fn omits_preload(&self) -> bool {
+        self.omits_preload.load(Relaxed)
+    }
+
+    pub(super) fn arguments(&self) -> Vec<String> {
+        self.launch.arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect()
     }
 
     pub(super) fn program(&self) -> &Path {
@@ -124,7 +147,9 @@ impl Environment {
         let has_colour = io::stdout().is_terminal() && variable("NO_COLOR").is_none();
         let wanted = [("PYTHONUNBUFFERED", true), ("FORCE_COLOR", has_colour)];
         command.envs(wanted.iter().filter(|(name, is_on)| *is_on && variable(name).is_none()).map(|it| (it.0, "1")));
-        preload::add(&mut command, &directory, variable("NODE_OPTIONS"));
+        if !self.omits_preload() {
+            preload::add(&mut command, &directory, variable("NODE_OPTIONS"));
+        }
         if launch.is_start() {
             preload::add_python(&mut command, variable("PYTHONPATH"));
         }
@@ -150,8 +175,8 @@ fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
     if !launch.is_start() {
         return;
     }
-    let mut settings = vec!["own_ports", "stock_fallback", "auto_link", "own_options"];
-    if stock::feature_that_needs_a_worker(config).is_some() {
+    let mut settings = vec!["own_ports", "stock_fallback", "auto_link", "own_options", "placement"];
+    if facts::feature_that_needs_a_worker(config).is_some() {
         settings.push("needs_worker");
     }
     command.env("STARLING_RUN_SETTINGS", settings.join(","));

@@ -4,23 +4,24 @@
 //! - An execution gets its signal only after its handlers and its HTTP responses have ended, or after the time for that.
 //! - A plain process then still has its clients, as on a stock server. The clients of any other have left.
 
-use std::{future::pending, io, time::Duration};
+use std::{future::pending, io, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use futures_util::{
     FutureExt,
-    future::{BoxFuture, Fuse, join},
+    future::{BoxFuture, Fuse, join3},
 };
 use rustix::process::Signal;
 use tokio::{
     sync::Mutex,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
     claims,
     control::Control,
     ending::Ending,
+    env_files::EnvFiles,
     environment::Environment,
     exclusive::Holdings,
     group::{Group, Processes},
@@ -94,6 +95,7 @@ pub(super) struct Launcher<'a> {
     control: &'a Control,
     signals: &'a Signals,
     input: Input,
+    env_files: Arc<EnvFiles>,
 }
 
 impl<'a> Launcher<'a> {
@@ -103,7 +105,8 @@ impl<'a> Launcher<'a> {
         control: &'a Control,
         signals: &'a Signals,
     ) -> io::Result<Launcher<'a>> {
-        Ok(Launcher { node, environment, control, signals, input: Input::open(environment.processes())? })
+        let input = Input::open(environment.processes())?;
+        Ok(Launcher { node, environment, control, signals, input, env_files: Arc::default() })
     }
 
     pub(super) fn node(&self) -> &'a Context {
@@ -122,16 +125,23 @@ impl<'a> Launcher<'a> {
     pub(super) fn start(&self, runner: u16, port: Option<u16>) -> anyhow::Result<Execution<'a>> {
         let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open()?);
         let mut command = self.environment.command(&self.node.settings().config, &control, runner)?;
-        command.envs(claims::variables(self.node, port));
+        command.envs(claims::variables(self.node, port)).envs(self.control.expected_listener());
+        self.env_files.check(self.environment, &[self.environment.arguments()]);
         command.stdin(self.input.connect()?).stdout(stdout).stderr(stderr);
         let group =
             Group::spawn(command).with_context(|| format!("cannot run {}", self.environment.program().display()))?;
-        let (pid, workers) = (group.pid(), Workers::new(self.node, members));
-        let Launcher { node, control, signals, .. } = *self;
-        let watch = unloaded::watch(node, self.environment, (pid, group.processes()), workers.clone());
-        let detection = join(stock::detect(node, group.processes(), workers.clone()), watch);
+        let (pid, processes) = (group.pid(), group.processes());
+        members.set_processes(processes);
+        let Launcher { node, environment, control, signals, .. } = *self;
+        let workers = Workers::new(node, members);
+        let (env_files, watched) = (self.env_files.clone(), workers.clone());
+        let detection = join3(
+            stock::detect(node, environment, processes, workers.clone()),
+            unloaded::watch(node, environment, (pid, processes), workers.clone()),
+            async move { env_files.watch(environment, processes, watched).await },
+        );
         let detection = Mutex::new(detection.map(drop).boxed().fuse());
-        Ok(Execution { node, pid, group, output, workers, detection, control, signals })
+        Ok(Execution { node, pid, started: Instant::now(), group, output, workers, detection, control, signals })
     }
 }
 
@@ -139,6 +149,7 @@ impl<'a> Launcher<'a> {
 pub(super) struct Execution<'a> {
     node: &'a Context,
     pid: u32,
+    started: Instant,
     group: Group,
     output: Output,
     workers: Workers<'a>,
@@ -151,6 +162,10 @@ pub(super) struct Execution<'a> {
 impl<'a> Execution<'a> {
     pub(super) fn pid(&self) -> u32 {
         self.pid
+    }
+
+    pub(super) fn started(&self) -> Instant {
+        self.started
     }
 
     pub(super) fn workers(&self) -> Workers<'a> {

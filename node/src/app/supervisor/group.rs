@@ -62,6 +62,11 @@ pub(super) async fn reap_orphans() -> io::Result<Infallible> {
 pub(super) struct Processes(Pid);
 
 impl Processes {
+    /// The id of the guard, or without one that of the command.
+    pub(super) fn leader(self) -> u32 {
+        self.0.as_raw_pid().cast_unsigned()
+    }
+
     /// Calls `read` with their ids, on a thread that may block.
     pub(super) async fn inspect<T: Default + Send + 'static>(
         self,
@@ -113,7 +118,7 @@ impl Group {
 
     /// Completes when no process but the leader is left, or at once on a platform that cannot list them.
     pub(super) async fn emptied(&self) {
-        let leader = self.id.as_raw_pid().cast_unsigned();
+        let leader = self.processes().leader();
         while self.processes().inspect(move |pids| pids.iter().any(|pid| *pid != leader)).await {
             sleep(CHECK_INTERVAL).await;
         }

@@ -2,11 +2,11 @@
 //!
 //! Invariant: a request is state, so a worker that connects later gets it too.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 
 use tokio::sync::watch;
 
-use super::{adoption::ServerOptions, claims::Claims, reservation::Reservation, site::Site};
+use super::{adoption::ServerOptions, claims::Claims, group::Processes, reservation::Reservation, site::Site};
 use crate::state::application::sharing::AdapterUse;
 
 /// A worker with an open control connection.
@@ -71,6 +71,7 @@ pub(super) struct Members {
     claims: Claims,
     site: Site,
     reservation: Reservation,
+    processes: OnceLock<Processes>,
 }
 
 impl Members {
@@ -84,6 +85,15 @@ impl Members {
 
     pub(super) fn reservation(&self) -> &Reservation {
         &self.reservation
+    }
+
+    /// The execution's processes, once it has started.
+    pub(super) fn processes(&self) -> Option<Processes> {
+        self.processes.get().copied()
+    }
+
+    pub(super) fn set_processes(&self, processes: Processes) {
+        self.processes.get_or_init(|| processes);
     }
 
     pub(super) fn site(&self) -> &Site {

@@ -4,7 +4,7 @@
 
 use std::{io, net::SocketAddr};
 
-use super::site::Site;
+use super::{facts, site::Site};
 use crate::{config::KeyRow, net::dual_stack::Binding, state::NodeState};
 
 /// The node's ports, and the addresses that the running executions have requested.
@@ -53,7 +53,7 @@ impl<'a> Ports<'a> {
         let client_port = self.node.settings().config.server.listen;
         if site.bindings().iter().any(|binding| binding.address.port() == port) {
             "requested"
-        } else if self.node.application.ports().addresses().iter().chain([&client_port]).any(|it| it.port() == port) {
+        } else if port == client_port.port() || self.node.application.ports().numbers().contains(&port) {
             "held"
         } else {
             "free"
@@ -62,6 +62,25 @@ impl<'a> Ports<'a> {
 
     fn is_requested(&self, binding: &Binding) -> bool {
         self.requested.contains(binding)
+    }
+}
+
+/// Keeps the port of `--port` for a worker, so that no other server passes a probe there.
+pub(super) fn reserve_named(node: &NodeState) {
+    let command = facts::command(node);
+    if let Some(port) = command.port.filter(|_| command.needs_worker.is_some()) {
+        node.application.ports().reserve(port);
+    }
+}
+
+/// Warns if the execution of `site` serves its Socket.IO clients at another port than that of `--port`.
+pub(super) fn warn_if_not_named(node: &NodeState, site: &Site) {
+    let ports: Vec<u16> = site.bindings().iter().map(|binding| binding.address.port()).collect();
+    if let (Some(named), Some(port)) = (facts::command(node).port.filter(|it| !ports.contains(it)), ports.first()) {
+        tracing::warn!(
+            "--port names {named}, but the application listens on port {port}. The flag does not move it: correct the \
+             flag, or the application's own setting, such as PORT"
+        );
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 
 use tokio::process::Command;
 
-use super::{group::Processes, workers::Workers};
+use super::{group::Processes, placement::Hooks, workers::Workers};
 use crate::{files::bundle, platform};
 
 const PRELOAD: &str = "node_modules/starling-worker/dist/cjs/preload.js";
@@ -26,6 +26,11 @@ const PATH_REPLACED: &str =
     "a script has replaced PYTHONPATH, which loads Starling: write PYTHONPATH=\"$PYTHONPATH:...\" there";
 const CLEARED: &str = "a program such as sudo or env has removed the variables that load Starling: let it pass them on";
 const MISSING: &str = "the package starling-worker is missing: install it in the application";
+const IGNORED: &str = "its Python runs with -E, -I or -S, which keeps Starling from loading: remove that option";
+const BUN: &str = "it runs on Bun, into which Starling cannot load: run it on Node.js";
+pub(super) const DENIED: &str = "the permissions of its runtime keep Starling from loading";
+/// What Node.js and Deno print about a missing permission.
+const DENIALS: [&str; 3] = ["ERR_ACCESS_DENIED", "NotCapable", "run again with the --allow-"];
 
 /// Adds the preload to the `existing` options of a command that runs in `directory`.
 pub(super) fn add(command: &mut Command, directory: &Path, existing: Option<OsString>) {
@@ -69,7 +74,7 @@ fn installed(program: &Path, path: &str) -> Option<PathBuf> {
 /// Returns `obstacle`, or its cause if a process lacks the preload.
 pub(super) async fn explain(obstacle: String, processes: Processes, workers: &Workers<'_>) -> String {
     if let Some(reason) = workers.members().reservation().reason() {
-        return reason.to_owned();
+        return reason;
     }
     let is_lost = |pids: &[u32]| pids.iter().any(|pid| has_lost_preload(*pid) == Some(true));
     if workers.members().all().is_empty() && processes.inspect(is_lost).await { REPLACED.to_owned() } else { obstacle }
@@ -81,40 +86,77 @@ fn has_lost_preload(pid: u32) -> Option<bool> {
     Some(program.ends_with("node") && !options.to_string_lossy().contains(own.to_string_lossy().trim()))
 }
 
-/// Why the variables of a Node.js or Python process do not load the worker package.
-#[derive(Clone, Copy)]
+/// Why a process does not have the worker package.
+#[derive(Clone)]
 pub(super) struct Absence {
-    pub(super) reason: &'static str,
+    pub(super) reason: String,
+    pub(super) hooks: Hooks,
     pub(super) is_python: bool,
-    /// Whether the process was certainly meant to have the package.
-    pub(super) is_accident: bool,
     /// Whether it is a Python program, such as supervisord, whose Node.js children would have the package.
     pub(super) may_be_launcher: bool,
 }
 
-/// `None` for a process whose variables load the package, and for any other program.
+/// `None` for a process whose variables load the package, and for one that is not readable.
 pub(super) fn absence_in(pid: u32) -> Option<Absence> {
     let variable = |name| Some(platform::program_and_variable(pid, name)?.1);
     let (program, control) = platform::program_and_variable(pid, "STARLING_RUN")?;
-    let is_python = program.file_name()?.to_string_lossy().starts_with("python");
-    let reason = if !is_python && !program.ends_with("node") {
-        return None;
+    let name = program.file_name()?.to_string_lossy().replace(char::is_control, " ");
+    let is_python = name.starts_with("python");
+    let (reason, hooks) = if ["bun", "bun.exe"].contains(&name.as_str()) {
+        (BUN, Hooks::Unloadable)
+    } else if !is_python && name != "node" {
+        let reason = format!("it runs on {name}, in which Starling has not loaded: run it on Node.js or Python");
+        return Some(Absence { reason, hooks: Hooks::Unknown, is_python, may_be_launcher: true });
     } else if control.is_empty() {
-        CLEARED
+        (CLEARED, Hooks::Missing)
+    } else if is_python && ignores_path(&platform::arguments_of(pid)) {
+        (IGNORED, Hooks::Missing)
     } else if is_python {
         match installed(&own_program(), "python") {
-            Some(folder) => {
-                env::split_paths(&variable("PYTHONPATH")?).all(|it| it != folder).then_some(PATH_REPLACED)?
-            }
-            None => MISSING,
+            Some(folder) if env::split_paths(&variable("PYTHONPATH")?).any(|it| it == folder) => return None,
+            Some(_) => (PATH_REPLACED, Hooks::Lost),
+            None => (MISSING, Hooks::Missing),
         }
     } else if variable(OWN_OPTIONS)?.is_empty() {
-        MISSING
+        (MISSING, Hooks::Missing)
     } else {
-        has_lost_preload(pid)?.then_some(REPLACED)?
+        has_lost_preload(pid)?.then_some((REPLACED, Hooks::Lost))?
     };
-    let may_be_launcher = is_python && reason == MISSING && !variable(OWN_OPTIONS)?.is_empty();
-    Some(Absence { reason, is_python, may_be_launcher, is_accident: [REPLACED, PATH_REPLACED].contains(&reason) })
+    let may_be_launcher = is_python && [MISSING, IGNORED].contains(&reason) && !variable(OWN_OPTIONS)?.is_empty();
+    Some(Absence { reason: reason.to_owned(), hooks, is_python, may_be_launcher })
+}
+
+/// Whether the options of a Python interpreter make it skip `PYTHONPATH` or `sitecustomize`.
+fn ignores_path(arguments: &[String]) -> bool {
+    let mut arguments = arguments.iter().skip(1);
+    while let Some(letters) = arguments.next().and_then(|argument| argument.strip_prefix('-')) {
+        // These four take a value, and the first two end the interpreter's options.
+        let (switches, rest) = letters.split_at(letters.find(['c', 'm', 'W', 'X']).unwrap_or(letters.len()));
+        if switches.contains(['E', 'I', 'S']) {
+            return true;
+        }
+        if rest.starts_with(['c', 'm']) {
+            return false;
+        }
+        if rest.len() == 1 {
+            arguments.next();
+        }
+    }
+    false
+}
+
+/// The reason to give if a process has found the reserved `port` taken, without having sent a request for it.
+pub(super) fn unloaded_at(port: u16, program: &Path) -> String {
+    format!(
+        "Starling has not loaded in the process that `{}` has started for port {port}: run it on Node.js or Python, \
+         and keep NODE_OPTIONS and PYTHONPATH",
+        program.display()
+    )
+}
+
+/// Whether a runtime has ended because it was not permitted to load or to run the preload.
+pub(super) fn shows_denial(output: &str) -> bool {
+    DENIALS.iter().any(|text| output.contains(text)) && output.contains("starling-worker")
 }
 
 /// Whether a server has reported that it cannot listen. Node.js, Gunicorn and the C libraries all use these words.
@@ -158,6 +200,19 @@ fn node_options(preload: &Path, existing: Option<OsString>) -> OsString {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_options_of_the_interpreter_hide_the_path() {
+        let ignores = |line: &str| ignores_path(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert!(
+            ["python -E a.py", "python -uIm a", "python -X dev -S a.py", "python -Wignore -E a"].map(ignores)
+                == [true; 4]
+        );
+        assert!(
+            ["python a.py -E", "python -m a -I", "python -mE", "python -WE a", "python -X -E a"].map(ignores)
+                == [false; 5]
+        );
+    }
 
     #[test]
     fn the_preload_is_quoted_and_keeps_the_options_of_the_user() {

@@ -120,7 +120,10 @@ impl<'s, 'a> Replacement<'s, 'a> {
         self.runner.replace(new).await;
         let reason = match result {
             Ok(()) => return Ok(()),
-            Err(Fault::Late(reason)) => format!("{reason}; it keeps starting"),
+            Err(Fault::Late(reason)) => {
+                self.runner.hold_requests();
+                format!("{reason}; it keeps starting")
+            }
             Err(Fault::Failed(reason)) => reason,
         };
         // The output of a process that has ended may still be in its pipes.

@@ -2,15 +2,11 @@
 //!
 //! Invariant: the port is free before the supervisor replies to any request of a worker package.
 
-use std::{
-    io,
-    net::Ipv6Addr,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use socket2::Socket;
 
-use crate::{net::dual_stack, platform};
+use crate::net::dual_stack::occupy;
 
 #[derive(Default)]
 pub(super) struct Reservation(Mutex<State>);
@@ -18,16 +14,16 @@ pub(super) struct Reservation(Mutex<State>);
 #[derive(Default)]
 struct State {
     socket: Option<Socket>,
-    reason: Option<&'static str>,
+    reason: Option<String>,
     has_ended: bool,
 }
 
 impl Reservation {
     /// Records why the command lacks the package, and takes `port` if that is free.
-    pub(super) fn hold(&self, reason: &'static str, port: Option<u16>) {
+    pub(super) fn hold(&self, reason: &str, port: Option<u16>) {
         let mut state = self.state();
         if !state.has_ended {
-            state.reason = Some(reason);
+            state.reason = Some(reason.to_owned());
             state.socket = state.socket.take().or_else(|| occupy(port?).ok());
         }
     }
@@ -39,19 +35,11 @@ impl Reservation {
     }
 
     /// Why the command lacks the package, if it does.
-    pub(super) fn reason(&self) -> Option<&'static str> {
-        self.state().reason
+    pub(super) fn reason(&self) -> Option<String> {
+        self.state().reason.clone()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The socket does not listen, so the kernel refuses connections as it does at a free port.
-fn occupy(port: u16) -> io::Result<Socket> {
-    let socket = platform::bound_socket(dual_stack::bindable((Ipv6Addr::UNSPECIFIED, port).into()), |_| Ok(()))?;
-    // With this option, Linux would let another socket listen on the port.
-    socket.set_reuse_address(false)?;
-    Ok(socket)
 }

@@ -19,12 +19,15 @@ use super::{
 use crate::{
     links::vetting::Vetting,
     runtime::time::{IDLE_TICK, next_tick},
+    state::reloads::Hold,
 };
 
 /// A process that does not serve is examined this often. A reason is reported when it has been found twice in a row.
 const SLOW_START: Duration = Duration::from_secs(5);
 /// What a process holds after it has served for this long belongs to its start.
 pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
+/// After a restart, requests wait for a process until it has taken this many times as long as the last start.
+const HELD_STARTS: u32 = 2;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a runner knows about its present process.
@@ -34,6 +37,7 @@ struct Findings {
     suspected: Option<String>,
     reported: Option<String>,
     holdings: Option<Holdings>,
+    hold: Option<Hold>,
 }
 
 pub(super) struct Runner<'a> {
@@ -48,6 +52,8 @@ pub(super) struct Runner<'a> {
     has_served: bool,
     /// The port that the last process to serve has requested.
     port: Option<u16>,
+    /// How long that process took to serve.
+    last_start: Duration,
 }
 
 /// What happens to the process of a runner.
@@ -61,7 +67,8 @@ impl<'a> Runner<'a> {
     pub(super) fn new(number: u16, launcher: &'a Launcher<'a>, troubles: &'a Troubles) -> Runner<'a> {
         let (due, findings) = (Instant::now(), Findings::default());
         let vitals = Vitals::new(State::New, due);
-        Runner { number, launcher, troubles, current: None, findings, vitals, due, has_served: false, port: None }
+        let (current, port, last_start) = (None, None, Duration::ZERO);
+        Runner { number, launcher, troubles, current, findings, vitals, due, has_served: false, port, last_start }
     }
 
     pub(super) fn launcher(&self) -> &'a Launcher<'a> {
@@ -88,6 +95,13 @@ impl<'a> Runner<'a> {
         self.vitals = Vitals::new(State::New, Instant::now());
         self.check().await;
         old
+    }
+
+    /// Keeps requests waiting for a process that is still starting when its restart ends.
+    pub(super) fn hold_requests(&mut self) {
+        let starting = self.current.as_ref().filter(|_| !self.findings.serves);
+        let until = starting.map(|execution| execution.started() + HELD_STARTS * self.last_start);
+        self.findings.hold = until.map(|until| self.launcher.node().reloads.hold(until.into_std()));
     }
 
     pub(super) async fn stop(&mut self, occasion: Occasion) {
@@ -139,10 +153,26 @@ impl<'a> Runner<'a> {
             Change::CheckDue => self.check().await,
             Change::Exited(ending) => {
                 let Some(execution) = self.current.take() else { return Ok(()) };
-                let absence = execution.workers().members().reservation().reason();
+                self.findings.hold = None;
+                let (node, environment) = (self.launcher.node(), self.launcher.environment());
+                let (workers, reserved) = (execution.workers(), node.application.ports().reserved_port());
+                let unloaded = reserved.map(|port| preload::unloaded_at(port, environment.program()));
+                let absence = workers.members().reservation().reason().or(unloaded);
                 let output = execution.kill().await.output;
-                let absence = absence.filter(|_| preload::shows_taken_port(&output));
-                let ending = absence.map_or(ending, |reason| Ending::Refused(stock::refusal("a cluster", reason)));
+                let mut absence = absence.filter(|_| preload::shows_taken_port(&output));
+                if !self.has_served && node.settings().config.is_start() && preload::shows_denial(&output) {
+                    if stock::check(node, preload::DENIED).is_err() {
+                        absence = Some(preload::DENIED.to_owned());
+                    } else if environment.omit_preload() {
+                        tracing::warn!(
+                            "starting the application again without the preload, because {}",
+                            preload::DENIED
+                        );
+                        self.due = Instant::now();
+                        return Ok(());
+                    }
+                }
+                let ending = absence.map_or(ending, |reason| Ending::Refused(stock::refusal_at(node, &reason)));
                 if !self.has_served {
                     return Err(self.failed_start(ending, &output));
                 }
@@ -209,10 +239,12 @@ impl<'a> Runner<'a> {
             return;
         }
         let Some(obstacle) = workers.obstacle().await else {
-            (self.findings.serves, self.has_served) = (true, true);
+            (self.findings.serves, self.findings.hold, self.has_served) = (true, None, true);
+            self.last_start = execution.started().elapsed();
             let (node, site) = (self.launcher.node(), workers.members().site());
             self.port = site.bindings().first().map(|binding| binding.address.port());
             self.launcher.ports().close_unused().await;
+            ports::warn_if_not_named(node, site);
             privileges::warn_if_only_node_is_root(execution.processes(), workers.members()).await;
             adapter::compare_with_peers(node).await;
             return tracing::info!(pid, url = %ports::urls(node, site), "the application serves");

@@ -1,15 +1,6 @@
 //! Where and how one execution serves, as its processes have reported it.
 //!
 //! A process sends one [`Request`] on a control connection of its own, and gets one line in reply.
-//!
-//! | Request | Reply |
-//! |---|---|
-//! | `listen` | `listening`, or `failed ERRNO TEXT`, or after a failed start `failed stock REASON` |
-//! | `certificate` | `accepted`, or `failed 0 TEXT` |
-//! | `holds`, `release` | `requested` by this execution, otherwise `held` by the node, or `free` |
-//! | `stock` | `accepted`, or `refused TEXT` |
-//! | `stock` with `failed` | The same, or `taken` if another process of the execution remains a worker |
-//! | `inspector`, `loaded` | `accepted` |
 
 use std::{
     future::pending,
@@ -21,6 +12,7 @@ use std::{
 use serde::Deserialize;
 use tokio::sync::watch;
 
+use super::facts::Report;
 use crate::{
     net::{dual_stack::Binding, tls_tickets::TicketSettings},
     state::application::certificates::OwnCertificate,
@@ -45,6 +37,8 @@ pub(super) struct Request {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Action {
+    /// What should become of this server.
+    Place(Report),
     /// The node should listen at these addresses in the application's place.
     Listen(Vec<Address>),
     /// The HTTPS server for which the node listens has a new certificate.

@@ -6,11 +6,17 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{exclusive::Holdings, group::Processes, members::Members, workers::Workers};
-use crate::{
-    config::{AdapterMode, NodeConfig},
-    state::NodeState,
+use super::{
+    environment::Environment,
+    exclusive::Holdings,
+    facts,
+    group::Processes,
+    members::Members,
+    placement::{Placement, as_stock},
+    preload,
+    workers::Workers,
 };
+use crate::state::NodeState;
 
 /// A process that reports nothing counts as a stock server when it has listened at so many checks in a row.
 const CHECKS: u8 = 4;
@@ -20,7 +26,15 @@ const UNKNOWN: &str = "it listens, but Starling has found no Socket.IO server in
 
 /// Fails with a message if the application has to be a worker.
 pub(super) fn check(node: &NodeState, reason: &str) -> Result<(), String> {
-    feature_that_needs_a_worker(&node.settings().config).map_or(Ok(()), |feature| Err(refusal(feature, reason)))
+    match as_stock(reason, &facts::command(node)) {
+        Placement::Refuse(reason) => Err(refusal_at(node, &reason)),
+        _ => Ok(()),
+    }
+}
+
+/// The message for an application that must be a worker on this node.
+pub(super) fn refusal_at(node: &NodeState, reason: &str) -> String {
+    refusal(facts::feature_that_needs_a_worker(&node.settings().config).unwrap_or("Starling"), reason)
 }
 
 /// Records and logs that an execution serves as a stock server. Fails as [`check`] does.
@@ -39,7 +53,7 @@ pub(super) fn refusal(feature: &str, reason: &str) -> String {
 }
 
 /// Notices an execution that listens without having reported anything. Completes when it is known how that serves.
-pub(super) async fn detect(node: &NodeState, processes: Processes, workers: Workers<'_>) {
+pub(super) async fn detect(node: &NodeState, environment: &Environment, processes: Processes, workers: Workers<'_>) {
     let members = workers.members();
     // While the node holds the port of an earlier process, this one cannot be serving its visitors.
     let is_unknown = || {
@@ -52,25 +66,10 @@ pub(super) async fn detect(node: &NodeState, processes: Processes, workers: Work
     while node.settings().config.is_start() && is_unknown() {
         if listened == CHECKS {
             // The port may be one for metrics during a slow start, so the process is left running.
-            return accept(node, members, UNKNOWN).unwrap_or_else(|refusal| tracing::error!("{refusal}"));
+            let reason = if environment.omits_preload() { preload::DENIED } else { UNKNOWN };
+            return accept(node, members, reason).unwrap_or_else(|refusal| tracing::error!("{refusal}"));
         }
         sleep(CHECK_INTERVAL).await;
         listened = if Holdings::of(processes, &workers).await.has_port() { listened + 1 } else { 0 };
     }
-}
-
-pub(super) fn feature_that_needs_a_worker(config: &NodeConfig) -> Option<&'static str> {
-    let launch = config.launch.as_ref()?;
-    let features = [
-        (launch.processes > 1, "--workers"),
-        (launch.recover, "--recover"),
-        (launch.resume, "--resume"),
-        (launch.adapter.is_some_and(|mode| mode != AdapterMode::Keep), "--adapter"),
-        (config.has_mesh(), "a cluster"),
-        (config.server.tls.cert.is_some(), "server.tls"),
-        (!config.workers.history.is_empty(), "workers.history"),
-        (config.replay.is_on(), "--replay"),
-        (!config.replay.retain.is_empty(), "--retain"),
-    ];
-    features.into_iter().find_map(|(is_requested, feature)| is_requested.then_some(feature))
 }

@@ -22,6 +22,7 @@ pub(super) struct Count<'a> {
     without_socket: u64,
     totals: [u64; 5],
     refusals: u64,
+    was_stock: bool,
 }
 
 impl<'a> Count<'a> {
@@ -32,6 +33,7 @@ impl<'a> Count<'a> {
             without_socket: without_socket(node),
             totals: totals(node),
             refusals: application_refusals(node),
+            was_stock: node.application.sharing().is_stock(),
         }
     }
 
@@ -76,6 +78,7 @@ impl<'a> Count<'a> {
             not_recovered,
             refused,
             failed_requests,
+            stock: self.was_stock || self.node.application.sharing().is_stock(),
         }
     }
 }

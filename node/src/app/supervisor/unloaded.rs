@@ -1,10 +1,9 @@
-//! Ends an instance of a cluster whose application lacks the worker package.
+//! Finds the servers in which Starling has not loaded, and ends the execution if `placement` refuses one.
 //!
-//! The application would reply to the readiness probe itself, and then serve rooms of its own.
+//! In a cluster, such a server would reply to the readiness probe itself, and then serve rooms of its own.
 //!
 //! Invariants:
-//! - A process that does not listen, such as a migration, is left alone. So is any other program than Node.js and
-//!   Python, and with the variable `PORT` a process that listens on another port.
+//! - A process that does not listen, such as a migration, is left alone.
 //! - `PORT` is reserved only against the command's own process, which is no migration. It is not reserved from
 //!   the start, because a script may start a proxy there.
 
@@ -26,7 +25,9 @@ use tokio::{
 use super::{
     environment::Environment,
     exclusive::INSPECTOR_PORT,
+    facts,
     group::Processes,
+    placement::{Command, Hooks, Placement, Server, SocketIo, place},
     preload::{self, Absence},
     stock,
     workers::Workers,
@@ -60,27 +61,32 @@ pub(super) async fn watch(
     let (members, start, port) = (workers.members(), Instant::now(), environment.port());
     let (site, mut program, mut tests) = (members.site(), None, Tests::default());
     let is_undecided = || members.all().is_empty() && site.bindings().is_empty();
-    while node.mesh.is_some() && node.settings().config.is_start() && is_undecided() {
+    let requested = facts::command(node);
+    let is_guarded = requested.is_in_cluster || (requested.needs_worker.is_some() && requested.port.is_some());
+    while is_guarded && node.settings().config.is_start() && is_undecided() {
         pause((start.elapsed() / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX), command, &mut program).await;
         let loaded = site.loaded();
         let reports = loaded.len();
         let is_current = || site.loaded().len() == reports && is_undecided();
-        let Survey { lacking, has_others } = processes.inspect(move |pids| Survey::of(pids, &loaded)).await;
+        let Survey { lacking, has_others, programs } = processes.inspect(move |pids| Survey::of(pids, &loaded)).await;
         match lacking.iter().find(|(pid, absence)| *pid == command && !absence.may_be_launcher) {
             // With several executions, one's reservation could keep another's worker from the port.
             Some((_, absence)) if !has_others && is_current() => {
-                members.reservation().hold(absence.reason, port.filter(|_| environment.processes() == 1));
+                let is_free = environment.processes() == 1 && requested.port.is_none();
+                members.reservation().hold(&absence.reason, port.filter(|_| is_free));
             }
             // The command has just ended, perhaps because of the reservation, whose reason the runner still needs.
             None if !has_others && platform::program_of(command).is_none() => {}
             Some(_) | None => members.reservation().release(false),
         }
+        let is_alone = programs == 1 && lacking.iter().any(|(pid, _)| *pid == command);
+        let common = Server { port_variable: port, is_alone, ..Server::default() };
         if !lacking.is_empty()
-            && let Some(reason) =
-                find_server(processes.inspect(move |_| listeners(&lacking)).await, port, &mut tests).await
+            && let listeners = processes.inspect(move |_| listeners(&lacking)).await
+            && let Some(reason) = find_refusal(listeners, &common, &requested, &mut tests).await
             && is_current()
         {
-            site.refuse(stock::refusal("a cluster", reason));
+            site.refuse(stock::refusal_at(node, &reason));
             return;
         }
     }
@@ -100,10 +106,12 @@ async fn pause(time: Duration, pid: u32, program: &mut Option<PathBuf>) {
 /// The processes of an execution at one time.
 #[derive(Default)]
 struct Survey {
-    /// The Node.js and Python processes that lack the package.
+    /// The processes that lack the package, apart from shells.
     lacking: Vec<(u32, Absence)>,
-    /// Whether any other process is no shell, and so may need the port.
+    /// Whether a process has the package or is an unknown program, and so may need the port.
     has_others: bool,
+    /// The number of processes that are no shells.
+    programs: usize,
 }
 
 impl Survey {
@@ -111,18 +119,19 @@ impl Survey {
     fn of(pids: &[u32], loaded: &[u32]) -> Survey {
         // A forked child of Python has the package of its parent, and sends no report.
         let (may_be_forked, mut survey) = (pids.iter().any(|pid| loaded.contains(pid)), Survey::default());
-        for &pid in pids {
-            match preload::absence_in(pid).filter(|it| !(loaded.contains(&pid) || (it.is_python && may_be_forked))) {
-                Some(absence) => survey.lacking.push((pid, absence)),
-                None => survey.has_others |= may_need_port(pid),
-            }
+        for &pid in pids.iter().filter(|pid| is_program(**pid)) {
+            let absence = preload::absence_in(pid);
+            let absence = absence.filter(|it| !(loaded.contains(&pid) || (it.is_python && may_be_forked)));
+            survey.programs += 1;
+            survey.has_others |= absence.as_ref().is_none_or(|it| it.hooks == Hooks::Unknown);
+            survey.lacking.extend(absence.map(|absence| (pid, absence)));
         }
         survey
     }
 }
 
-/// A process without a readable program has ended, unless it belongs to another user.
-fn may_need_port(pid: u32) -> bool {
+/// False for a shell. A process without a readable program has ended, unless it belongs to another user.
+fn is_program(pid: u32) -> bool {
     platform::program_of(pid).map_or_else(
         || platform::user_of(pid).is_some_and(|user| user != rustix::process::geteuid().as_raw()),
         |program| !SHELLS.iter().any(|name| program.ends_with(name)),
@@ -130,30 +139,37 @@ fn may_need_port(pid: u32) -> bool {
 }
 
 fn listeners(lacking: &[(u32, Absence)]) -> Vec<(SocketAddr, Absence)> {
-    let of_process = |&(pid, absence): &(u32, Absence)| {
-        platform::open_files(&[pid]).into_iter().filter_map(move |file| match file {
-            OpenFile::Socket(address, kind) => (kind == Type::STREAM).then_some((address, absence)),
-            OpenFile::SharedListener(address) => Some((address, absence)),
-            OpenFile::Locked(_) => None,
-        })
+    let address_of = |file| match file {
+        OpenFile::Socket(address, kind) => (kind == Type::STREAM).then_some(address),
+        OpenFile::SharedListener(address) => Some(address),
+        OpenFile::Locked(_) => None,
     };
-    lacking.iter().flat_map(of_process).collect()
+    let mut listeners = Vec::new();
+    for (pid, absence) in lacking {
+        let addresses = platform::open_files(&[*pid]).into_iter().filter_map(address_of);
+        listeners.extend(addresses.map(|address| (address, absence.clone())));
+    }
+    listeners
 }
 
-/// Why the application's server lacks the package, if it is one of the `listeners`.
-async fn find_server(
+/// The reason for which one of the `listeners` is refused. `common` has the facts that hold for all.
+async fn find_refusal(
     listeners: Vec<(SocketAddr, Absence)>,
-    port: Option<u16>,
+    common: &Server,
+    command: &Command,
     tests: &mut Tests,
-) -> Option<&'static str> {
+) -> Option<String> {
     tests.0.retain(|tested, _| listeners.iter().any(|(address, _)| address == tested));
-    for (address, absence) in listeners {
-        let is_for_visitors = match port {
-            Some(port) => address.port() == port,
-            None => !is_private(address) && (absence.is_accident || tests.finds_engine_io(address).await),
-        };
-        if is_for_visitors {
-            return Some(absence.reason);
+    for (address, Absence { reason, hooks, .. }) in listeners {
+        if is_private(address) && common.port_variable != Some(address.port()) {
+            continue;
+        }
+        let mut server = Server { ports: vec![address.port()], hooks, obstacle: Some(reason), ..common.clone() };
+        if place(&server, command) == Placement::Test && tests.finds_engine_io(address).await {
+            server.socket_io = SocketIo::Visible;
+        }
+        if let Placement::Refuse(reason) = place(&server, command) {
+            return Some(reason);
         }
     }
     None

@@ -47,6 +47,15 @@ pub(crate) fn program_of(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
+/// The command line of a process, with its program.
+pub(crate) fn arguments_of(pid: u32) -> Vec<String> {
+    Process::new(pid.cast_signed()).and_then(|process| process.cmdline()).unwrap_or_default()
+}
+
+pub(crate) fn parent_of(pid: u32) -> Option<u32> {
+    Some(Process::new(pid.cast_signed()).ok()?.stat().ok()?.ppid.cast_unsigned())
+}
+
 /// The effective user of a process.
 pub(crate) fn user_of(pid: u32) -> Option<u32> {
     Some(Process::new(pid.cast_signed()).ok()?.status().ok()?.euid)

@@ -4,11 +4,12 @@
 
 use std::{
     io,
-    net::{SocketAddr, TcpListener},
-    sync::Arc,
+    net::{Ipv6Addr, SocketAddr, TcpListener},
+    sync::{self, Arc, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use socket2::Socket;
 use tokio::{
     sync::{Mutex, watch},
     time::sleep,
@@ -23,6 +24,8 @@ pub(crate) struct OwnPorts {
     open: watch::Sender<Vec<OwnPort>>,
     /// Locked while the shards may still listen at an address that has left `open`.
     closing: Mutex<()>,
+    /// A port whose interfaces the application has yet to choose.
+    reserved: sync::Mutex<Option<(u16, Socket)>>,
 }
 
 /// One such address. A shard keeps its copy of `listener` for as long as it accepts there.
@@ -40,8 +43,18 @@ impl OwnPorts {
         }
     }
 
+    /// Holds a port without listening there, until it is added or closed. If it is taken, the application reports that.
+    pub(crate) fn reserve(&self, port: u16) {
+        *self.reserved() = dual_stack::occupy(port).ok().map(|socket| (port, socket));
+    }
+
+    pub(crate) fn reserved_port(&self) -> Option<u16> {
+        self.reserved().as_ref().map(|(port, _)| *port)
+    }
+
     /// Also listens at `binding`, unless the node does so already.
     pub(crate) fn add(&self, binding: Binding) -> io::Result<()> {
+        self.reserved().take_if(|(port, _)| *port == binding.address.port());
         if self.open.borrow().iter().all(|own| own.binding != binding) {
             let listener = Ok(Arc::new(dual_stack::bind(binding)?));
             self.open.send_modify(|all| all.push(OwnPort { binding, listener }));
@@ -51,6 +64,7 @@ impl OwnPorts {
 
     /// Closes the addresses that match, and completes when they and those of earlier calls are free.
     pub(crate) async fn close(&self, matches: impl Fn(&Binding) -> bool) {
+        self.reserved().take_if(|(port, _)| matches(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, *port)).into()));
         let mut closed = Vec::new();
         self.open.send_if_modified(|all| {
             closed.extend(all.extract_if(.., |own| matches(&own.binding)));
@@ -77,8 +91,17 @@ impl OwnPorts {
         self.open.borrow().iter().map(|own| own.binding.address).collect()
     }
 
+    /// The ports of those addresses, and a reserved one.
+    pub(crate) fn numbers(&self) -> Vec<u16> {
+        self.addresses().iter().map(SocketAddr::port).chain(self.reserved_port()).collect()
+    }
+
     pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<OwnPort>> {
         self.open.subscribe()
+    }
+
+    fn reserved(&self) -> MutexGuard<'_, Option<(u16, Socket)>> {
+        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -153,14 +153,43 @@ interface ChildInternals {
   spawn(options: SpawnOptions): unknown;
 }
 
-/** Calls `observer` after each CommonJS module has run, also one that an ES module imports. */
-export function observeModules(observer: (filename: string, exports: unknown) => void): void {
+/** Calls `observer` after each matching CommonJS module has run, also one that an ES module imports. */
+export function observeModules(pattern: RegExp, observer: (filename: string, exports: unknown) => void): void {
   const prototype = Module.prototype as unknown as ModuleInternals;
-  const load = prototype.load;
+  const [load, loading] = [prototype.load, new WeakSet<Module>()];
   prototype.load = function (filename) {
+    if (!pattern.test(filename)) return load.call(this, filename);
+    loading.add(this);
     load.call(this, filename);
     observer(filename, this.exports);
   };
+  // Node.js does not call `load` for a module whose source a loader supplies, but it sets `paths` for each one.
+  Object.defineProperty(prototype, "paths", {
+    configurable: true,
+    set(this: Module, paths: unknown) {
+      defineField(this, "paths", paths);
+      if (!loading.has(this) && pattern.test(this.filename)) onLoaded(this, (it) => observer(this.filename, it));
+    },
+  });
+}
+
+/** Calls `listener` when the first importer reads the exports of the loaded module. */
+function onLoaded(module: Module, listener: (exports: unknown) => void): void {
+  let exports: unknown = module.exports;
+  Object.defineProperty(module, "exports", {
+    set: (value: unknown) => (exports = value),
+    get: () => {
+      if (module.loaded) {
+        defineField(module, "exports", exports);
+        listener(exports);
+      }
+      return exports;
+    },
+  });
+}
+
+function defineField(owner: object, name: string, value: unknown): void {
+  Object.defineProperty(owner, name, { value, writable: true, enumerable: true, configurable: true });
 }
 
 /** Passes the options of each asynchronous child process through `adjust`. */

@@ -1,4 +1,4 @@
-// The connection to the supervisor of `starling run`. node/src/app/supervisor/control.rs describes its lines.
+// The connection to the supervisor of `starling run`. node/src/app/supervisor/control.md describes its lines.
 
 import cluster from "node:cluster";
 import { connect, type Socket } from "node:net";
@@ -6,6 +6,7 @@ import { createInterface } from "node:readline";
 import type { AdapterUse } from "../adapter/mode.js";
 import { exitWith } from "../errors.js";
 import { onTick, tickCount } from "../link/ticks.js";
+import type { Listener } from "./late_listener.js";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
@@ -71,6 +72,19 @@ export class Control {
 
   reportRoomRead(): void {
     this.#socket.write("reads adapter.rooms\n");
+  }
+
+  /** Reports where the application has a `connection` listener, now and until that is the main namespace. */
+  reportListener(find: () => Listener): void {
+    let reported: Listener | undefined;
+    const report = () => {
+      const found = find();
+      if (found !== reported) this.#socket.write(`listener ${(reported = found)}\n`);
+      if (found === "/") stop();
+    };
+    const stop = onTick(report);
+    this.#socket.once("close", stop);
+    report();
   }
 
   /** Reports regularly how many operations have arrived through the application's adapter. */

@@ -45,7 +45,7 @@ interface SocketIoExports {
 }
 
 function watchModules(run: Run): void {
-  observeModules((filename, exported) => {
+  observeModules(new RegExp(`${STICKY.source}|${ENTRY_POINT.source}`), (filename, exported) => {
     if (STICKY.test(filename)) contain(() => run.site?.handoff.watchSticky(exported as never));
     if (!ENTRY_POINT.test(filename)) return;
     const socketIo = exported as SocketIoExports;

@@ -63,8 +63,8 @@ export class OwnSite {
   #unattached: string | undefined;
   /** Why this process serves as a stock server after an unexpected error. */
   #failure: string | undefined;
-  /** Whether a server with a bundled socket.io would serve rooms of its own in a cluster. */
-  readonly #refusesBundles: () => boolean;
+  /** False in a tool that the application has started, and if the application may still call `useStarling`. */
+  readonly #reportsBundles: () => boolean;
   readonly #decide = decisionQueue(undefined, (error) => {
     if (error instanceof StarlingError) throw error;
     this.#noteFailure(error);
@@ -78,7 +78,7 @@ export class OwnSite {
     worker: () => OwnWorker | undefined,
     isPackageLoaded: () => boolean,
   ) {
-    this.#refusesBundles = () => Boolean(env.STARLING_RUN_CLUSTER) && !claim.isNested && !isPackageLoaded();
+    this.#reportsBundles = () => !claim.isNested && !isPackageLoaded();
     this.router = new Router(env, () => undefined, worker);
     this.#claim = claim;
     this.#requests = requests;
@@ -253,7 +253,8 @@ export class OwnSite {
     const { server } = binding;
     if (!server.listening || this.#placements.has(server)) return;
     if (this.#unattached) await this.#serveAsStock(this.#unattached);
-    else if (this.#refusesBundles() && hasBundledEngine(server)) await this.#serveAsStock(BUNDLED);
+    else if (this.#reportsBundles() && hasBundledEngine(server) && (await this.#requests.bundled(binding)))
+      await this.#serveAsStock(BUNDLED);
     if (!binding.isDiverted || this.#pages === binding) return;
     if (distributes || this.#main || obstacleInServer(server)) return void this.#awaitUse(binding).catch(exitWith);
     await this.#forwardPages(binding);

@@ -5,6 +5,8 @@ import { connect } from "node:net";
 import type { Binding } from "./binding.js";
 import type { Credentials } from "./certificate.js";
 import { credentialsOfServer } from "./https.js";
+import { BUNDLED } from "./obstacles.js";
+import { hasSetting } from "./settings.js";
 
 /** The node listens on a port at the request of this run of the command, for another reason, or not at all. */
 export type PortState = "requested" | "held" | "free";
@@ -53,6 +55,14 @@ export class Requests {
     if (!reply?.startsWith("refused ")) return;
     console.error(reply.slice("refused ".length));
     process.exit(1);
+  }
+
+  /** Reports a server whose socket.io is bundled. Resolves to whether that makes the command a stock server. */
+  async bundled({ requested }: Binding): Promise<boolean> {
+    // A supervisor of version 0.6.0 or earlier leaves this to the preload.
+    if (!hasSetting("placement")) return Boolean(process.env.STARLING_RUN_CLUSTER);
+    const place = { pid: process.pid, ports: [requested.port], socket_io: "bundled", obstacle: BUNDLED };
+    return (await this.#send({ place }))?.startsWith("stock ") ?? false;
   }
 
   /** Reports that this process has the package, although its variables do not preload it. */

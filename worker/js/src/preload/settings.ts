@@ -2,13 +2,8 @@
 
 import type { AdapterSetting } from "../adapter/mode.js";
 
-/**
- * - `own_ports`: the node listens where the application requests to, and PORT is the operator's.
- * - `stock_fallback`: an application that cannot be a worker serves as a stock server.
- * - `own_options`: compression, the header size, keep-alive and `serveClient` are the application's.
- * - `needs_worker`: a flag or a cluster needs a worker, so the supervisor refuses a stock server.
- */
-export type Setting = "own_ports" | "stock_fallback" | "own_options" | "needs_worker";
+/** node/src/app/supervisor/control.md describes them. */
+export type Setting = "own_ports" | "stock_fallback" | "own_options" | "needs_worker" | "placement";
 
 const settings = new Set(process.env.STARLING_RUN_SETTINGS?.split(","));
 

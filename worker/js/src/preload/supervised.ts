@@ -10,6 +10,7 @@ import { setImmediate } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
 import type { Worker } from "../worker.js";
 import { Control } from "./control.js";
+import { listenerOf, untilListener } from "./late_listener.js";
 import { ADOPTED, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
 import { ADAPTER, HAS_PEERS, hasSetting } from "./settings.js";
@@ -130,7 +131,11 @@ function follow(run: Run, io: Server, worker: Worker): void {
       if (ADAPTER) control.reportReceived(() => worker.adapters.arrivals.take());
       let setUp = () => {};
       // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.
-      const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(() => listening);
+      const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(async () => {
+        await listening;
+        await untilListener(io);
+        control.reportListener(() => listenerOf(io));
+      });
       await start(timeout, Promise.all([ready, admitting])).catch((error: unknown) => {
         // The preload restores the stock server, which then runs the operations that have waited.
         if (!run.isStartingWorker) run.early?.linked(io);

@@ -3,11 +3,15 @@
 import asyncio
 import contextlib
 import gc
+import logging
 import socket
 import time
 from collections.abc import Coroutine, Iterator
 from concurrent.futures import Future
 from typing import Any, NamedTuple
+
+from socketio import PubSubManager
+from socketio.async_pubsub_manager import AsyncPubSubManager
 
 from . import _adapter, _forks, _startup
 from ._application import Application, check_monkey_patching
@@ -20,6 +24,8 @@ from ._launch.listeners import Address
 from ._launch.wrapping import overridden
 from ._mounts import Mounts, route_to
 
+log = logging.getLogger("starling_worker")
+
 _ASYNC_MODES = {"Uvicorn": "asgi", "aiohttp": "aiohttp", "Tornado": "tornado"}
 _LIBRARIES = ("socketio", "engineio")
 _ACCEPT_PAUSE_SECONDS = 0.1
@@ -28,19 +34,35 @@ _ACCEPT_PAUSE_SECONDS = 0.1
 class Target(NamedTuple):
     server: Any
     route: list[Any]
+    obstacle: str | None = None
+    """Why it cannot be a worker."""
+    further: str | None = None
+    """With further servers behind the same HTTP server: `shared` if all have a message queue, or else `local`."""
 
 
-def find(http_server: str, application: object) -> Target | str | None:
-    """The Socket.IO server to which a web application leads, or the reason why that cannot be a worker."""
+def find(http_server: str, application: object) -> Target | None:
+    """The Socket.IO server to which a web application leads. Among several, every process finds the same one."""
     targets = [Target(server, route) for server in [*records.servers] if (route := route_to(server, application))]
     targets = [each for each in targets if not any(_hides(other, each) for other in targets)]
     targets = [each for each in targets if _startup.worker_of(each.server)] or targets
-    if len(targets) != 1:
-        return "it has several Socket.IO servers: pass one to use_starling" if targets else None
+    if not targets:
+        return None
+    # A server without a message queue needs the worker most.
+    first, *others = sorted(targets, key=lambda each: (_has_queue(each), _path_of(each) != "socket.io", _path_of(each)))
+    further = ("shared" if all(map(_has_queue, others)) else "local") if others else None
     try:
-        return _obstacle(http_server, targets[0].server) or targets[0]
+        return first._replace(obstacle=_obstacle(http_server, first.server), further=further)
     except StarlingError as error:
-        return str(error)
+        return first._replace(obstacle=str(error), further=further)
+
+
+def _has_queue(target: Target) -> bool:
+    return isinstance(target.server.manager, (PubSubManager, AsyncPubSubManager))
+
+
+def _path_of(target: Target) -> str:
+    """Empty if the mount has none, as under aiohttp and Tornado."""
+    return str(getattr(target.route[-1], "engineio_path", None) or "").strip("/")
 
 
 def hidden_paths(http_server: object) -> set[str]:
@@ -66,6 +88,12 @@ def link(target: Target, late_port: int | None) -> Coroutine[Any, Any, object] |
         if late_port:
             worker.site.follow(late_port)
         return None
+    if target.further:
+        log.warning(
+            "The node serves the Socket.IO server at /%s. The further ones stay stock servers, which share rooms "
+            "through their own client managers, and whose polling clients need sticky sessions",
+            (Mounts(target.server).path or first_client.DEFAULT_PATH).strip("/"),
+        )
     application = Application.inspect(target.server)
     if flask_app := getattr(target.route[-1], "flask_app", None):
         application.environ["flask.app"] = flask_app

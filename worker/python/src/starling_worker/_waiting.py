@@ -1,4 +1,4 @@
-"""The main HTTP server of an instance in a cluster, for as long as it leads to no Socket.IO server.
+"""The main HTTP server of an application that must be a worker, for as long as it leads to no Socket.IO server.
 
 A running server cannot give up its listener, so the node has its addresses from the start, and forwards its pages.
 
@@ -64,7 +64,7 @@ class WaitingServer:
         self._http_server()
         self._thread = self._thread or _forks.spawn(self._run, link)
 
-    def find(self) -> _linker.Target | str | None:
+    def find(self) -> _linker.Target | None:
         server = self._http_server()
         return _linker.find(self._front.name, server.application()) if server else None
 

@@ -8,6 +8,8 @@ import socket
 import sys
 from typing import NoReturn
 
+from .facts import Facts, Verdict
+
 REPLY_SECONDS = 30
 MAX_LINE = 4 << 10
 # With any other status, the parent process of Gunicorn or Uvicorn would start the next child at once, without end.
@@ -52,6 +54,12 @@ class Claim:
 
 def has(setting: str) -> bool:
     return "STARLING_RUN" in os.environ and setting in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
+
+
+def place(server: Facts) -> Verdict | None:
+    """None if the supervisor takes no such request, or has ended."""
+    reply = _request({"place": server._asdict()}) if has("placement") else ""
+    return Verdict(*reply.split(" ", 1)) if reply else None
 
 
 def listen(addresses: list[dict[str, object]], replace: bool) -> None:

@@ -22,7 +22,7 @@ def patch_socketio(socketio: Any) -> None:
         def create(original: Any, server: object, /, *args: object, **named: object) -> None:
             original(server, *args, **named)
             try:
-                records.servers.add(server)
+                records.servers[server] = None
             except TypeError as error:
                 # The application's subclass has no hash.
                 placement.decline(failure_of(error))

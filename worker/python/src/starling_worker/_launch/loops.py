@@ -13,7 +13,7 @@ from typing import Any
 from . import gunicorn
 from .listeners import Address, Reservation
 from .placement import GIVEN_SOCKET, TLS, UNIX, Front, placement
-from .wrapping import around, overridden
+from .wrapping import around, overridden, too_old
 
 # The attribute of Uvicorn's configuration in which its parent process passes the requested address to the children.
 _RESERVED = "_starling_reserved"
@@ -117,6 +117,9 @@ async def _start(front: Callable[[], Front], starting: Any) -> None:
 
 def _front_of(protocol_factory: object, options: dict[str, Any]) -> Front | None:
     describe = _starting.get()
+    # An old Uvicorn passes its protocol class instead of a function of its own.
+    if describe and isinstance(protocol_factory, functools.partial) and "server_state" in protocol_factory.keywords:
+        return describe()._replace(obstacle=too_old("Uvicorn", "0.21"))
     if not describe or getattr(protocol_factory, "__module__", None) not in ("uvicorn.server", "aiohttp.web_server"):
         return None
     return describe()._replace(obstacle=TLS) if options.get("ssl") else describe()

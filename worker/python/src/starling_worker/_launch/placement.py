@@ -1,8 +1,8 @@
-"""Decides, when an HTTP server is about to listen, whether the node listens in its place or it stays a stock server.
+"""Reports each HTTP server that is about to listen to the supervisor, and moves its sockets as that decides.
 
 Invariants:
-- The node gets only the addresses of one HTTP application of a command, and that one leads to a Socket.IO server.
-  In a cluster, the main server may also wait for one.
+- The node gets only the addresses of one HTTP application of a command, and that one leads to a Socket.IO server
+  or waits for one.
 - A process links after the node has those addresses, and before its Socket.IO server admits a client.
 - After an unexpected error before the first link, the server listens at its own addresses as a stock server.
 """
@@ -16,8 +16,9 @@ from collections.abc import Coroutine, Iterator, Sequence
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from . import control, first_client, listeners, processes, records
+from . import control, earlier_supervisor, first_client, listeners, records
 from .control import ObstacleError
+from .facts import Facts, Verdict
 from .listeners import Address, Reservation
 
 TLS = "its HTTP server uses TLS"
@@ -37,6 +38,10 @@ def failure_of(error: Exception) -> str:
         return str(error)
     traceback.print_exception(error)
     return f"Starling has failed to start in it ({error!r:.300})"
+
+
+def verdict_on(server: Facts) -> Verdict:
+    return control.place(server) or earlier_supervisor.place(server)
 
 
 class Front(NamedTuple):
@@ -72,8 +77,6 @@ class Placement:
         self._has_siblings = False
         self._stock_reason: str | None = None
         self._shares_private_port = False
-        # A forked child of Gunicorn inherits this.
-        self._is_whole_command = "STARLING_RUN_CLUSTER" in os.environ and processes.is_child_of_supervisor()
 
     def take(self, front: Front, addresses: list[Address]) -> socket.socket | None:
         """Returns the private socket for a server, or None if that must bind the addresses itself."""
@@ -142,9 +145,9 @@ class Placement:
 
     def _link_late(self, waiting: _Waiting) -> Coroutine[Any, Any, None] | None:
         with self._falling_back([]):
-            target = waiting.server.find() or UNKNOWN_SERVER
-            if isinstance(target, str):
-                raise ObstacleError(target)
+            if (target := waiting.server.find()) is None:
+                raise ObstacleError(UNKNOWN_SERVER)
+            self._require_worker(waiting.front, waiting.addresses, target)
             listeners.set_private_port(waiting.server.port)
             self._is_late, self._taken, self._waiting = True, _Taken(waiting.front, target, waiting.addresses, []), None
             records.front[:] = [waiting.front.server, *target.route]
@@ -159,8 +162,10 @@ class Placement:
         """False for a server that is about to get a worker. A client of any other makes this process a stock server."""
         waiting, taken = self._waiting, self._taken
         target = taken.target if taken and self._is_late else waiting and waiting.server.find()
-        if isinstance(target, str) or not target or target.server.eio is not eio:
-            self.decline(target if isinstance(target, str) else UNKNOWN_SERVER)
+        if not target or target.obstacle or target.server.eio is not eio:
+            # The client of a further server decides nothing.
+            if not target or target.obstacle or not target.further:
+                self.decline((target and target.obstacle) or UNKNOWN_SERVER)
             return True
         self.note_mount()
         return False
@@ -198,68 +203,64 @@ class Placement:
             # The application has closed its first server.
             self._taken = None
         try:
-            target = self._inspect(front, addresses)
+            target = self._find(front)
+            if target is not None:
+                self._require_worker(front, addresses, target)
             if (waiting := self._waiting) and (target or self.has(front.server) or not waiting.server.is_open()):
                 waiting.server.give_back()
-            if target is None and self._may_wait(front, addresses, is_private):
-                return _LATER
+            return target or self._place_without_socket_io(front, addresses, is_private)
         except Exception as error:  # noqa: BLE001
             self._become_stock(failure_of(error))
             return None
-        if target is None and self._is_main() and any(address.is_held_by_node() for address in addresses):
-            control.report_stock(self._stock_reason or "its HTTP server leads to no Socket.IO server")
-        return target
 
-    def _may_wait(self, front: Front, addresses: list[Address], is_private: bool) -> bool:
-        """Whether this is evidently the main server of an instance in a cluster, and not one for health or metrics."""
-        is_in_cluster = "STARLING_RUN_CLUSTER" in os.environ and control.has("needs_worker")
-        if not (is_in_cluster and front.can_wait and addresses) or front.obstacle or self._stock_reason:
-            return False
-        named = listeners.held_ports() or {os.environ.get("PORT", "")} - {""}
-        ports = {str(address.port) for address in addresses}
-        is_evident = bool(named & ports) if named else front.name in ("Uvicorn", "Gunicorn", "Werkzeug")
-        # Eventlet has a second object for the main thread.
-        is_evident &= import_module("threading").current_thread().name == "MainThread"
-        if not is_evident or "0" in ports or self._waiting or not self._is_main():
-            return False
-        # A sibling that has bound the socket has decided for all. An existing mount is probably for another server.
-        if not is_private and (records.paths or not processes.is_only_program(self._has_siblings)):
-            return False
-        # Without a supported python-socketio, the process never gets a worker.
-        with contextlib.suppress(ImportError, AttributeError):
-            return bool(import_module(_LINKER).can_wait(front.name))
-        return False
-
-    def _inspect(self, front: Front, addresses: list[Address]) -> Any:
+    def _find(self, front: Front) -> Any:
         if not records.servers or self._stock_reason:
             return None
         try:
             linker = import_module(_LINKER)
         except (ImportError, AttributeError) as error:
             raise ObstacleError(f"{NEEDS_VERSION} ({error})") from None
-        if (target := linker.find(front.name, front.application)) is None:
-            if "STARLING_RUN_CLUSTER" in os.environ and self._is_main():
-                self._check_hidden_mounts(front, addresses)
-            return None
-        if isinstance(target, str) or front.obstacle:
-            raise ObstacleError(front.obstacle or target)
+        return linker.find(front.name, front.application)
+
+    def _require_worker(self, front: Front, addresses: list[Address], target: Any) -> None:
+        """Raises the reason if the supervisor does not make a worker of the Socket.IO server that was found."""
+        obstacle = front.obstacle or target.obstacle
         # All requests arrive at one private port, and so would pass the guards of only one of the servers.
         if self._taken and self._taken.front.server is not front.server:
-            raise ObstacleError("several of its HTTP servers lead to Socket.IO")
+            obstacle = obstacle or "several of its HTTP servers lead to Socket.IO"
         if not all(address.port for address in addresses):
-            raise ObstacleError("its HTTP server listens on a random port")
-        return target
+            obstacle = obstacle or "its HTTP server listens on a random port"
+        server = Facts.of(front.name, [address.port for address in addresses])
+        verdict = verdict_on(server._replace(socket_io="visible", obstacle=obstacle, further=target.further))
+        if verdict.kind != "worker":
+            raise ObstacleError(verdict.reason)
 
-    def _check_hidden_mounts(self, front: Front, addresses: list[Address]) -> None:
-        """Refuses a cluster's main server if a mount is hidden. Tests a server that may be for health or metrics."""
-        port = os.environ.get("PORT")
-        probed = [address for address in addresses if address.port and (not port or str(address.port) == port)]
-        is_evident = bool(probed) if port else front.name in ("Uvicorn", "Gunicorn") and self._is_whole_command
-        for path in sys.modules[_LINKER].hidden_paths(front.server) if probed or is_evident else ():
-            if is_evident and _is_main_thread():
-                raise ObstacleError(UNKNOWN_SERVER)
-            if probed:
-                first_client.send_soon(probed[0], path)
+    def _place_without_socket_io(self, front: Front, addresses: list[Address], is_private: bool) -> object:
+        """Returns `_LATER` or None."""
+        is_main = self._is_main()
+        # The search of the heap takes time, and no verdict depends on it unless a worker is needed.
+        is_searched = is_main and records.servers and not self._stock_reason and control.has("needs_worker")
+        hidden = sys.modules[_LINKER].hidden_paths(front.server) if is_searched else ()
+        # An existing mount is probably for another server.
+        is_free = not (front.obstacle or self._stock_reason or self._waiting or (records.paths and not is_private))
+        server = Facts.of(front.name, [address.port for address in addresses])._replace(
+            socket_io="hidden" if hidden else "absent",
+            obstacle=UNKNOWN_SERVER if hidden else self._stock_reason,
+            can_wait=front.can_wait and is_free,
+            is_beside_worker=not is_main,
+            has_siblings=self._has_siblings,
+            follows_sibling=is_private,
+        )
+        verdict = verdict_on(server)
+        if verdict.kind == "wait" and not _can_watch(front):
+            verdict = verdict_on(server._replace(can_wait=False))
+        if verdict.kind == "stock":
+            control.report_stock(verdict.reason)
+        if verdict.kind == "test":
+            address = max(addresses, key=lambda it: (it.port == server.port_variable, it.port != 0))
+            for path in hidden:
+                first_client.send_soon(address, path)
+        return _LATER if verdict.kind == "wait" else None
 
     def _move(self, front: Front, target: Any, reservations: Sequence[Reservation], addresses: list[Address]) -> bool:
         if target is _LATER:
@@ -321,9 +322,12 @@ class Placement:
         self._taken = self._waiting = None
 
 
-def _is_main_thread() -> bool:
-    threading = import_module("threading")
-    return threading.current_thread() is threading.main_thread()
+def _can_watch(front: Front) -> bool:
+    """Imports the worker package, and so is called only for a server that is about to wait."""
+    # Without a supported python-socketio, the process never gets a worker.
+    with contextlib.suppress(ImportError, AttributeError):
+        return bool(import_module(_LINKER).can_wait(front.name))
+    return False
 
 
 placement = Placement()

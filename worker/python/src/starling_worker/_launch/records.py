@@ -1,10 +1,10 @@
 """What the hooks have seen in this process. A search of the heap would miss it after `gc.freeze()`."""
 
 from typing import Any
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
-servers: WeakSet[Any] = WeakSet()
-"""The Socket.IO servers."""
+servers: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
+"""The Socket.IO servers, oldest first."""
 
 paths: set[str] = set()
 """The paths at which the application has mounted them."""

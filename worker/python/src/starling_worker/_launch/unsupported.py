@@ -1,17 +1,14 @@
-"""Examines each socket on which a process of a cluster listens without one of the supported HTTP servers.
-
-Invariant: only a listener on `PORT`, or one of a known HTTP library, gets a request. Another may be a debugger's.
-"""
+"""Reports each socket on which a process of a cluster listens without one of the supported HTTP servers."""
 
 import inspect
-import os
 import socket
 import traceback
 from typing import Any
 
 from . import first_client, records
+from .facts import Facts
 from .listeners import Address
-from .placement import UNKNOWN_SERVER, Front, placement
+from .placement import UNKNOWN_SERVER, Front, placement, verdict_on
 from .wrapping import around
 
 _LIBRARIES = ("cheroot", "daphne", "hypercorn", "waitress", "wsgiref")
@@ -35,13 +32,14 @@ def _listen(original: Any, listener: socket.socket, *backlog: int) -> None:
 
 def _examine(port: int) -> list[str]:
     """Refuses a server that visibly leads to Socket.IO. Returns the paths at which to test any other."""
-    named_port = os.environ.get("PORT")
     callers = {frame: str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(inspect.currentframe())}
-    if (named_port and named_port != str(port)) or _SUPPORTED.intersection(callers.values()):
+    if _SUPPORTED.intersection(callers.values()):
         return []
-    variables = [[*frame.f_locals.values()] for frame, name in callers.items() if name.startswith(_LIBRARIES)]
-    if variables:
+    of_library = {frame: name for frame, name in callers.items() if name.startswith(_LIBRARIES)}
+    server = Facts.of(next(iter(of_library.values()), None), [port])._replace(hooks="unsupported")
+    if verdict_on(server._replace(socket_io="hidden" if records.servers else "absent")).kind != "test":
+        return []
+    if of_library:
+        variables = [[*frame.f_locals.values()] for frame in of_library]
         placement.note_unsupported(Front("unsupported", None, variables, UNKNOWN_SERVER))
-    if variables and named_port:
-        return [*records.paths] or [first_client.DEFAULT_PATH]
-    return [*records.paths] if variables or named_port else []
+    return [*records.paths] or ([first_client.DEFAULT_PATH] if of_library else [])

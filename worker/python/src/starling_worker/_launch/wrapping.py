@@ -1,6 +1,9 @@
-"""Wraps the functions of libraries, and detects that an application has replaced one."""
+"""Wraps the functions of libraries, and detects that an application has replaced one, or has an old release."""
 
 import functools
+import math
+import re
+import sys
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -24,3 +27,17 @@ def overridden(owner: object, methods: Iterable[str], libraries: tuple[str, ...]
             kind = owner if isinstance(owner, type) else type(owner)
             return f"it has its own {kind.__name__}.{name}, which would not see the node's clients"
     return None
+
+
+def version_of(library: str) -> tuple[float, ...]:
+    """The version of an imported library. One that no longer states its version is recent."""
+    return tuple(map(int, re.findall(r"\d+", _version_text(library)))) or (math.inf,)
+
+
+def too_old(library: str, needed: str) -> str:
+    """A reason to serve as stock."""
+    return f"it has {library} {_version_text(library)}, and a worker needs {needed} or later"
+
+
+def _version_text(library: str) -> str:
+    return str(vars(sys.modules[library.lower()]).get("__version__", ""))

@@ -9,7 +9,7 @@ from typing import Any
 from . import gunicorn, listeners
 from .listeners import Address, Reservation
 from .placement import GIVEN_SOCKET, TLS, UNIX, Front, placement
-from .wrapping import around, overridden
+from .wrapping import around, overridden, too_old, version_of
 
 # The addresses passed to `eventlet.listen`, by process and descriptor.
 _requested: dict[tuple[int, int], Address] = {}
@@ -52,7 +52,9 @@ def _before_werkzeug_serves(server: Any) -> None:
         if placement.has(server) or placement.settle(front, [Reservation(server.socket, _werkzeug_address(server))]):
             placement.link()
     elif server._starling_arguments.get("fd") is not None:
-        placement.leave(front, GIVEN_SOCKET)
+        # Before this release, `run_simple` opens the socket without its server.
+        is_old = "WERKZEUG_SERVER_FD" in os.environ and version_of("Werkzeug") < (2, 2, 3)
+        placement.leave(front, too_old("Werkzeug", "2.2.3") if is_old else GIVEN_SOCKET)
 
 
 def _werkzeug_address(server: Any) -> Address:

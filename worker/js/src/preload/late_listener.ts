@@ -1,0 +1,26 @@
+// Keeps clients waiting for the `connection` listener of an application that adds it after it has begun to listen.
+//
+// The node's waiting clients enter at once, and would all stay connected without handlers.
+
+import type { Namespace, Server } from "socket.io";
+import { namespacesOf, parentNamespacesOf } from "../hosts/socket_io.js";
+import { until } from "../wait.js";
+
+/** Where a server has such a listener: in the main namespace, only in another one, or nowhere. */
+export type Listener = "/" | "*" | "none";
+
+const WAIT_MS = 5000;
+
+const hasListener = (namespace: Namespace) =>
+  namespace.listenerCount("connection") + namespace.listenerCount("connect") > 0;
+
+export function listenerOf(io: Server): Listener {
+  if (hasListener(io.sockets)) return "/";
+  return [...namespacesOf(io).values(), ...parentNamespacesOf(io)].some(hasListener) ? "*" : "none";
+}
+
+/** Resolves when the server has the listener that the previous process had, or after five seconds. */
+export async function untilListener(io: Server): Promise<void> {
+  const expected = process.env.STARLING_RUN_LISTENER;
+  if (expected) await until(() => ["/", expected].includes(listenerOf(io)), WAIT_MS);
+}

@@ -1,0 +1,37 @@
+"""What the preload reports about an HTTP server, and the supervisor's verdict. Its `control.md` specifies both."""
+
+import os
+from importlib import import_module
+from typing import Literal, NamedTuple
+
+
+class Facts(NamedTuple):
+    library: str | None
+    ports: list[int]
+    pid: int
+    port_variable: int | None
+    is_in_thread: bool
+    hooks: Literal["installed", "unsupported"] = "installed"
+    socket_io: Literal["absent", "hidden", "visible"] = "absent"
+    obstacle: str | None = None
+    further: str | None = None
+    can_wait: bool = False
+    is_beside_worker: bool = False
+    has_siblings: bool = False
+    follows_sibling: bool = False
+
+    @classmethod
+    def of(cls, library: str | None, ports: list[int]) -> "Facts":
+        """The facts that follow from the process and from the calling thread."""
+        port = os.environ.get("PORT", "")
+        # Eventlet has a second object for the main thread.
+        is_in_thread = import_module("threading").current_thread().name != "MainThread"
+        return cls(
+            library, ports, os.getpid(), int(port) if port.isdecimal() and int(port) < 65536 else None, is_in_thread
+        )
+
+
+class Verdict(NamedTuple):
+    kind: str
+    """`worker`, `wait`, `aside`, `test` or `stock`."""
+    reason: str = ""
