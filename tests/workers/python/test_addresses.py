@@ -8,10 +8,10 @@ from urllib.parse import urlsplit
 import pytest
 from harness import SERVERS, TIMEOUT, WORKER_KEY, free_ports, run
 from starling_worker import Emitter, StarlingError, use_starling
-from starling_worker._application import Application
-from starling_worker._options import Options, parse_seeds
-from starling_worker._profile import Profiler
-from starling_worker._site import Site
+from starling_worker._base.options import Options, parse_seeds
+from starling_worker._handshake.application import Application
+from starling_worker._handshake.profile import Profiler
+from starling_worker._handshake.site import Site
 
 
 def dead_url():

@@ -11,19 +11,19 @@ from instances import instance
 from test_unedited import COMMANDS
 from visitors import VISITOR, check_guard, handshake, ticket, visit
 
-AT_WELCOME = "_profile:Profiler.note_settings"
+AT_WELCOME = "_handshake.profile:Profiler.note_settings"
 # The steps are in the order of the start. Each kind of server also gets its address back after the last one.
 FAULTS = [
     ("aiohttp", "_worker"),
-    ("gevent", "_mounts:route_to"),
+    ("gevent", "_http.mounts:route_to"),
     ("uvicorn", "_launch.listeners:give_to_node"),
     ("gevent", "_startup:automatic_options"),
-    ("aiohttp", "_adapter:Adapter.changes"),
-    ("eventlet", "_site:Site.start"),
-    ("uvicorn", "_profile:Profiler.settings"),
-    ("gevent", "_dialing:Dialing.new_links"),
-    ("aiohttp", "_dialing:Dialing.new_links"),
-    ("eventlet", "_dialer:Dialer.connect"),
+    ("aiohttp", "_adapter.adapter:Adapter.changes"),
+    ("eventlet", "_handshake.site:Site.start"),
+    ("uvicorn", "_handshake.profile:Profiler.settings"),
+    ("gevent", "_link.dialing:Dialing.new_links"),
+    ("aiohttp", "_link.dialing:Dialing.new_links"),
+    ("eventlet", "_link.dialer:Dialer.connect"),
     *((server, AT_WELCOME) for server in COMMANDS if server != "uvicorn-workers"),
 ]
 

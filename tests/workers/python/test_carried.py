@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 import socketio
-from starling_worker._application import Application
-from starling_worker._discovery import Discovery
-from starling_worker._wire import (
+from starling_worker._handshake.application import Application
+from starling_worker._link.discovery import Discovery
+from starling_worker._wire.fields import (
     Packet,
     Reader,
     Splitter,
@@ -39,7 +39,7 @@ class Cluster:
 
     def __init__(self, monkeypatch, size):
         self.now = time.monotonic()
-        monkeypatch.setattr("starling_worker._dialing.time", SimpleNamespace(monotonic=lambda: self.now))
+        monkeypatch.setattr("starling_worker._link.dialing.time", SimpleNamespace(monotonic=lambda: self.now))
         self.server = socketio.Server(async_mode="threading")
         self.worker = Worker(Application.inspect(self.server), replace(OPTIONS, max_buffer=4 << 20), None)
         self.received = {node: [] for node in range(1, size + 1)}

@@ -4,14 +4,14 @@ from functools import partial
 
 import pytest
 import socketio
-from starling_worker._application import Application
-from starling_worker._errors import StarlingError
-from starling_worker._incoming import Reply
-from starling_worker._link import Link
-from starling_worker._links import Links
-from starling_worker._options import Address, Options
-from starling_worker._outgoing import read
-from starling_worker._wire import Packet, Reader, Splitter, Target, document, frame, u32
+from starling_worker._base.errors import StarlingError
+from starling_worker._base.options import Address, Options
+from starling_worker._handshake.application import Application
+from starling_worker._link.link import Link
+from starling_worker._link.links import Links
+from starling_worker._wire.fields import Packet, Reader, Splitter, Target, document, frame, u32
+from starling_worker._wire.incoming import Reply
+from starling_worker._wire.outgoing import read
 from starling_worker._worker import Worker
 
 OPTIONS = Options((Address("127.0.0.1", 1),), None, "test", False, 1 << 20, {})

@@ -21,7 +21,7 @@ from harness import (
     running_cluster,
     until,
 )
-from starling_worker._mounts import route_to
+from starling_worker._http.mounts import route_to
 from visitors import (
     GUNICORN,
     UVICORN,

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 import socketio
 from harness import SERVERS, linked, run, until
-from starling_worker._interest import Interest
+from starling_worker._link.interest import Interest
 
 
 async def test_a_broadcast_is_urgent_only_for_the_node_of_its_members(cluster, urls, clients):
@@ -33,7 +33,7 @@ async def test_a_broadcast_is_urgent_only_for_the_node_of_its_members(cluster, u
 async def test_a_wrong_hint_loses_and_reorders_nothing(cluster, urls, clients, server, monkeypatch):
     monkeypatch.setattr(Interest, "may_have", lambda *_: False)
     # A ping would flush the link.
-    monkeypatch.setattr("starling_worker._link._PING_TICKS", 1 << 30)
+    monkeypatch.setattr("starling_worker._link.link._PING_TICKS", 1 << 30)
     sio = server()
     async with linked(cluster, sio, serve_clients=True):
         client = await clients.connect(urls[0])

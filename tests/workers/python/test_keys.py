@@ -6,9 +6,9 @@ import pytest
 import socketio
 from harness import TIMEOUT, linked, running_cluster, until
 from starling_worker import StarlingError
-from starling_worker._incoming import KeyFrame
-from starling_worker._keys import Keys
-from starling_worker._link import Link
+from starling_worker._link.keys import Keys
+from starling_worker._link.link import Link
+from starling_worker._wire.incoming import KeyFrame
 
 
 @pytest.fixture(scope="module")

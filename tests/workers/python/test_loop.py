@@ -3,8 +3,8 @@
 import asyncio
 import threading
 
-from starling_worker._loop import spawn_on, wait_for
-from starling_worker._requests import new_future
+from starling_worker._base.loop import spawn_on, wait_for
+from starling_worker._link.requests import new_future
 
 
 async def test_waiters_continue_in_order_although_one_is_cancelled():

@@ -9,20 +9,10 @@ import flask.testing
 import pytest
 import socketio
 from harness import TIMEOUT
-from starling_worker import Starling, _state
-from starling_worker._flask_session import CookieSession
-from starling_worker._wire import (
-    Packet,
-    blob,
-    document,
-    frame,
-    packet,
-    text,
-    texts,
-    u8,
-    u32,
-    u64,
-)
+from starling_worker import Starling
+from starling_worker._session.flask_session import CookieSession
+from starling_worker._wire import state as _state
+from starling_worker._wire.fields import Packet, blob, document, frame, packet, text, texts, u8, u32, u64
 from test_revisions import BROADCAST, HELLO, RELEASED, SAVE, SYNC, Rig, sent
 
 ACCEPT, ADMIT, CLOSE, STOP, PARK, EVICTED, TRIED, CLAIMED, VACATED = 66, 69, 72, 85, 93, 94, 95, 96, 97
@@ -165,7 +155,7 @@ def test_key_is_held_until_the_last_handler_has_finished():
 
 
 def test_eviction_without_the_old_node_parks_a_state_that_has_no_private_id(monkeypatch):
-    monkeypatch.setattr("starling_worker._dispatch._EVICTION_SECONDS", 0)
+    monkeypatch.setattr("starling_worker._events.dispatch._EVICTION_SECONDS", 0)
     rig = serving(recover=True)
     rig.connect()
     (_, admit), (_, save) = sent(rig.first, ADMIT, SAVE)

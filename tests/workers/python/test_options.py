@@ -6,7 +6,7 @@ import contextlib
 import socketio
 from harness import TIMEOUT, WORKER_KEY, linked, until
 from starling_worker import use_starling
-from starling_worker._incoming import Data
+from starling_worker._wire.incoming import Data
 
 
 @contextlib.asynccontextmanager

@@ -8,9 +8,10 @@ from types import SimpleNamespace
 import pytest
 import socketio
 from harness import TIMEOUT, linked, until
-from starling_worker import _asyncio, _blocked, _threaded
-from starling_worker._dialing import Dialing
-from starling_worker._links import Links
+from starling_worker import _asyncio, _threaded
+from starling_worker._events import blocked as _blocked
+from starling_worker._link.dialing import Dialing
+from starling_worker._link.links import Links
 from test_core import OPTIONS
 
 KINDS = pytest.mark.parametrize("kind", ["asyncio", "threading"])

@@ -2,11 +2,11 @@
 
 import math
 
-from starling_worker._inbox import in_turn, waiting
-from starling_worker._incoming import Closed, Cluster, Data, FromOne, Probe
-from starling_worker._link import Link
-from starling_worker._pacing import next_size
-from starling_worker._wire import Packet
+from starling_worker._base.pacing import next_size
+from starling_worker._link.inbox import in_turn, waiting
+from starling_worker._link.link import Link
+from starling_worker._wire.fields import Packet
+from starling_worker._wire.incoming import Closed, Cluster, Data, FromOne, Probe
 from test_core import OPTIONS
 
 

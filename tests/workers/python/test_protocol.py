@@ -4,15 +4,15 @@ import contextlib
 import random
 
 import pytest
-from starling_worker import _incoming, _outgoing
-from starling_worker._convert import room_from_name, room_name
-from starling_worker._discovery import Discovery
-from starling_worker._errors import ProtocolError
-from starling_worker._history import query
-from starling_worker._link import Link
-from starling_worker._options import Address, Options
-from starling_worker._upgrade import Refused
-from starling_worker._wire import Packet, Splitter, Target
+from starling_worker._base.errors import ProtocolError
+from starling_worker._base.options import Address, Options
+from starling_worker._link.discovery import Discovery
+from starling_worker._link.link import Link
+from starling_worker._link.upgrade import Refused
+from starling_worker._wire import incoming, outgoing
+from starling_worker._wire.convert import room_from_name, room_name
+from starling_worker._wire.fields import Packet, Splitter, Target
+from starling_worker._wire.history import query
 
 SEED = Address("127.0.0.1", 1)
 UPGRADED = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: starling-worker/1\r\n\r\n"
@@ -33,14 +33,14 @@ def upgraded_link():
 
 
 def test_encoding():
-    assert _outgoing.write(7, Packet("51", (b"\xff",))) == bytes.fromhex(
+    assert outgoing.write(7, Packet("51", (b"\xff",))) == bytes.fromhex(
         "00000019 44 0000000000000007 00 00000002 3531 00000001 00000001 ff"
     )
-    assert _outgoing.publish(1, 2, Target("/", ["é"], ["x"]), 4, Packet("2")) == bytes.fromhex(
+    assert outgoing.publish(1, 2, Target("/", ["é"], ["x"]), 4, Packet("2")) == bytes.fromhex(
         "00000033 4e 00000001 0000000000000002 00000001 2f 00000002 c3a9 00000001 00000001 78"
         "04 0000000000000000 00000001 32 00000000"
     )
-    assert b'2["\\ud800"]' in _outgoing.write(1, Packet('2["\ud800"]'))
+    assert b'2["\\ud800"]' in outgoing.write(1, Packet('2["\ud800"]'))
 
 
 def test_input_can_be_split_anywhere():
@@ -48,7 +48,7 @@ def test_input_can_be_split_anywhere():
     for at in range(len(stream)):
         link = new_link()
         frames = [*link.receive(stream[:at]), *link.receive(stream[at:])]
-        assert frames == [_incoming.Data(7, None, Packet("51", (b"\xff",)), 24)] * 2
+        assert frames == [incoming.Data(7, None, Packet("51", (b"\xff",)), 24)] * 2
 
 
 @pytest.mark.parametrize(
@@ -73,13 +73,13 @@ def test_random_input_raises_only_protocol_errors():
     for _ in range(5000):
         body = bytes([choose.randrange(20), *choose.choices([0, 0, 0, 0, 1, 255], k=choose.randrange(24))])
         with contextlib.suppress(ProtocolError):
-            decoded += _incoming.decode(body) is not None
+            decoded += incoming.decode(body) is not None
     assert decoded > 0
 
 
 def test_output_waits_for_the_upgrade_and_starts_with_hello():
     link = new_link()
-    link.send(_outgoing.PING)
+    link.send(outgoing.PING)
     assert link.take_output() == b""
     list(link.receive(UPGRADED))
     assert [body[0] for body in Splitter().feed(link.take_output())] == [65, 86]
@@ -113,7 +113,7 @@ def test_silent_link_sends_pings_and_then_ends():
     link = upgraded_link()
     for _ in range(40):
         link.tick()
-    assert link.failure is None and link.take_output() == _outgoing.PING * 5
+    assert link.failure is None and link.take_output() == outgoing.PING * 5
     link.tick()
     assert link.failure.code == "timeout"
 

@@ -120,7 +120,7 @@ async def test_no_handler_starts_while_another_enters_a_room(
     cluster: Cluster, urls: list[str], clients: Clients, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for limit in ("_ONCE_SECONDS", "_BURST_SECONDS"):
-        monkeypatch.setattr(f"starling_worker._gate.{limit}", TIMEOUT)
+        monkeypatch.setattr(f"starling_worker._session.gate.{limit}", TIMEOUT)
     sio, seats = serving(), {}
 
     @sio.event

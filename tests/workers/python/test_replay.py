@@ -1,7 +1,7 @@
 """The parsing of the application's reply to a handshake."""
 
 import pytest
-from starling_worker._replay import _parse, _parse_acceptance
+from starling_worker._handshake.replay import _parse, _parse_acceptance
 
 HEAD = b"HTTP/1.1 200 OK\r\nSet-Cookie: a=\xe9; Path=/\r\nset-cookie:b=2 \r\nX-Empty: \r\nConnection: close\r\n"
 LENGTH, CHUNKED = HEAD + b"Content-Length: 2", HEAD + b"Transfer-Encoding: chunked"

@@ -49,7 +49,7 @@ async def test_crash_keeps_ids_rooms_and_sessions(cluster, urls, clients, kind):
 
 
 async def test_stop_finishes_handlers_and_hides_the_disconnect(cluster, urls, clients, monkeypatch):
-    monkeypatch.setattr("starling_worker._releaser._CLIENT_ACK_SECONDS", TIMEOUT)
+    monkeypatch.setattr("starling_worker._events.releaser._CLIENT_ACK_SECONDS", TIMEOUT)
     old, new, seen = socketio.AsyncServer(), socketio.AsyncServer(), []
     team, token = uuid.uuid4(), {"token": 1}
     old.on("connect", lambda sid, environ, auth: auth == token and seen.append(environ["starling.resumed"]))

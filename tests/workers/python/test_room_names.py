@@ -4,7 +4,7 @@ import os
 from http import HTTPStatus
 from uuid import UUID
 
-from starling_worker._convert import room_from_name, room_name
+from starling_worker._wire.convert import room_from_name, room_name
 
 VALUES = [7, -1.5, True, b"a", ("a", 1), UUID(int=1), HTTPStatus.OK]
 

@@ -7,7 +7,7 @@ from http import HTTPStatus
 from uuid import UUID
 
 import pytest
-from starling_worker import _state
+from starling_worker._wire import state as _state
 
 FORMAT_1 = (
     b'python/1:{"dict":[["socketio",{"dict":[[1,[null,true,1.0,"\\ud800"]],[{"tuple":[2]},{"bytes":"/w=="}],'

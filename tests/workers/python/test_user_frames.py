@@ -5,20 +5,10 @@ from functools import partial
 
 import pytest
 import socketio
-from starling_worker import Starling, StarlingError, _state
-from starling_worker._presence import Query
-from starling_worker._wire import (
-    Packet,
-    blob,
-    document,
-    frame,
-    packet,
-    text,
-    texts,
-    u8,
-    u32,
-    u64,
-)
+from starling_worker import Starling, StarlingError
+from starling_worker._wire import state as _state
+from starling_worker._wire.fields import Packet, blob, document, frame, packet, text, texts, u8, u32, u64
+from starling_worker._wire.presence import Query
 from test_moves import ACCEPT, ADMIT, CLOSE, PARK, REQUEST, kinds
 from test_revisions import SAVE, SYNC, Rig, sent
 
@@ -220,7 +210,7 @@ def test_only_the_newest_waiting_event_of_a_user_runs():
 
 
 def test_report_is_repeated_on_all_links_until_accepted_and_delays_the_close(monkeypatch):
-    monkeypatch.setattr("starling_worker._statuses._REPEAT_SECONDS", 0)
+    monkeypatch.setattr("starling_worker._events.statuses._REPEAT_SECONDS", 0)
     rig = serving()
     rig.receive(status(1, True))
     tick(rig, 1)

@@ -4,18 +4,19 @@ from collections.abc import Coroutine, Mapping, Sequence
 from ssl import SSLContext
 from typing import Any, Protocol, overload
 
-from . import _startup, _supervisor, _tls
-from ._application import Application
+from . import _startup, _supervisor
+from ._adapter.jobs import Emitter
 from ._asyncio import AsyncStarling
-from ._errors import StarlingError
-from ._history import History, Joined, StoredEvent
+from ._base.errors import StarlingError
+from ._base.options import Options, clean_key, parse_seeds, port_option, switch_option
+from ._events.statuses import StatusEvent
+from ._handshake.application import Application
 from ._http import preload as _preload
-from ._jobs import Emitter
 from ._launch.libraries import allow_in_terminal as _allow_in_terminal
-from ._options import Options, clean_key, parse_seeds, port_option, switch_option
-from ._presence import Count, Presence, PresentUser
-from ._statuses import StatusEvent
+from ._link import tls as _tls
 from ._threaded import Starling
+from ._wire.history import History, Joined, StoredEvent
+from ._wire.presence import Count, Presence, PresentUser
 
 __all__ = [
     "AsyncStarling",

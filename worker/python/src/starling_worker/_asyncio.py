@@ -7,26 +7,20 @@ import logging
 from collections.abc import AsyncIterator, Callable, Hashable
 from typing import overload
 
-from . import _forks, _signals, _users
-from ._dispatch import Job
-from ._errors import StarlingError
-from ._history import History, Joined, parse_history, query
-from ._identity import parse_identity
-from ._link import Link
-from ._loop import on_loop, spawn, wait_for
-from ._pacing import Pacer
-from ._presence import (
-    Count,
-    Presence,
-    Query,
-    count_query,
-    parse_count,
-    parse_presence,
-    presence_query,
-)
-from ._receipts import collect_receipts
-from ._statuses import Handler, StatusName
-from ._wire import Json
+from . import _signals
+from ._base import forks
+from ._base.errors import StarlingError
+from ._base.identity import parse_identity
+from ._base.loop import on_loop, spawn, wait_for
+from ._base.pacing import Pacer
+from ._events.dispatch import Job
+from ._events.statuses import Handler, StatusName
+from ._link.link import Link
+from ._link.receipts import collect_receipts
+from ._session import users
+from ._wire.fields import Json
+from ._wire.history import History, Joined, parse_history, query
+from ._wire.presence import Count, Presence, Query, count_query, parse_count, parse_presence, presence_query
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
@@ -112,7 +106,7 @@ class AsyncStarling:
         Call it first in a connect handler: it ends the handler if the client is recovering another user's session.
         It does nothing once the client has disconnected.
         """
-        _users.identify(self._worker.sockets, sid, namespace, parse_identity(user, info))
+        users.identify(self._worker.sockets, sid, namespace, parse_identity(user, info))
 
     async def count(self, room: Hashable = None, *, namespace: str = "/") -> Count:
         """Counts the sockets and users of a room, or of the namespace, in the whole cluster.
@@ -236,7 +230,7 @@ async def _run_link(worker: Worker, link: Link) -> None:
     try:
         name = link.server_name if link.tls else None
         reader, writer = await worker.dialer.open(link.address, ssl=link.tls, server_hostname=name)
-        with _forks.private(writer.get_extra_info("socket")), contextlib.closing(writer):
+        with forks.private(writer.get_extra_info("socket")), contextlib.closing(writer):
             link.verify(writer.get_extra_info("ssl_object"))
             await _exchange(worker, link, reader, writer)
     except OSError as error:

@@ -4,13 +4,13 @@ import logging
 import time
 from concurrent.futures import Future
 
-from . import _outgoing
-from ._dispatch import Dispatcher
-from ._errors import StarlingError
-from ._incoming import Reply
-from ._links import Links
-from ._requests import new_future
-from ._statuses import Statuses
+from ._base.errors import StarlingError
+from ._events.dispatch import Dispatcher
+from ._events.statuses import Statuses
+from ._link.links import Links
+from ._link.requests import new_future
+from ._wire import outgoing
+from ._wire.incoming import Reply
 
 log = logging.getLogger("starling_worker")
 
@@ -47,7 +47,7 @@ class Closing:
         return self._is_unlinking
 
     def begin(self, window: float, ends_links: bool) -> None:
-        frame, now = _outgoing.stop(round(window * 1000)), time.monotonic()
+        frame, now = outgoing.stop(round(window * 1000)), time.monotonic()
         if self._deadline is None:
             self._deadline = now + window + _GRACE_SECONDS
             for link in self._links:

@@ -13,16 +13,18 @@ from typing import Any, NamedTuple
 from socketio import PubSubManager
 from socketio.async_pubsub_manager import AsyncPubSubManager
 
-from . import _adapter, _forks, _startup
-from ._application import Application, check_monkey_patching
-from ._disconnects import has_reasons
-from ._errors import StarlingError
+from . import _startup
+from ._adapter import adapter
+from ._base import forks
+from ._base.errors import StarlingError
+from ._handshake.application import Application, check_monkey_patching
 from ._http.base import HttpServer
 from ._http.finder import Found
+from ._http.mounts import Mounts, route_to
 from ._launch import control, first_client, records
 from ._launch.listeners import Address
 from ._launch.wrapping import overridden
-from ._mounts import Mounts, route_to
+from ._session.disconnects import has_reasons
 
 log = logging.getLogger("starling_worker")
 
@@ -139,14 +141,14 @@ def _obstacle(http_server: str, server: Any) -> str | None:
     check_monkey_patching(http_server.lower())
     own_handshake = overridden(server.eio, ("_handle_connect", "generate_id", "send", "send_packet"), _LIBRARIES)
     own_output = overridden(server, ("_send_packet", "_send_eio_packet"), _LIBRARIES)
-    return own_handshake or own_output or _adapter.obstacle(server.manager) or _obstacle_in_version(server)
+    return own_handshake or own_output or adapter.obstacle(server.manager) or _obstacle_in_version(server)
 
 
 def _obstacle_in_version(server: Any) -> str | None:
     """These versions have been stock servers, and stay so until the operator requests something that needs a worker."""
     if has_reasons(server) or control.has("needs_worker"):
         return None
-    flag = "--workers 2" if _adapter.name_of(server.manager) else "--adapter replace"
+    flag = "--workers 2" if adapter.name_of(server.manager) else "--adapter replace"
     return (
         f"it has a python-socketio before 5.12, and becomes a worker only if a flag such as {flag}, or a cluster, "
         "needs one"
@@ -166,7 +168,7 @@ def listen(server: HttpServer, address: Address, loop: asyncio.AbstractEventLoop
             stream.close()
 
     def accept() -> None:
-        with _forks.private(listener):
+        with forks.private(listener):
             while True:
                 try:
                     accepted = listener.accept()
@@ -179,4 +181,4 @@ def listen(server: HttpServer, address: Address, loop: asyncio.AbstractEventLoop
                 else:
                     pass_on(*accepted)
 
-    _forks.spawn(accept)
+    forks.spawn(accept)

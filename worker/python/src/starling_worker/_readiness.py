@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from ._notices import Notices
+from ._base.notices import Notices
 
 _POLL_SECONDS = 0.25
 _REQUEST_SECONDS = 2

@@ -8,9 +8,9 @@ from collections.abc import Coroutine
 from typing import Any
 
 from . import _asyncio, _readiness, _supervisor, _threaded
-from ._application import Application
 from ._asyncio import AsyncStarling
-from ._options import Options, clean_key, parse_seeds, port_option, switch_option
+from ._base.options import Options, clean_key, parse_seeds, port_option, switch_option
+from ._handshake.application import Application
 from ._threaded import Starling
 from ._worker import Worker
 

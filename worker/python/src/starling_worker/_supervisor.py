@@ -16,11 +16,11 @@ import time
 from collections.abc import Callable
 from importlib import metadata
 
-from . import _forks
-from ._errors import StarlingError
+from ._base import forks
+from ._base.errors import StarlingError
+from ._handshake.site import Role
 from ._launch import control
-from ._site import Role
-from ._wire import Json
+from ._wire.fields import Json
 from ._worker import Worker
 
 _REPORT_SECONDS = 1
@@ -46,7 +46,7 @@ def attach(worker: Worker) -> None:
         if supervisor is None:
             supervisor = _Supervisor(worker.id, announcement)
             worker.on_abandon = supervisor.leave
-            _forks.spawn(supervisor.serve, lambda window: worker.drain(window).result())
+            forks.spawn(supervisor.serve, lambda window: worker.drain(window).result())
         supervisor.announce(announcement)
         supervisor.report_received(worker.adapter.received)
         if worker.adapter.room_reads.has_occurred:
@@ -109,7 +109,7 @@ class _Supervisor:
 
     def serve(self, drain: Callable[[float], None]) -> None:
         """Calls `drain` with the window in seconds. The connection stays open until the process ends."""
-        with _forks.private(self._stream), contextlib.suppress(OSError):
+        with forks.private(self._stream), contextlib.suppress(OSError):
             while line := self._lines.readline(control.MAX_LINE):
                 control.exit_if_refused(line.decode(errors="replace").strip())
                 command, _, milliseconds = line.strip().partition(b" ")

@@ -13,26 +13,20 @@ from concurrent import futures
 from functools import partial
 from typing import overload
 
-from . import _forks, _reloader, _signals, _users
-from ._dispatch import Job
-from ._history import History, Joined, parse_history, query
+from . import _reloader, _signals
+from ._base import forks
+from ._base.identity import parse_identity
+from ._base.pacing import Pacer
+from ._events.dispatch import Job
+from ._events.statuses import Handler, StatusName
 from ._http import gunicorn
-from ._identity import parse_identity
-from ._link import TICK_SECONDS, Link
-from ._pacing import Pacer
-from ._presence import (
-    Count,
-    Presence,
-    Query,
-    count_query,
-    parse_count,
-    parse_presence,
-    presence_query,
-)
-from ._receipts import collect_receipts
-from ._statuses import Handler, StatusName
-from ._tls import TlsStream
-from ._wire import Json
+from ._link.link import TICK_SECONDS, Link
+from ._link.receipts import collect_receipts
+from ._link.tls import TlsStream
+from ._session import users
+from ._wire.fields import Json
+from ._wire.history import History, Joined, parse_history, query
+from ._wire.presence import Count, Presence, Query, count_query, parse_count, parse_presence, presence_query
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
@@ -118,7 +112,7 @@ class Starling:
         Call it first in a connect handler: it ends the handler if the client is recovering another user's session.
         It does nothing once the client has disconnected.
         """
-        _users.identify(self._worker.sockets, sid, namespace, parse_identity(user, info))
+        users.identify(self._worker.sockets, sid, namespace, parse_identity(user, info))
 
     def count(self, room: Hashable = None, *, namespace: str = "/") -> Count:
         """Counts the sockets and users of a room, or of the namespace, in the whole cluster.
@@ -188,7 +182,7 @@ def start(worker: Worker, announce: Callable[[Worker], None]) -> Starling:
 
 def _start(worker: Worker) -> None:
     try:
-        _forks.spawn(_drive, worker)
+        forks.spawn(_drive, worker)
         futures.wait([worker.started], _signals.AFTER_SECONDS)
         with contextlib.nullcontext() if worker.started.done() else _signals.observe(worker.stop_waiting):
             _wait(worker.started)
@@ -231,10 +225,10 @@ def _flush_at_exit(worker: Worker) -> None:
 
 def _advance(worker: Worker, jobs: list[Job]) -> None:
     for link in worker.new_links():
-        _forks.spawn(_run_link, worker, link)
+        forks.spawn(_run_link, worker, link)
     for job in jobs:
         if not (job.shortcut and job.shortcut()):
-            _forks.spawn(_run_job, worker, job)
+            forks.spawn(_run_job, worker, job)
 
 
 def _drive(worker: Worker) -> None:
@@ -283,7 +277,7 @@ def _run_link(worker: Worker, link: Link) -> None:
             stream = TlsStream(tcp, link.tls, link.server_name, link.verify) if link.tls else tcp
             stream.sendall(link.upgrade_request)
             tcp.settimeout(None)
-            with _forks.private(tcp):
+            with forks.private(tcp):
                 _exchange(worker, link, stream)
     except OSError as error:
         reason = str(error)
@@ -332,7 +326,7 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
 
     with worker.lock:
         link.on_output, link.on_failure = wake, interrupt
-    writer = _forks.spawn(write)
+    writer = forks.spawn(write)
     try:
         _read(worker, link, stream)
     finally:
@@ -347,7 +341,7 @@ def _read(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None
     while link.failure is None and (data := stream.recv(1 << 16)):
         _advance(worker, worker.receive(link, data, pacer.limit if pacer else math.inf))
         if pacer and link.inbox and pacer.claim():
-            _forks.spawn(_work_off, worker, link, pacer)
+            forks.spawn(_work_off, worker, link, pacer)
 
 
 def _work_off(worker: Worker, link: Link, pacer: Pacer) -> None:

@@ -18,7 +18,8 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from . import _forks, _linker
+from . import _linker
+from ._base import forks
 from ._http import finder, peer
 from ._http.base import HttpServer
 from ._launch import control, first_client, listeners, records
@@ -62,7 +63,7 @@ class WaitingServer:
     def start(self, link: Link) -> None:
         """The server's own thread calls this before it serves. `link` runs once the server leads to Socket.IO."""
         self._http_server()
-        self._thread = self._thread or _forks.spawn(self._run, link)
+        self._thread = self._thread or forks.spawn(self._run, link)
 
     def find(self) -> _linker.Target | None:
         server = self._http_server()

@@ -12,21 +12,42 @@ from collections.abc import Callable, Hashable, Iterable
 from concurrent.futures import Future
 from functools import cache, partial
 
-from . import _outgoing, _seams, _users
-from ._adapter import Adapter
-from ._application import Application
+from ._adapter import seams
+from ._adapter.adapter import Adapter
+from ._adapter.emitter import Emitter
+from ._adapter.jobs import Operations
+from ._adapter.managers import Parts
+from ._adapter.sender import TIMEOUT_SECONDS, Sender
+from ._base.errors import ProtocolError, StarlingError
+from ._base.lock import Lock
+from ._base.notices import Notices
+from ._base.options import Options
+from ._base.pacing import HandlerTime
 from ._closing import Closing
-from ._convert import room_name
-from ._dialer import Dialer
-from ._dialing import Dialing
-from ._discovery import WRONG_NODE
-from ._dispatch import Dispatcher, Job
-from ._emitter import Emitter
-from ._errors import ProtocolError, StarlingError
-from ._guards import Guards
-from ._history import check_position, replacement
-from ._inbox import in_turn, waiting
-from ._incoming import (
+from ._events.dispatch import Dispatcher, Job
+from ._events.statuses import Statuses
+from ._events.timings import Timings
+from ._handshake.application import Application
+from ._handshake.guards import Guards
+from ._handshake.profile import Profiler
+from ._handshake.site import Role, Site
+from ._launch import control, early
+from ._link.dialer import Dialer
+from ._link.dialing import Dialing
+from ._link.discovery import WRONG_NODE
+from ._link.inbox import in_turn, waiting
+from ._link.link import Link
+from ._link.links import Links
+from ._link.queries import Queries
+from ._link.requests import new_future
+from ._link.seeds import SeedFailures
+from ._session import users
+from ._session.sockets import Sockets
+from ._wire import outgoing
+from ._wire.convert import room_name
+from ._wire.fields import Json
+from ._wire.history import check_position, replacement
+from ._wire.incoming import (
     Ack,
     Cause,
     Claim,
@@ -48,26 +69,7 @@ from ._incoming import (
     Vacate,
     Welcome,
 )
-from ._jobs import Operations
-from ._launch import control, early
-from ._link import Link
-from ._links import Links
-from ._lock import Lock
-from ._managers import Parts
-from ._notices import Notices
-from ._options import Options
-from ._pacing import HandlerTime
-from ._presence import Query
-from ._profile import Profiler
-from ._queries import Queries
-from ._requests import new_future
-from ._seeds import SeedFailures
-from ._sender import TIMEOUT_SECONDS, Sender
-from ._site import Role, Site
-from ._sockets import Sockets
-from ._statuses import Statuses
-from ._timings import Timings
-from ._wire import Json
+from ._wire.presence import Query
 
 log = logging.getLogger("starling_worker")
 
@@ -139,7 +141,7 @@ class Worker:
         self.child_sender = child_sender
         parts = Parts(self.sockets, emitter, in_child, early.operations_of(application.server))
         self.started.add_done_callback(lambda _: self._send_early_operations(parts))
-        self._restore_server = _seams.install(
+        self._restore_server = seams.install(
             application,
             self.adapter,
             parts,
@@ -183,7 +185,7 @@ class Worker:
         with self.lock:
             self.site.note_serving()
             if self.is_attached and not self.is_automatic:
-                _seams.forbid_late_connect_handlers(self.application.server)
+                seams.forbid_late_connect_handlers(self.application.server)
             self.profiler.send_changes(self._links)
             self.timings.send_new_names()
             self._release_jobs()
@@ -277,16 +279,16 @@ class Worker:
             for connection in self.sockets.connections.values():
                 if link in (connection.link, connection.link.home):
                     self.sockets.sessions.save(connection)
-            return self._links.requests.call(link, _outgoing.sync)
+            return self._links.requests.call(link, outgoing.sync)
 
     def query(self, query: Query, room: Hashable) -> "Future[Json]":
         """`room` is the application's value for the query's room."""
         with self.lock:
-            _users.admit_caller(self.sockets, query.namespace, room)
+            users.admit_caller(self.sockets, query.namespace, room)
             return self._queries.submit(query)
 
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
-        frame = partial(_outgoing.read, namespace=namespace, room=room_name(room), query=query)
+        frame = partial(outgoing.read, namespace=namespace, room=room_name(room), query=query)
         return self._call_history(room, frame, "before" if "before" in query else None)
 
     def edit_history(
@@ -296,7 +298,7 @@ class Worker:
         check_position(namespace, epoch, offset)
         message = replacement(self.application.server.packet_class, namespace, *event) if event else None
         frame = partial(
-            _outgoing.edit, namespace=namespace, room=room_name(room), epoch=epoch, offset=offset, message=message
+            outgoing.edit, namespace=namespace, room=room_name(room), epoch=epoch, offset=offset, message=message
         )
         return self._call_history(room, frame, "replace" if event else "remove")
 
@@ -353,7 +355,7 @@ class Worker:
         self._links.add(link, self._discovery.peers(), is_partial, profile, self._closing.has_begun)
         self.profiler.note_hello(link, profile)
         if self._closing.has_begun:
-            link.send(_outgoing.stop(0))
+            link.send(outgoing.stop(0))
         self._send_ready([link])
 
     def _remove(self, link: Link) -> list[Job]:
@@ -382,7 +384,7 @@ class Worker:
     def _send_ready(self, links: Iterable[Link]) -> None:
         if self._takes_clients():
             for link in links:
-                link.send_revised(_outgoing.READY)
+                link.send_revised(outgoing.READY)
 
     def _continue_start(self, now: float) -> None:
         linked = self._links.preferred() is not None
@@ -446,7 +448,7 @@ class Worker:
                 link.has_had_clients = True
                 return self._dispatcher.receive(link, frame)
             case Probe():
-                link.send(_outgoing.timings({"probed": True}))
+                link.send(outgoing.timings({"probed": True}))
             case Welcome():
                 self._welcome(link, frame.details)
             case Cluster():
@@ -493,7 +495,7 @@ class Worker:
             self._notices.once(_NO_CREDENTIALS)
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.
-            self._start_syncs.append(self._links.requests.call(link, _outgoing.sync))
+            self._start_syncs.append(self._links.requests.call(link, outgoing.sync))
         self._links.rules.add(link.node, details["settings"])
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)

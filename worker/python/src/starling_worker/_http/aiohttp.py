@@ -5,8 +5,8 @@ from importlib import import_module
 from types import SimpleNamespace
 from typing import Any
 
-from .._environ import AIOHTTP, TICKET_HEADER
 from .._launch.wrapping import around
+from .._wire.environ import AIOHTTP, TICKET_HEADER
 from . import peer
 from .base import Environ, LoopServer, report
 

@@ -8,10 +8,10 @@ import socket
 from collections.abc import Iterable
 from typing import Any, Protocol
 
-from .. import _forks
+from .._base import forks
+from .._base.loop import spawn_on
+from .._base.notices import Notices
 from .._launch.wrapping import around
-from .._loop import spawn_on
-from .._notices import Notices
 
 Environ = dict[str, Any]
 
@@ -71,7 +71,7 @@ class ThreadedServer(HttpServer):
             with stream, contextlib.suppress(OSError):
                 self._serve(stream, (address, 0))
 
-        _forks.spawn(serve)
+        forks.spawn(serve)
 
     def _serve(self, stream: socket.socket, peer: tuple[str, int]) -> None:
         raise NotImplementedError

@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from .._launch import records
-from .._mounts import route_to
 from . import base, ports
 from .aiohttp import Aiohttp
 from .base import HttpServer
 from .eventlet import Eventlet
 from .gevent import Gevent
 from .gunicorn import Gunicorn
+from .mounts import route_to
 from .tornado import Tornado
 from .uvicorn import Uvicorn
 from .werkzeug import Werkzeug

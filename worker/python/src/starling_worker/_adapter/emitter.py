@@ -1,0 +1,161 @@
+"""Turns `emit` into frames: a write for a socket of this worker, and otherwise one broadcast for each node."""
+
+from collections.abc import Callable, Hashable
+from typing import Any
+
+from socketio.packet import EVENT
+
+from .._link.links import Links
+from .._session.connection import Socket
+from .._session.late_joins import defer_event, defer_later_event
+from .._session.sockets import Sockets
+from .._wire import outgoing
+from .._wire.convert import arguments, as_list, encode, is_socket_id, payload_of, room_name
+from .._wire.fields import Packet, Target
+
+Callback = Callable[..., object]
+
+
+def _first_call_only(callback: Callback) -> Callback:
+    unused = [callback]
+
+    def call(*args: object) -> object:
+        try:
+            first = unused.pop()
+        except IndexError:
+            return None
+        return first(*args)
+
+    return call
+
+
+def _is_held_in(socket: Socket, rooms: list[Hashable]) -> bool:
+    """Whether the socket is being restored and the nodes have it in one of the rooms."""
+    frame = socket.restoring
+    return frame is not None and any(room in (None, frame.sid) or room_name(room) in frame.rooms for room in rooms)
+
+
+class Emitter:
+    def __init__(self, server: Any, links: Links, sockets: Sockets, acks_from_all: bool) -> None:
+        self._acks_from_all = acks_from_all
+        self._server = server
+        self._links = links
+        self._sockets = sockets
+
+    def emit(
+        self,
+        event: str,
+        data: object,
+        namespace: str | None = None,
+        room: Any = None,
+        skip_sid: Any = None,
+        callback: Callback | None = None,
+        to: Any = None,
+        ignore_queue: bool = False,
+    ) -> None:
+        """Has the signature of `Manager.emit`. Unless `acks_from_all`, callbacks are as with a message queue."""
+        room = to or room
+        if callback and not (ignore_queue or self._acks_from_all):
+            if room is None:
+                raise ValueError("Cannot use callback without a room set.")
+            callback = _first_call_only(callback)
+        self._send(event, data, namespace or "/", room, skip_sid, callback, ignore_queue, follows_moves=True)
+
+    def emit_locally(
+        self,
+        event: str,
+        data: object,
+        namespace: str | None = None,
+        room: Any = None,
+        skip_sid: Any = None,
+        callback: Callback | None = None,
+        to: Any = None,
+        **_: object,
+    ) -> None:
+        """For a message that every process receives, which often has no recipient in this one."""
+        namespace, room = namespace or "/", to or room
+        # The nodes keep a session's rooms while no process has its socket.
+        concerns_sessions = self._links.keeps_sessions and not is_socket_id(room)
+        if concerns_sessions or self._has_members(namespace, room):
+            self._send(event, data, namespace, room, skip_sid, callback, is_local=True, follows_moves=False)
+
+    def _has_members(self, namespace: str, room: Any) -> bool:
+        table = self._server.manager.rooms.get(namespace, ())
+        if isinstance(room, str):
+            return room in table
+        # A room that another process has joined for a socket may be known only by its name.
+        return any(each in table or room_name(each) in table for each in as_list(room))
+
+    def _send(
+        self,
+        event: str,
+        data: object,
+        namespace: str,
+        room: Any,
+        skip_sid: Any,
+        callback: Callback | None,
+        is_local: bool,
+        follows_moves: bool,
+    ) -> None:
+        payload, rooms = payload_of(event, data), as_list(room)
+        if not rooms:
+            return
+        skipped = [sid for sid in (skip_sid if isinstance(skip_sid, list) else [skip_sid]) if isinstance(sid, str)]
+        packet = encode(self._server.packet_class(EVENT, namespace=namespace, data=payload))
+        with self._sockets.lock:
+            if follows_moves and len(rooms) == 1 and self._sockets.was_released(rooms[0]):
+                is_local = False
+            to_own_socket = len(rooms) == 1 and self._sockets.find(rooms[0], namespace) is not None
+            if to_own_socket or (is_local and (callback or not all(map(self._sockets.nodes_know, rooms)))):
+                self._write(self._members(namespace, room, skipped), payload, packet, callback)
+                return
+            names = [] if room is None else [room_name(each) for each in rooms]
+            for_replay = not (callback or is_local) and self._links.rules.is_for_replay(event, names, skipped)
+            if self._sockets.pending():
+                skipped += self._former_members(namespace, rooms)
+                pending = self._pending_members(namespace, rooms, skipped)
+                name = names[0] if names else None
+                direct = [each for each in pending if not (for_replay and defer_event(each, name, packet))]
+                self._write(direct, payload, packet, callback)
+                # A history event can reach the node after the admission of a socket that has just received it.
+                skipped += [socket.sid for socket in pending]
+            target = Target(namespace, names, skipped)
+            if callback:
+                self._broadcast_with_ack(target, packet, callback)
+            elif is_local:
+                self._links.send_all(outgoing.broadcast(target, outgoing.OWN_SOCKETS, packet), target.rooms)
+            else:
+                self._links.broadcast(target, packet, for_replay)
+
+    def _members(self, namespace: str, room: object, skipped: list[str]) -> list[Socket]:
+        sids = (sid for sid, _ in self._server.manager.get_participants(namespace, room) if sid not in skipped)
+        return [socket for sid in sids if (socket := self._sockets.find(sid, namespace))]
+
+    def _pending_members(self, namespace: str, rooms: list[Hashable], skipped: list[str]) -> list[Socket]:
+        """The recipients whose connect handler is running. A broadcast misses them, because no node has them yet."""
+        if rooms == [None] and hasattr(self._server.manager, "is_pre_connected"):
+            # The versions of python-socketio that have this method exclude them from a broadcast to the namespace.
+            return []
+        candidates = (each for each in self._sockets.pending() if each.namespace == namespace)
+        members = (each for each in candidates if any(self._sockets.is_member(each, room) for room in rooms))
+        return [socket for socket in members if socket.sid not in skipped and not _is_held_in(socket, rooms)]
+
+    def _former_members(self, namespace: str, rooms: list[Hashable]) -> list[str]:
+        """The sockets being restored that have left the rooms. Their nodes learn that only at their admission."""
+        held = (each for each in self._sockets.pending() if each.namespace == namespace and _is_held_in(each, rooms))
+        left = (each for each in held if each.restored_rooms.isdisjoint(map(room_name, rooms)))
+        return [each.sid for each in left if not any(self._sockets.is_member(each, room) for room in rooms)]
+
+    def _write(self, sockets: list[Socket], payload: list[object], packet: Packet, callback: Callback | None) -> None:
+        for socket in sockets:
+            if callback:
+                ack_id = self._server.manager._generate_ack_id(socket.sid, callback)
+                packet = encode(self._server.packet_class(EVENT, namespace=socket.namespace, data=payload, id=ack_id))
+            if not (socket.early_events and defer_later_event(socket, packet, has_ack=callback is not None)):
+                self._sockets.recovery.write(socket, packet, has_ack=callback is not None)
+
+    def _broadcast_with_ack(self, target: Target, packet: Packet, callback: Callback) -> None:
+        packet_class = self._server.packet_class
+        self._links.broadcast_with_ack(
+            target, packet, lambda ack: callback(*arguments(packet_class, ack)), self._acks_from_all
+        )

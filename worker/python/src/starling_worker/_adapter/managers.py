@@ -1,0 +1,248 @@
+"""The client managers of a worker. They keep python-socketio's room tables, and send through the nodes.
+
+`Manager` reaches the clients of all workers, and `LocalManager` only those of this process. `adapter` also puts the
+methods of the first on an object of the second, so they use neither `super()` nor state other than `_parts`.
+"""
+
+import asyncio
+from collections.abc import Callable, Hashable
+from concurrent import futures
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any, NamedTuple, TypeVar
+
+import socketio
+
+from .._base.loop import wait_for
+from .._launch.early import EarlyOperations
+from .._session.sockets import Sockets
+from .._wire.convert import is_socket_id, room_name
+from .emitter import Emitter
+from .jobs import Operations
+
+T = TypeVar("T")
+
+# Longer than a node delays a join. It ends the wait of a caller that blocks the reader of the link.
+_APPLY_SECONDS = 4
+
+
+class Parts(NamedTuple):
+    sockets: Sockets
+    emitter: Emitter
+    in_child: Callable[[], Operations]
+    early: EarlyOperations
+
+    def issue(self, method: str, *args: object, **named: object) -> Any:
+        """Runs a method of a client manager through the nodes, or keeps the call until the worker has linked."""
+        if self.early.is_open:
+            with self.sockets.lock:
+                if self.early.is_open:
+                    return self.early.keep(method, args, named)
+        return self.method_named(method)(*args, **named)
+
+    def method_named(self, name: str) -> Any:
+        return getattr(self.emitter if name == "emit" else self.sockets, name)
+
+
+class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
+    """Reports each socket that python-socketio creates or deletes. In a forked child it acts as an emitter."""
+
+    _parts: Parts
+
+    def basic_enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
+        with self._parts.sockets.lock:
+            super().basic_enter_room(sid, namespace, room, eio_sid=eio_sid)
+            # The room None holds all sockets of a namespace.
+            if room is None and eio_sid is not None:
+                self._parts.sockets.add(sid, namespace, eio_sid)
+
+    def basic_leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        with self._parts.sockets.lock:
+            super().basic_leave_room(sid, namespace, room)
+            socket = self._parts.sockets.find(sid, namespace)
+            if socket and (name := room_name(room)) in socket.restored_rooms:
+                socket.restored_rooms.remove(name)
+                # A room that is not a literal, such as a UUID, was restored under its name on the nodes.
+                super().basic_leave_room(sid, namespace, name)
+
+    def pre_disconnect(self, sid: str, namespace: str) -> Any:
+        with self._parts.sockets.lock:
+            self._parts.sockets.end_session(sid, namespace)
+            return super().pre_disconnect(sid, namespace)
+
+    def basic_disconnect(self, sid: str, namespace: str, **kwargs: Any) -> None:
+        with self._parts.sockets.lock:
+            self._parts.sockets.remove(sid, namespace)
+            super().basic_disconnect(sid, namespace, **kwargs)
+
+    def get_rooms(self, sid: str, namespace: str) -> list[Hashable]:
+        with nullcontext() if self._parts.sockets.lock.inherited else self._parts.sockets.lock:
+            return list(super().get_rooms(sid, namespace))
+
+    def _emit(
+        self, event: str, data: object, namespace: str | None = None, room: Any = None, *more: Any, **options: Any
+    ) -> None:
+        if not self._parts.sockets.lock.inherited:
+            self._parts.issue("emit", event, data, namespace, room, *more, **options)
+            return
+        options.pop("ignore_queue", None)
+        options.update(zip(("skip_sid", "callback", "to"), more, strict=False))
+        self._parts.in_child().emit(event, data, namespace=namespace, room=room, **options)
+
+    def _enter_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        if not self._parts.sockets.lock.inherited:
+            self._parts.issue("enter_room", sid, namespace, room)
+        elif is_socket_id(sid):
+            self._parts.in_child().enter_room(sid, room, namespace)
+
+    def _leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        if not self._parts.sockets.lock.inherited:
+            self._parts.issue("leave_room", sid, namespace, room)
+        elif is_socket_id(sid):
+            self._parts.in_child().leave_room(sid, room, namespace)
+
+    def _applying(self, sid: str, namespace: str) -> "AbstractContextManager[futures.Future[None] | None]":
+        return nullcontext() if self._parts.sockets.lock.inherited else self._parts.sockets.applying(sid, namespace)
+
+    def _close_room(self, room: Hashable, namespace: str | None) -> None:
+        if self._parts.sockets.lock.inherited:
+            self._parts.in_child().close_room(room, namespace or "/")
+        else:
+            self._parts.issue("close_room", room, namespace or "/")
+
+    def _can_disconnect(self, sid: str, namespace: str) -> bool:
+        if not self._parts.sockets.lock.inherited:
+            return bool(self._parts.issue("can_disconnect", sid, namespace))
+        if is_socket_id(sid):
+            self._parts.in_child().disconnect(sid, namespace)
+        return False
+
+    def _emit_locally(self, *args: Any, **kwargs: Any) -> None:
+        if not self._parts.sockets.lock.inherited:
+            self._parts.emitter.emit_locally(*args, **kwargs)
+
+    def _has(self, sid: str, namespace: str) -> bool:
+        return not self._parts.sockets.lock.inherited and self._parts.sockets.find_own(sid, namespace) is not None
+
+    def _close_room_locally(self, room: Hashable, namespace: str) -> None:
+        if self._parts.sockets.lock.inherited:
+            return
+        with self._parts.sockets.lock:
+            members = [sid for sid, _ in self.get_participants(namespace, room)]
+            self.basic_close_room(room, namespace)
+            for sid in members:
+                self._parts.sockets.leave_room(sid, namespace, room)
+
+
+class Manager(_Manager, socketio.Manager):  # type: ignore[misc]
+    def emit(self, *args: Any, **kwargs: Any) -> None:
+        self._emit(*args, **kwargs)
+
+    def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
+        self._enter_room(sid, namespace, room)
+        self._wait_for_node(sid, namespace)
+
+    def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        self._leave_room(sid, namespace, room)
+        self._wait_for_node(sid, namespace)
+
+    def close_room(self, room: Hashable, namespace: str | None = None) -> None:
+        self._close_room(room, namespace)
+
+    def can_disconnect(self, sid: str, namespace: str) -> bool:
+        return self._can_disconnect(sid, namespace)
+
+    def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
+        """As with a message queue, disconnects the client. The server passes `ignore_queue` to only forget it."""
+        if ignore_queue:
+            self.basic_disconnect(sid, namespace or "/")
+        else:
+            self.server.disconnect(sid, namespace)
+
+    def _wait_for_node(self, sid: str, namespace: str) -> None:
+        with self._applying(sid, namespace) as applied:
+            if applied:
+                futures.wait([applied], _APPLY_SECONDS)
+
+
+class AsyncManager(_Manager, socketio.AsyncManager):  # type: ignore[misc]
+    async def emit(self, *args: Any, **kwargs: Any) -> None:
+        await self._call(self._emit, *args, **kwargs)
+        # The stock manager yields too. Otherwise a loop of emits would keep the links from writing.
+        await asyncio.sleep(0)
+
+    async def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
+        await self._call(self._enter_room, sid, namespace, room)
+        await self._wait_for_node(sid, namespace)
+
+    async def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        await self._call(self._leave_room, sid, namespace, room)
+        await self._wait_for_node(sid, namespace)
+
+    async def close_room(self, room: Hashable, namespace: str | None = None) -> None:
+        await self._call(self._close_room, room, namespace)
+
+    async def can_disconnect(self, sid: str, namespace: str) -> bool:
+        return await self._call(self._can_disconnect, sid, namespace)
+
+    async def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
+        if ignore_queue:
+            self.basic_disconnect(sid, namespace or "/")
+        else:
+            await self.server.disconnect(sid, namespace)
+
+    async def _wait_for_node(self, sid: str, namespace: str) -> None:
+        with self._applying(sid, namespace) as applied:
+            if applied:
+                await wait_for(applied, _APPLY_SECONDS)
+
+    async def _call(self, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+        """In a forked child the method blocks until a node has replied."""
+        if self._parts.sockets.lock.inherited:
+            return await asyncio.to_thread(method, *args, **kwargs)
+        return method(*args, **kwargs)
+
+
+class LocalManager(Manager):
+    def emit(self, *args: Any, **kwargs: Any) -> None:
+        self._emit_locally(*args, **kwargs)
+
+    def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
+        if self._has(sid, namespace):
+            super().enter_room(sid, namespace, room)
+
+    def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        if self._has(sid, namespace):
+            super().leave_room(sid, namespace, room)
+
+    def close_room(self, room: Hashable, namespace: str | None = None) -> None:
+        self._close_room_locally(room, namespace or "/")
+
+    def can_disconnect(self, sid: str, namespace: str) -> bool:
+        return self._has(sid, namespace) and super().can_disconnect(sid, namespace)
+
+    def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
+        """Only forgets the socket, as a stock manager does. A queue's manager does not pass `ignore_queue` on."""
+        self.basic_disconnect(sid, namespace or "/")
+
+
+class AsyncLocalManager(AsyncManager):
+    async def emit(self, *args: Any, **kwargs: Any) -> None:
+        self._emit_locally(*args, **kwargs)
+        await asyncio.sleep(0)
+
+    async def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
+        if self._has(sid, namespace):
+            await super().enter_room(sid, namespace, room)
+
+    async def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        if self._has(sid, namespace):
+            await super().leave_room(sid, namespace, room)
+
+    async def close_room(self, room: Hashable, namespace: str | None = None) -> None:
+        self._close_room_locally(room, namespace or "/")
+
+    async def can_disconnect(self, sid: str, namespace: str) -> bool:
+        return self._has(sid, namespace) and await super().can_disconnect(sid, namespace)
+
+    async def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
+        self.basic_disconnect(sid, namespace or "/")

@@ -1,0 +1,1 @@
+"""Passes the frames of each connection to the application's handlers."""

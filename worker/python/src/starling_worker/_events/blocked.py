@@ -1,0 +1,67 @@
+"""Measures how long the process is blocked, by how late the pauses between two ticks end.
+
+The pauses are short only while the process works, because they would cause most wake-ups of an idle one.
+"""
+
+import time
+from collections.abc import Iterator
+from concurrent.futures import Future
+
+from .._link.link import TICK_SECONDS
+from .._link.requests import new_future
+
+# The process counts as blocked for as long as a pause of this length ends late, if that is at least `_LATE_SECONDS`.
+_PROBE_SECONDS = 0.05
+_LATE_SECONDS = 0.01
+
+
+class BlockedTime:
+    def __init__(self) -> None:
+        self._seconds = 0.0
+        self._cpu_seconds = 0.0
+        self._was_late = False
+        self._work_began = 0.0
+        # The future that ends the current long pause. Only one thread can pop it from the list.
+        self._rest: list[Future[None]] = []
+
+    def take(self) -> float:
+        """The seconds since the last call."""
+        seconds, self._seconds = self._seconds, 0.0
+        return seconds
+
+    def note_work(self) -> None:
+        """Ends a long pause, because a handler is about to run."""
+        if self._rest:
+            try:
+                rest = self._rest.pop()
+            except IndexError:
+                return
+            self._work_began = time.monotonic()
+            rest.set_result(None)
+
+    def pauses(self) -> "Iterator[tuple[float, Future[None] | None]]":
+        """The pauses that the driver must make before its next tick. One with a future also ends with that."""
+        now, cpu_before, self._cpu_seconds = time.monotonic(), self._cpu_seconds, time.process_time()
+        end, was_late, self._was_late = now + TICK_SECONDS, self._was_late, False
+        if not was_late and self._cpu_seconds - cpu_before < _LATE_SECONDS:
+            rest: Future[None] = new_future()
+            self._rest = [rest]
+            yield TICK_SECONDS, rest
+            self._rest = []
+            if not rest.done():
+                self._end_pause(end)
+                return
+            now = self._end_pause(min(end, self._work_began + _PROBE_SECONDS))
+        for _ in range(round(TICK_SECONDS / _PROBE_SECONDS)):
+            pause = min(_PROBE_SECONDS, end - now)
+            if pause <= 0:
+                return
+            yield pause, None
+            now = self._end_pause(now + pause)
+
+    def _end_pause(self, due: float) -> float:
+        now = time.monotonic()
+        if now - due >= _LATE_SECONDS:
+            self._seconds += now - due
+            self._was_late = True
+        return now

@@ -1,0 +1,221 @@
+"""Routes each connection's frames to its job, which handles them in order and one at a time.
+
+One job runs per connection, so a slow handler does not delay other connections. All jobs of a connection run in its
+own context, so a context variable that one of its handlers sets never reaches another client's handlers.
+"""
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NamedTuple
+
+from .._handshake.guards import Guards
+from .._link.keys import Keys
+from .._link.link import Link
+from .._link.links import Links
+from .._session.connection import Connection, Queued, Scope
+from .._session.disconnects import end_socket
+from .._session.endings import Endings
+from .._session.sockets import Sockets
+from .._wire import outgoing
+from .._wire.incoming import (
+    Cause,
+    Claim,
+    Closed,
+    ConnectionFrame,
+    Data,
+    Disconnected,
+    Evict,
+    KeyFrame,
+    Membership,
+    Moved,
+    Open,
+    Pong,
+    Release,
+    Restore,
+    Upgraded,
+    Verify,
+)
+from .releaser import Releaser
+from .restorer import Restorer
+from .shortcut import pass_event
+from .steps import SERVER_DISCONNECT, Calls, Steps
+
+# The old node's last data usually precedes a recovery elsewhere by far. A node waits 2 s for `EVICTED`.
+_EVICTION_SECONDS = 0.75
+_TRANSPORT_CLOSE = "transport close"
+
+
+@dataclass(slots=True)
+class Job:
+    """The driver makes each call, or awaits it, in the scope's context and without the lock."""
+
+    calls: Calls
+    scope: Scope = field(default_factory=Scope)
+    shortcut: Callable[[], bool] | None = None
+    """The driver first calls this without the lock, and drops the job if it returns true."""
+
+
+class _Eviction(NamedTuple):
+    link: Link
+    request: int
+    deadline: float
+
+
+class Dispatcher:
+    def __init__(self, server: Any, links: Links, sockets: Sockets, guards: Guards) -> None:
+        self._keys = Keys()
+        self.endings = Endings(self._keys)
+        self.steps = Steps(server, sockets, self.endings, guards)
+        self._server = server
+        self._sockets = sockets
+        self._lock = sockets.lock
+        self._restorer = Restorer(server, sockets, self.steps)
+        self._releaser = Releaser(server, links, sockets, self.steps)
+        # The connections for which the node can still send frames. That includes released ones until `MOVED`.
+        self._open: dict[Link, dict[int, Connection]] = {}
+        self._evictions: dict[Connection, list[_Eviction]] = {}
+
+    def busy_links(self) -> set[Link]:
+        """The links with a client that this worker serves, or whose move it awaits."""
+        moving = {link for link, table in self._open.items() if not all(each.unplaced for each in table.values())}
+        return moving | {connection.link for connection in self._sockets.connections.values()}
+
+    def receive(self, link: Link, frame: ConnectionFrame) -> list[Job]:
+        connections = self._open.setdefault(link, {})
+        if isinstance(frame, Open):
+            upgraded, is_trial = frame.request["transport"] == "websocket", bool(frame.request.get("trial"))
+            opened = Connection(link, frame.conn, self.steps.random_id(), upgraded, is_trial)
+            opened.holds = self._keys.claimed_by(link, frame.conn)
+            connections[frame.conn] = self._sockets.connections[opened.eio_sid] = opened
+        connection = connections.get(frame.conn)
+        if connection is None:
+            if isinstance(frame, Data):
+                link.consume(frame.cost)
+            elif isinstance(frame, Closed):
+                self._release_unopened(link, [frame.conn])
+        elif isinstance(frame, Data):
+            return self._enqueue(connection, frame)
+        elif isinstance(frame, Upgraded):
+            connection.upgraded = True
+        elif isinstance(frame, Cause):
+            connection.has_cause = True
+        elif isinstance(frame, Pong):
+            self._sockets.recovery.confirm(connection)
+        elif isinstance(frame, Membership):
+            self._sockets.apply(connection, frame)
+        elif isinstance(frame, Moved) and frame.pending:
+            connection.unplaced = True
+        # `CLOSED` can cross a release. `MOVED` then reports whether the sessions have ended.
+        elif not (isinstance(frame, Closed) and connection.snapshot):
+            return self._enqueue(connection, frame)
+        return []
+
+    def receive_key(self, link: Link, frame: KeyFrame) -> None:
+        self._keys.receive(link, frame)
+        if isinstance(frame, Claim) and (connection := self._open.get(link, {}).get(frame.conn)):
+            connection.holds = self._keys.claimed_by(link, frame.conn)
+
+    def evict(self, link: Link, frame: Evict) -> None:
+        """The client is back on another connection. Its old one ends with `CLOSED`, or else at a later tick."""
+        socket = self._sockets.find(frame.sid, frame.namespace)
+        if socket and socket.recoverable and not socket.parked and socket.recoverable.claim < frame.claim:
+            eviction = _Eviction(link, frame.request, time.monotonic() + _EVICTION_SECONDS)
+            self._evictions.setdefault(socket.connection, []).append(eviction)
+        else:
+            link.send(outgoing.evicted(frame.request))
+
+    def tick(self) -> list[Job]:
+        self.endings.tick()
+        jobs: list[Job] = []
+        for connection, (first, *_) in list(self._evictions.items()):
+            if connection.link.silent or time.monotonic() >= first.deadline:
+                self._sockets.park(connection)
+                self._confirm_evictions(connection)
+                if connection.conn in self._open.get(connection.link, ()) and not connection.released:
+                    connection.link.send(outgoing.close(connection.conn))
+                    jobs += self._enqueue(connection, Closed(connection.conn, _TRANSPORT_CLOSE))
+        return jobs
+
+    def link_ended(self, link: Link) -> list[Job]:
+        connections = list(self._open.get(link, {}).values())
+        if link.failure and link.failure.code == "closed":
+            # The node is still running, and goes on with the moves.
+            for connection in connections:
+                connection.snapshot = None
+        jobs = [job for each in connections for job in self._enqueue(each, Closed(each.conn, _TRANSPORT_CLOSE))]
+        self._open.pop(link, None)
+        self._release_unopened(link, self._keys.claimants(link))
+        return jobs
+
+    def _enqueue(self, connection: Connection, frame: Queued | Release) -> list[Job]:
+        if isinstance(frame, (Closed, Moved)):
+            del self._open[connection.link][frame.conn]
+            connection.ended = True
+            self.endings.add(connection)
+        if isinstance(frame, Release):
+            connection.release = frame, time.monotonic()
+        else:
+            connection.inbox.append(frame)
+        if connection.running:
+            return []
+        connection.running = True
+        shortcut = partial(self._take_shortcut, connection, frame) if isinstance(frame, Data) else None
+        return [Job(self._drain(connection), connection.scope, shortcut)]
+
+    def _take_shortcut(self, connection: Connection, first: Data) -> bool:
+        if not pass_event(self._server, self._sockets, connection, first):
+            return False
+        with self._lock:
+            connection.inbox.popleft()
+            connection.link.consume(first.cost)
+            self._sockets.sessions.touch(connection)
+            if connection.inbox or connection.release:
+                return False
+            self._end_job(connection)
+            return True
+
+    def _release_unopened(self, link: Link, conns: list[int]) -> None:
+        for conn in conns:
+            if not self.endings.has(link, conn):
+                self._keys.release(link, conn)
+
+    def _confirm_evictions(self, connection: Connection) -> None:
+        for eviction in self._evictions.pop(connection, ()):
+            eviction.link.send(outgoing.evicted(eviction.request))
+
+    def _drain(self, connection: Connection) -> Calls:
+        while True:
+            with self._lock:
+                self._sockets.sessions.touch(connection)
+                # A release comes after all input, which includes the acks that arrive while it waits.
+                frame = connection.inbox.popleft() if connection.inbox else None
+                if frame is None and (connection.release is None or connection.closing):
+                    self._end_job(connection)
+                    return
+            match frame:
+                case None if connection.release:
+                    yield from self._releaser.release(connection, *connection.release)
+                case Restore():
+                    yield from self._restorer.restore(connection, frame)
+                case Verify():
+                    yield from self._restorer.verify(connection, frame)
+                case Open():
+                    yield from self.steps.handshake(connection, frame.request)
+                case Data():
+                    yield from self.steps.deliver(connection, frame)
+                case Disconnected():
+                    yield partial(end_socket, self._server, connection.eio_sid, frame.namespace, SERVER_DISCONNECT)
+                case Moved():
+                    yield from self._releaser.finish(connection, frame.ended, frame.reason)
+                case Closed() if connection.snapshot:
+                    yield from self._releaser.finish(connection, connection.snapshot.sockets, frame.reason)
+                case Closed():
+                    yield from self.steps.close(connection, frame.reason, partial(self._confirm_evictions, connection))
+
+    def _end_job(self, connection: Connection) -> None:
+        connection.running = False
+        if connection.eio_sid not in self._sockets.connections and connection.snapshot is None:
+            self._open.get(connection.link, {}).pop(connection.conn, None)
+        self.endings.check(connection)

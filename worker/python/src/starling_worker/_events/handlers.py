@@ -1,0 +1,84 @@
+"""Counts each connection's running event handlers. With `resume` it starts them in order, also after a move."""
+
+import threading
+from collections.abc import Callable
+from typing import Any
+
+from .._base.loop import wait_for
+from .._session.connection import Connection
+from .._session.endings import Endings
+from .._session.late_joins import begin_handler, end_handler
+from .._session.sockets import Sockets
+
+# The head start of a thread. Unlike one long wait, several short ones cannot all expire while the process is paused.
+_TURNS = 5
+_TURN_SECONDS = 0.001
+# A resumed connection waits longer, for threads that a busy machine delays, until it has used up its extra turns.
+_RESUMED_TURNS = 100
+_EXTRA_TURNS = 2000
+
+
+class Handlers:
+    def __init__(self, server: Any, sockets: Sockets, endings: Endings) -> None:
+        self._server = server
+        self._sockets = sockets
+        self._endings = endings
+        self._start = server.start_background_task
+
+    def start_background_task(self, target: Callable[..., object], *args: Any, **kwargs: Any) -> Any:
+        """Replaces `Server.start_background_task`, with which the server starts the handler of each event."""
+        if target != self._server._handle_event_internal:
+            return self._start(target, *args, **kwargs)
+        _server, _sid, eio_sid, *_ = args
+        connection = self._sockets.connections[eio_sid]
+        start = connection.last_start = begin_handler(connection)
+        if self._server.is_asyncio_based():
+            task = self._start(self._run_task, connection, lambda: target(*args, **kwargs))
+            self._count(connection)
+            task.add_done_callback(lambda _: self._finish(connection, start))
+            return task
+        return self._start_thread(connection, start, lambda: target(*args, **kwargs))
+
+    async def _run_task(self, connection: Connection, handler: Callable[[], Any]) -> None:
+        for hold in self._sockets.gate.before_handler(connection.scope):
+            await wait_for(hold)
+        await handler()
+
+    def _start_thread(self, connection: Connection, start: float, handler: Callable[[], object]) -> Any:
+        # Tasks and greenlets start in the order of their creation. Threads that are created in a burst do not.
+        patient = connection.resumed and connection.extra_turns < _EXTRA_TURNS
+        for turn in range(_RESUMED_TURNS if patient else _TURNS):
+            if connection.last_handler is None or connection.last_handler.wait(_TURN_SECONDS):
+                break
+            connection.extra_turns += turn >= _TURNS
+            # The earlier handler may be waiting for the lock.
+            with self._sockets.lock:
+                pass
+        finished = None
+        if self._server.async_mode == "threading" and connection.link.resumes:
+            finished = connection.last_handler = threading.Event()
+
+        def run() -> None:
+            try:
+                for hold in self._sockets.gate.before_handler(connection.scope):
+                    hold.result()
+                handler()
+            finally:
+                if finished:
+                    finished.set()
+                self._finish(connection, start)
+
+        thread = self._start(run)
+        # The connection's job, which is the caller, reads the count only after this call.
+        self._count(connection)
+        return thread
+
+    def _finish(self, connection: Connection, start: float) -> None:
+        with self._sockets.lock:
+            end_handler(connection, start)
+            connection.handlers -= 1
+            self._endings.check(connection)
+
+    def _count(self, connection: Connection) -> None:
+        with self._sockets.lock:
+            connection.handlers += 1

@@ -1,0 +1,54 @@
+"""Lets a link's reader pass an event to python-socketio, where a job would only start the handler's thread or task.
+
+Invariant: the reader runs no handler and never waits for one. No earlier handler of the connection is running, and a
+job for its later frames starts after the new handler.
+"""
+
+import logging
+from types import MethodType
+from typing import Any
+
+from .._session.connection import Connection
+from .._session.sockets import Sockets
+from .._wire.incoming import Data
+
+log = logging.getLogger("starling_worker")
+
+_EVENT = "2"
+_LIBRARY_MODULES = ("socketio.server", "socketio.async_server")
+
+
+def pass_event(server: Any, sockets: Sockets, connection: Connection, frame: Data) -> bool:
+    """Returns false, and does nothing, if the frame needs a job. The caller does not hold the worker's lock."""
+    scope, text = connection.scope, frame.packet.text
+    if connection.handlers or connection.closing or not text.startswith(_EVENT) or not sockets.gate.is_open(scope):
+        return False
+    if not _only_starts_handlers(server) or connection.eio_sid in server._binary_packet:
+        return False
+    # The thread of the previous job may not have left the context yet.
+    if not scope.lock.acquire(blocking=False):
+        return False
+    try:
+        scope.context.run(_handle, server, connection.eio_sid, text)
+    except Exception:
+        log.exception("A handler raised an exception")
+    finally:
+        scope.lock.release()
+    return True
+
+
+def _only_starts_handlers(server: Any) -> bool:
+    """A subclass or a tracing agent can replace these methods with code that waits."""
+    for method in (server._handle_eio_message, server._handle_event):
+        # A wrapper copies the `__module__` of its function, but has its own globals.
+        names = getattr(method.__func__, "__globals__", {}) if type(method) is MethodType else {}
+        if names.get("__name__") not in _LIBRARY_MODULES:
+            return False
+    return bool(server.async_handlers)
+
+
+def _handle(server: Any, eio_sid: str, text: str) -> None:
+    coroutine = server._handle_eio_message(eio_sid, text)
+    if coroutine is not None:
+        for _ in coroutine.__await__():
+            raise RuntimeError("python-socketio waited before it started the handler of an event")

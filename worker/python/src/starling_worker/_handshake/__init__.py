@@ -1,0 +1,1 @@
+"""Lets the application's HTTP server and its guards decide about a client, and describes the application."""

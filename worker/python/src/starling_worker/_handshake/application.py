@@ -1,0 +1,120 @@
+"""Checks that an application can run behind Starling, and compares its settings with a node's."""
+
+import sys
+from dataclasses import dataclass
+from typing import Any
+
+import socketio
+
+from .._base.errors import StarlingError
+from .._launch.placement import NEEDS_VERSION
+from .._wire.fields import Json
+
+NO_INSTRUMENT = "instrument() does not work behind Starling: remove it, and use the nodes' Admin UI"
+# The parts of python-socketio and python-engineio that this package uses and that are not public.
+_SEAMS = (
+    "_binary_packet",
+    "_handle_disconnect",
+    "_handle_eio_connect",
+    "_handle_eio_disconnect",
+    "_handle_eio_message",
+    "_handle_event_internal",
+    "_send_packet",
+    "_trigger_event",
+    "environ",
+    "not_handled",
+    "packet_class",
+    "eio._cors_allowed_origins",
+    "eio._cors_headers",
+    "eio._generate_sid_cookie",
+    "eio._handle_connect",
+    "eio._ok",
+    "eio._trigger_event",
+    "eio._unauthorized",
+    "eio.generate_id",
+    "eio.sockets",
+    "eio.transports",
+    "manager._generate_ack_id",
+    "manager.basic_close_room",
+    "manager.basic_disconnect",
+    "manager.basic_enter_room",
+    "manager.basic_leave_room",
+    "manager.callbacks",
+    "manager.pre_disconnect",
+    "manager.rooms",
+)
+
+
+@dataclass(frozen=True)
+class Application:
+    server: Any
+    parser: str
+    path: str | None
+    environ: dict[str, object]
+
+    @classmethod
+    def inspect(cls, sio: Any, path: str | None = None) -> "Application":
+        """Accepts a `Server`, an `AsyncServer` or Flask-SocketIO's `SocketIO`."""
+        server, environ = sio, {}
+        if hasattr(sio, "init_app"):
+            middleware = getattr(sio, "sockio_mw", None)
+            if middleware is None:
+                raise StarlingError("unsupported", "call init_app(app) before use_starling")
+            server, environ = sio.server, {"flask.app": middleware.flask_app}
+            path = path or middleware.engineio_path
+        if not isinstance(server, (socketio.Server, socketio.AsyncServer)):
+            raise TypeError("use_starling needs a socketio.Server, a socketio.AsyncServer or a flask_socketio.SocketIO")
+        if missing := [seam for seam in _SEAMS if not _has(server, seam)]:
+            raise StarlingError("unsupported", f"{NEEDS_VERSION}, and this one lacks {', '.join(missing)}")
+        if hasattr(server.manager, "_timestamps"):
+            # Its wrappers depend on Engine.IO's own sockets, and would fail for every client.
+            raise StarlingError("unsupported", NO_INSTRUMENT)
+        if server.eio.sockets:
+            raise StarlingError("unsupported", "call use_starling before the server has clients")
+        check_monkey_patching(server.async_mode)
+        return cls(server, _parser(server.packet_class), path, environ)
+
+    def differences(self, node: Json) -> list[str]:
+        """Describes each setting in which the application differs from the node."""
+        eio = self.server.eio
+        pairs = [
+            ("ping_interval", eio.ping_interval, node["ping_interval_ms"] / 1000),
+            ("ping_timeout", eio.ping_timeout, node["ping_timeout_ms"] / 1000),
+            ("max_http_buffer_size", eio.max_http_buffer_size, node["max_payload"]),
+            ("allow_upgrades", eio.allow_upgrades and "websocket" in eio.transports, True),
+        ]
+        origins = eio.cors_allowed_origins
+        if origins and not callable(origins):
+            origins = [origins] if isinstance(origins, str) else origins
+            pairs.append(("cors_allowed_origins", sorted(origins), sorted(node["cors_origins"])))
+        return [f"{name} is {ours!r} here and {theirs!r} on the node" for name, ours, theirs in pairs if ours != theirs]
+
+
+def _has(owner: object, path: str) -> bool:
+    name, _, rest = path.partition(".")
+    return hasattr(owner, name) and (not rest or _has(getattr(owner, name), rest))
+
+
+def _parser(packet_class: Any) -> str:
+    if any(base.__name__ == "MsgPackPacket" for base in packet_class.__mro__):
+        return "msgpack"
+    default = socketio.packet.Packet
+    if packet_class.encode is not default.encode or packet_class.decode is not default.decode:
+        raise StarlingError("unsupported", "Starling supports only the serializers 'default' and 'msgpack'")
+    return "default"
+
+
+def check_monkey_patching(async_mode: str) -> None:
+    """The links use the standard library's sockets and threads, which must cooperate with the server's greenlets."""
+    if async_mode.startswith("gevent"):
+        monkey = sys.modules.get("gevent.monkey")
+        patched = monkey is not None and all(map(monkey.is_module_patched, ("socket", "threading", "time")))
+        remedy = "gevent.monkey.patch_all()"
+    elif async_mode == "eventlet":
+        patched = all(map(sys.modules["eventlet.patcher"].is_monkey_patched, ("socket", "thread", "time")))
+        remedy = "eventlet.monkey_patch()"
+    else:
+        return
+    if not patched:
+        advice = f"call {remedy} before all other imports, or pass async_mode='threading'"
+        raise StarlingError("unsupported", f"async_mode {async_mode!r} needs monkey patching: {advice}")

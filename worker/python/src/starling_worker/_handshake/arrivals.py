@@ -1,0 +1,94 @@
+"""Receives replayed handshakes inside Engine.IO, after the application's middleware and Engine.IO's own checks.
+
+Invariant: a request of the application's own port gets no session from a worker, because it would miss every broadcast.
+"""
+
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import copy_context
+from typing import Any
+
+from .._launch.placement import placement
+from .._wire.environ import TICKET, opens_websocket
+from .findings import has_middleware
+from .replay import ORIGIN_CHECKED, Headers, Replay
+
+# Marks the response to a replay that has arrived in another process on the same port. Its value is the ticket.
+SIBLING_HEADER = "starling-arrived"
+_DIRECT_CLIENT = "This server runs behind Starling. Connect to a Starling node."
+
+
+class Arrivals:
+    def __init__(self, eio: Any, awaits_address: Callable[[], bool]) -> None:
+        self._awaits_address = awaits_address
+        self._stock_connect = eio._handle_connect
+        self._eio = eio
+        self._stock_origins = eio._cors_allowed_origins
+        self._stock_headers = eio._cors_headers
+        self._expected: dict[str, Replay] = {}
+
+    def __len__(self) -> int:
+        return len(self._expected)
+
+    @contextmanager
+    def expecting(self, replay: Replay) -> Iterator[None]:
+        self._expected[replay.ticket] = replay
+        try:
+            yield
+        finally:
+            del self._expected[replay.ticket]
+
+    def handle_connect(self, environ: dict[str, Any], *args: object, **named: object) -> object:
+        """Replaces `eio._handle_connect`."""
+        ticket = environ.get(TICKET, "")
+        if replay := self._expected.get(ticket):
+            replay.has_passed_middleware = not replay.request.get("compare") or has_middleware()
+            replay.arrival = dict(environ), copy_context()
+            return self._ok([] if "HTTP_UPGRADE" in environ else self.cookie(replay.sid))
+        if self._awaits_address() and placement.admits_stock_client(self._eio):
+            return self._stock_connect(environ, *args, **named)
+        if ticket.isascii() and ticket.isalnum():
+            return self._ok([(SIBLING_HEADER, ticket)])
+        return self._eio._unauthorized(_DIRECT_CLIENT)
+
+    def _ok(self, headers: Headers) -> object:
+        response = self._eio._ok()
+        return response | {"headers": response["headers"] + headers}
+
+    async def handle_connect_async(self, environ: dict[str, Any], *args: object, **named: object) -> object:
+        response = self.handle_connect(environ, *args, **named)
+        return await response if inspect.isawaitable(response) else response
+
+    def cors_allowed_origins(self, environ: dict[str, Any]) -> Any:
+        """Replaces `eio._cors_allowed_origins`. The ticket has the mode, so that a sibling process knows it too."""
+        ticket = environ.get(TICKET, "")
+        if ticket.startswith(ORIGIN_CHECKED):
+            return self.origins(environ, node_has_checked=True)
+        replay = self._expected.get(ticket)
+        if replay and replay.is_unchanged:
+            return self._stock_origins(environ)
+        return self.origins(environ, node_has_checked=False)
+
+    def cors_headers(self, environ: dict[str, Any]) -> Any:
+        """Replaces `eio._cors_headers`, which precedes each response. After an upgrade, Tornado drops a refusal."""
+        if replay := self._expected.get(environ.get(TICKET, "")):
+            replay.is_decided = True
+            if replay.arrival and replay.request.get("own_options") and opens_websocket(replay.request):
+                return []
+        return self._stock_headers(environ)
+
+    def origins(self, environ: dict[str, Any], node_has_checked: bool) -> Any:
+        """None stands for all. Behind a proxy that ends TLS, a page's scheme can differ from the request's."""
+        allowed = self._stock_origins(environ)
+        if self._eio.cors_allowed_origins is not None or allowed is None:
+            return allowed
+        own = [f"{scheme}://{environ.get('HTTP_HOST')}" for scheme in ("http", "https")]
+        return None if node_has_checked else [*allowed, *own]
+
+    def cookie(self, sid: str) -> Headers:
+        """The cookie of Engine.IO's option, with the id that the application knows, which opens no session."""
+        if not (option := self._eio.cookie):
+            return []
+        attributes = option if isinstance(option, dict) else {"name": option, "path": "/", "SameSite": "Lax"}
+        return [("Set-Cookie", self._eio._generate_sid_cookie(sid, attributes))]

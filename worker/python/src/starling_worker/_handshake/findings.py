@@ -1,0 +1,129 @@
+"""Describes what the application's middleware has made of a handshake.
+
+A session moves to another instance only if both have the same findings, so that a signed-in user does not become a
+guest there.
+
+Invariants: no property of the application's objects is evaluated; what cannot be compared gets a digest that equals
+no other.
+"""
+
+import hashlib
+import inspect
+import json
+import secrets
+from collections.abc import Mapping
+from decimal import Decimal
+from enum import Enum
+from typing import Any, NamedTuple
+from uuid import UUID
+
+from . import additions
+
+# The levels down to which objects of a class are read. They lead to pools and caches.
+_CLASS_DEPTH = 2
+_PLAIN_DEPTH = 8
+_MAX_VALUES = 10_000
+_SCALARS = (type(None), bool, int, float, str, bytes, Decimal, UUID)
+# These describe the process's own server, or its connection to the worker.
+_OF_PROCESS = {"SERVER_NAME", "SERVER_PORT", "SERVER_SOFTWARE", "REMOTE_PORT", "server"}
+# A request passes through these without a check of its credentials.
+_PASSING = (
+    *("engineio.", "socketio.", "flask_socketio.", "flask.app.", "werkzeug.debug.", "werkzeug.middleware.proxy_fix."),
+    *("starlette.applications.", "starlette.routing.", "starlette._exception_handler."),
+    *(f"starlette.middleware.{name}." for name in ("cors", "errors", "exceptions", "gzip")),
+    *("fastapi.applications.", "fastapi.routing.", "fastapi.middleware.", "aiohttp.web_app.", "aiohttp_cors."),
+    "starling_worker.",
+)
+# Tornado is missing, because a handler's `prepare` has returned when Engine.IO gets the request.
+_SERVERS = (
+    *("uvicorn.", "gunicorn.", "werkzeug.serving.", "aiohttp.web_protocol."),
+    *("gevent.pywsgi.", "geventwebsocket.", "eventlet.wsgi."),
+)
+
+
+class Findings(NamedTuple):
+    digest: str = ""
+    guarded: bool = False
+    """Whether a guard has seen the request."""
+    once: bool = False
+    """Whether one has seen it that a stock server runs only once for a session."""
+
+
+def has_middleware() -> bool:
+    """Whether the current request has passed through unknown code on its way from the HTTP server to the caller."""
+    frame = inspect.currentframe()
+    while frame := frame and frame.f_back:
+        module = f"{frame.f_globals.get('__name__')}."
+        if not module.startswith(_PASSING):
+            return not module.startswith(_SERVERS)
+    return True
+
+
+def has_connect_handler(eio: Any) -> bool:
+    """Whether the application has replaced Engine.IO's connect handler, in which it can refuse a client."""
+    return not f"{getattr(eio.handlers.get('connect'), '__module__', None)}.".startswith(_PASSING)
+
+
+def digest(before: Mapping[str, Any], after: Mapping[str, Any], variables: Mapping[str, object]) -> str:
+    """Covers the changes to an environ, and the context variables that middleware has set."""
+    outline = _Outline()
+    try:
+        changes = {
+            part: [
+                {str(key): outline.of(value, 1) for key, value in changed.items() if key not in _OF_PROCESS},
+                removed,
+            ]
+            for part, (changed, removed) in additions.changes(before, after).items()
+        }
+        # Tracing agents keep their spans in context variables.
+        context = {name: outline.of(value, _CLASS_DEPTH + 1) for name, value in variables.items()}
+        return hashlib.sha256(json.dumps([changes, context], sort_keys=True, default=str).encode()).hexdigest()
+    except (ValueError, RuntimeError):
+        return unique()
+
+
+def unique() -> str:
+    return secrets.token_hex(16)
+
+
+class _Outline:
+    """Turns values into JSON that has nothing which differs between two processes for the same user."""
+
+    def __init__(self) -> None:
+        self._values = 0
+
+    def of(self, value: Any, depth: int) -> object:
+        self._values += 1
+        kind = type(value)
+        if self._values > _MAX_VALUES:
+            raise ValueError("too many values")
+        if kind in _SCALARS:
+            return repr(value)
+        if issubclass(kind, Enum):
+            return value._name_
+        if depth > (_PLAIN_DEPTH if kind in (dict, list, tuple, set, frozenset) else _CLASS_DEPTH):
+            return kind.__qualname__
+        if issubclass(kind, list | tuple):
+            return [self.of(item, depth + 1) for item in value]
+        if issubclass(kind, set | frozenset):
+            return sorted(json.dumps(self.of(item, depth + 1), sort_keys=True) for item in value)
+        items = dict.items(value) if issubclass(kind, dict) else _attributes(value).items()
+        return [kind.__qualname__, {str(self.of(key, depth + 1)): self.of(item, depth + 1) for key, item in items}]
+
+
+def _attributes(value: object) -> dict[str, object]:
+    """`vars` would make a lazy proxy load its target. A function or a class has no result of a guard."""
+    try:
+        attributes: dict[str, object] = {} if callable(value) else object.__getattribute__(value, "__dict__")
+    except AttributeError:
+        names = (name for base in type(value).__mro__ for name in vars(base).get("__slots__", ()))
+        slots = {name: inspect.getattr_static(value, name, None) for name in names}
+        return {name: _slot(slot, value) for name, slot in slots.items() if inspect.ismemberdescriptor(slot)}
+    return attributes
+
+
+def _slot(slot: Any, value: object) -> object:
+    try:
+        return slot.__get__(value)
+    except AttributeError:
+        return None

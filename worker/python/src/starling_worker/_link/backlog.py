@@ -1,0 +1,153 @@
+"""Keeps a worker's numbered operations until every node has confirmed them, so that a new link can resend them.
+
+Invariant: an operation that is dropped before a node has confirmed it shows in that node's `lost`.
+"""
+
+import math
+from collections import deque
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from .._wire import outgoing
+from .._wire.fields import Json
+from .losses import Losses
+
+_MAX_BYTES = 32 << 20
+_SEGMENT_BYTES = 64 << 10
+# How long a node without a link is waited for: 30 s of the worker's running time.
+_ABSENT_TICKS = 120
+# For how much longer the rooms of the dropped operations are recorded for it: 5 min.
+_RECORD_TICKS = 1200
+_MAX_NOTICE_BYTES = 4 << 20
+# Each confirmation wakes a node and the worker. It is due once a second, or at each tick above a share of the limit.
+_CONFIRM_TICKS = 4
+_CONFIRM_SHARE = 1 / 64
+
+
+class Mark(NamedTuple):
+    """The positions of the last operations at one moment."""
+
+    last: int = 0
+    shared: int = 0
+    """Of those in every node's journal."""
+    visible: int = 0
+    """Of those that another worker's connected client could miss."""
+
+
+@dataclass(slots=True)
+class _Receiver:
+    confirmed: Mark
+    until: float
+    """The last tick at which operations are kept for it."""
+
+
+class Backlog:
+    def __init__(self, max_buffer: int) -> None:
+        """All of it must fit into the buffer of a new link, which has `max_buffer` bytes."""
+        self._max_bytes = self._capacity = min(_MAX_BYTES, max_buffer // 2)
+        self._receivers: dict[object, _Receiver] = {}
+        self._segments: deque[tuple[bytearray, Mark]] = deque()
+        self._size = 0
+        self._recent = bytearray()
+        self._last = self._shared = self._visible = 0
+        self._dropped = Mark()
+        self._losses = Losses(min(_MAX_NOTICE_BYTES, max_buffer // 4))
+        self._ticks = 0
+        # The last tick at which at most one node had a link.
+        self._cut_off_at = 0
+
+    @property
+    def is_intact(self) -> bool:
+        """Whether any node can still receive every operation."""
+        return any(each.confirmed.last >= self._dropped.visible for each in self._awaited())
+
+    @property
+    def is_confirmation_due(self) -> bool:
+        """Whether the nodes should confirm their operations at this tick."""
+        return self._ticks % _CONFIRM_TICKS == 0 or self._size > _CONFIRM_SHARE * self._max_bytes
+
+    def limit_to(self, max_bytes: int) -> None:
+        """Follows the memory budget of the instance."""
+        self._max_bytes = min(self._capacity, max_bytes)
+
+    def keep(self, position: int, frame: bytes, *, shared: bool, visible: bool) -> None:
+        """Operations before the first link concern no client."""
+        self._last = position
+        if shared:
+            self._shared = position
+        if not self._receivers:
+            self._dropped = Mark(position, self._shared)
+            return
+        if visible:
+            self._visible = position
+        self._recent += outgoing.resent(position)
+        self._recent += frame
+        if len(self._recent) >= _SEGMENT_BYTES:
+            self.seal()
+
+    def seal(self) -> Mark:
+        """Ends the current segment and returns its end. Drops those that no node needs or that exceed the limit."""
+        mark = Mark(self._last, self._shared, self._visible)
+        if self._recent:
+            self._segments.append((self._recent, mark))
+            self._size, self._recent = self._size + len(self._recent), bytearray()
+        confirmed = min((each.confirmed.last for each in self._awaited()), default=math.inf)
+        while self._segments and (self._segments[0][1].last <= confirmed or self._size > self._max_bytes):
+            frames, self._dropped = self._segments.popleft()
+            self._size -= len(frames)
+            if self._is_missed(self._dropped):
+                self._losses.add(bytes(frames))
+            else:
+                self._losses.forget(self._dropped.visible)
+        return mark
+
+    def listed(self, node: object) -> None:
+        """Starts to keep operations for a node that has never had a link."""
+        if node not in self._receivers:
+            self.unlinked(node)
+
+    def linked(self, node: object, dialed: Mark) -> tuple[Json, bytes]:
+        """Returns what a link must state in `HELLO`, and the frames that follow. It has those after `dialed` itself."""
+        confirmed, dropped = self._confirmed_by(node), min(self._dropped, dialed)
+        self._receivers[node] = _Receiver(confirmed, math.inf)
+        lost = dropped.visible if dropped.visible > confirmed.last else 0
+        resent = b"".join(frames for frames, end in self._segments if confirmed.last < end.last <= dialed.last)
+        backlog: Json = {"after": max(confirmed.shared, dropped.shared), "lost": lost}
+        if not lost:
+            return backlog, resent
+        notices, run = self._losses.between(confirmed.last, lost)
+        return {**backlog, "notices": notices}, run + resent
+
+    def unlinked(self, node: object) -> None:
+        self._receivers[node] = _Receiver(self._confirmed_by(node), self._ticks + _ABSENT_TICKS)
+
+    def can_resend(self, node: object) -> bool:
+        """Whether every operation that the node has not confirmed is still here."""
+        self.seal()
+        return self._dropped.visible <= self._confirmed_by(node).last
+
+    def lacks_any(self, node: object) -> bool:
+        return self._last > self._confirmed_by(node).last
+
+    def lacks_visible(self, node: object) -> bool:
+        return self._visible > self._confirmed_by(node).last
+
+    def confirm(self, node: object, mark: Mark) -> None:
+        self._receivers[node].confirmed = mark
+
+    def tick(self) -> None:
+        self._ticks += 1
+        if sum(each.until == math.inf for each in self._receivers.values()) < 2:
+            self._cut_off_at = self._ticks
+        self.seal()
+
+    def _is_missed(self, end: Mark) -> bool:
+        """Whether a node that may return lacks operations up to a mark. A worker that is cut off expects all back."""
+        lacking = (each for each in self._receivers.values() if each.confirmed.last < end.visible)
+        return any(self._ticks <= max(each.until, self._cut_off_at) + _RECORD_TICKS for each in lacking)
+
+    def _confirmed_by(self, node: object) -> Mark:
+        return self._receivers[node].confirmed if node in self._receivers else Mark()
+
+    def _awaited(self) -> list[_Receiver]:
+        return [each for each in self._receivers.values() if self._ticks <= each.until]

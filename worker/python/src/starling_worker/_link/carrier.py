@@ -1,0 +1,109 @@
+"""Carries the links to other nodes inside the home link, which leads to the process's own node.
+
+Invariants: envelopes enter the home link in the order of the calls, so frames for one node and for all keep their
+order. A carried link has no socket, thread or timer: the home node reports its silence and its end.
+"""
+
+from collections.abc import Iterator
+
+from .._base.errors import StarlingError
+from .._base.options import Address, Options
+from .._wire import outgoing
+from .._wire.incoming import Dialed, Ended, Envelope, Silence
+from .link import AVOID_TICKS, Link
+from .upgrade import Accepted
+
+_RUN_BYTES = 256 << 10
+# The causes in `ENDED`.
+UNREACHABLE = 1
+_OVERFLOW = 2
+
+
+class CarriedLink(Link):
+    """It has `accepted` once the home node has opened it. Nothing may be sent before `greet`."""
+
+    def __init__(self, home: Link, number: int, node: int, address: Address, options: Options) -> None:
+        super().__init__(address, options)
+        self._home = home
+        self._number = number
+        self._dialed_node = node
+        self._is_silent = False
+
+    @property
+    def home(self) -> Link:
+        return self._home
+
+    @property
+    def ready(self) -> bool:
+        return super().ready and self._home.failure is None
+
+    @property
+    def quiet_ticks(self) -> int:
+        return AVOID_TICKS + 1 if self._is_silent else self._home.quiet_ticks
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the home node reports that this link's node is silent."""
+        return self._is_silent and self.failure is None
+
+    def send(self, frame: bytes, hold: float = 0) -> None:
+        """The home node decides how long a frame waits."""
+        if self.failure is None:
+            self._home.send(outgoing.to_one(self._number, frame))
+
+    def note(self, envelope: Envelope) -> None:
+        """Applies what the home node reports about this link."""
+        match envelope:
+            case Dialed():
+                self.accepted = Accepted(envelope.revision, self._dialed_node, b"")
+            case Silence():
+                self._is_silent = envelope.silent
+            case Ended():
+                code = "overflow" if envelope.cause == _OVERFLOW else "unreachable"
+                self.fail(StarlingError(code, envelope.message))
+
+    def _send_first(self, frames: bytes) -> None:
+        for run in _runs(frames):
+            self.send(run)
+
+
+class Carrier:
+    def __init__(self, home: Link, options: Options) -> None:
+        self.home = home
+        self._options = options
+        self._links: dict[int, CarriedLink] = {}
+        self._ended: list[CarriedLink] = []
+        self._last_number = 0
+
+    def dial(self, node: int, address: Address) -> CarriedLink:
+        number = self._last_number = self._last_number + 1
+        link = self._links[number] = CarriedLink(self.home, number, node, address, self._options)
+        link.on_failure = lambda: self._hang_up(number)
+        self.home.send(outgoing.dial(number, node, self._options.max_buffer))
+        return link
+
+    def find(self, number: int) -> CarriedLink | None:
+        """None for a link that has ended."""
+        return self._links.get(number)
+
+    def take_ended(self) -> list[CarriedLink]:
+        """The links that have ended since the last call. No driver reports them."""
+        if self.home.failure:
+            for link in [*self._links.values()]:
+                link.fail(StarlingError("unreachable", "the link to this instance's node has ended"))
+        ended, self._ended = self._ended, []
+        return ended
+
+    def _hang_up(self, number: int) -> None:
+        self._ended.append(self._links.pop(number))
+        self.home.send(outgoing.hang_up(number))
+
+
+def _runs(frames: bytes) -> Iterator[bytes]:
+    """Splits frames into runs of whole ones."""
+    start = end = 0
+    while end < len(frames):
+        end += 4 + int.from_bytes(frames[end : end + 4], "big")
+        if end - start >= _RUN_BYTES or end == len(frames):
+            yield frames[start:end]
+            start = end

@@ -1,0 +1,119 @@
+"""Decides which addresses to dial, and when."""
+
+import random
+from collections import Counter
+from collections.abc import Collection, Sequence
+
+from .._base.errors import StarlingError
+from .._base.notices import Notices
+from .._base.options import Address
+from .._wire.fields import Json
+from .link import Link
+
+_FIRST_DELAY = 0.2
+# A node that has just started waits 3 s for the workers before it admits clients.
+_MAX_DELAY = 2.0
+
+WRONG_NODE = "wrong_node"
+_REMEDY = "Set server.admin_listen or server.admin_url on each node to an address of its own that workers can reach"
+
+
+class Discovery:
+    def __init__(self, seeds: Sequence[Address]) -> None:
+        self._seeds = seeds
+        self._views: dict[Link, tuple[set[tuple[Address, object]], list[str]]] = {}
+        self._nodes: dict[Address, object] = {}
+        self._peers: set[str] = set()
+        self._expected: dict[Link, object] = {}
+        self._reached: dict[Link, object] = {}
+        self._misleading: set[tuple[Address, object]] = set()
+        # The node of this instance and its admin port. The other nodes list its worker port.
+        self._home: dict[object, Address] = {}
+        self._notices = Notices()
+        self._delays: dict[Address, float] = {}
+        self._not_before: dict[Address, float] = {}
+
+    def peers(self) -> list[str]:
+        """The ids of the workers that the nodes reported last."""
+        return sorted(self._peers)
+
+    def addresses(self) -> list[Address]:
+        return list(self._nodes)
+
+    def unlinked(self) -> set[object]:
+        return set(self._nodes.values()) - set(self._reached.values())
+
+    def node_at(self, address: Address) -> object:
+        """The node that a new link must reach. A seed may lead to any node while there is no link."""
+        return None if address in self._seeds and not self._reached else self._nodes.get(address)
+
+    def dialing(self, link: Link) -> None:
+        self._expected[link] = self.node_at(link.address)
+        link.on_upgrade = lambda node: self._verify(link, node)
+
+    def welcomed(self, link: Link) -> None:
+        """A node of revision 1 states its number only now, when this link has replaced any other link to it."""
+        self._reached[link] = link.node
+        if self._is_misled(link, link.node):
+            self._misleading.add((link.address, self._expected[link]))
+            self._nodes.pop(link.address, None)
+
+    def update(self, link: Link, cluster: Json) -> None:
+        """Records the nodes that one node reports. The worker links to every node that any node reports."""
+        nodes = (node for node in cluster["nodes"] if node["admin"])
+        listed = {(self._seeds[0].of_peer(node), node["node"]) for node in nodes}
+        self._home = self._home or {node: at for at, node in listed if node == link.node and not at.is_worker_port}
+        listed = {(self._home.get(node, at) if at.is_worker_port else at, node) for at, node in listed}
+        self._views[link] = listed, cluster.get("workers", [])
+        self._delays.pop(link.address, None)
+        self._merge()
+
+    def link_ended(self, link: Link, now: float) -> None:
+        delay = self._delays.get(link.address, _FIRST_DELAY)
+        self._delays[link.address] = min(2 * delay, _MAX_DELAY)
+        self._not_before[link.address] = now + random.uniform(delay / 2, delay)
+        for table in (self._views, self._expected, self._reached):
+            table.pop(link, None)
+        # The last list outlives the last link, because the seeds may be gone for good.
+        if self._views:
+            self._merge()
+
+    def due(self, links: Collection[Link], now: float) -> list[Address]:
+        linked = {link.node for link in links if link.node is not None}
+        wanted = {address for address, node in self._nodes.items() if node not in linked}
+        # A seed can be a load balancer or a second name of a node, and a second link to a node replaces the first.
+        if not linked:
+            wanted.update(self._seeds)
+        wanted -= {link.address for link in links}
+        return [address for address in wanted if self._not_before.get(address, now) <= now]
+
+    def is_failing(self, address: Address) -> bool:
+        """Whether a link to the address has ended and no later one has succeeded."""
+        return address in self._delays
+
+    def _verify(self, link: Link, node: int) -> None:
+        if self._is_misled(link, node) or node in self._reached.values():
+            raise StarlingError(WRONG_NODE, f"the address leads to node {node}")
+        self._reached[link] = node
+
+    def _is_misled(self, link: Link, node: object) -> bool:
+        expected = self._expected[link]
+        if expected in (None, node):
+            return False
+        self._notices.once(
+            f"Cannot link to node {expected}: its address {link.address} leads to node {node}. {_REMEDY}"
+        )
+        return True
+
+    def _merge(self) -> None:
+        listed = {entry for entries, _ in self._views.values() for entry in entries}
+        self._peers = {peer for _, peers in self._views.values() for peer in peers}
+        self._misleading &= listed
+        self._nodes = dict(listed - self._misleading)
+        for address, count in Counter(address for address, _ in listed).items():
+            if count > 1:
+                self._nodes.pop(address, None)
+                self._notices.once(f"Cannot link to every node: several have the address {address}. {_REMEDY}")
+        for address in self._not_before.keys() - self._nodes.keys() - set(self._seeds):
+            self._delays.pop(address, None)
+            del self._not_before[address]

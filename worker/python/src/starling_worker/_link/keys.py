@@ -1,0 +1,65 @@
+"""The keys of `workers.route_by` that this worker holds.
+
+Invariant: a key is held from its first claim until every connection that has claimed it has been released here. A node
+grants a key to one worker only after all others have reported that they do not hold it.
+"""
+
+from dataclasses import dataclass, field
+
+from .._wire import outgoing
+from .._wire.incoming import Claim, Grant, KeyFrame, Vacate
+from .link import Link
+
+
+@dataclass(eq=False, slots=True)
+class Hold:
+    key: str
+    claims: int = 0
+    number: int | None = None
+    """The number of the first grant."""
+    vacates: list[tuple[Link, Vacate]] = field(default_factory=list)
+    """The requests that wait for the end of the hold or, if the worker may keep the key, for the grant."""
+
+
+class Keys:
+    def __init__(self) -> None:
+        self._holds: dict[str, Hold] = {}
+        self._claims: dict[tuple[Link, int], list[tuple[str, Hold]]] = {}
+        self._highest = 0
+
+    def receive(self, link: Link, frame: KeyFrame) -> None:
+        hold = self._holds.get(frame.key)
+        match frame:
+            case Claim():
+                hold = self._holds[frame.key] = hold or Hold(frame.key)
+                hold.claims += 1
+                self._claims.setdefault((link, frame.conn), []).append((frame.namespace, hold))
+                link.send(outgoing.claimed(frame.conn, frame.key, granted=hold.number is not None))
+            case Vacate() if hold:
+                hold.vacates.append((link, frame))
+            case Vacate():
+                link.send(outgoing.vacated(frame.request, self._highest))
+            case Grant():
+                self._highest = max(self._highest, frame.number)
+                if hold and hold.number is None:
+                    hold.number = frame.number
+        if hold and hold.number is not None:
+            for waiting, vacate in hold.vacates:
+                if vacate.may_keep:
+                    waiting.send(outgoing.kept(vacate.request))
+            hold.vacates = [(waiting, vacate) for waiting, vacate in hold.vacates if not vacate.may_keep]
+
+    def claimed_by(self, link: Link, conn: int) -> tuple[tuple[str, Hold], ...]:
+        """The connection's keys, each with its namespace."""
+        return tuple(self._claims.get((link, conn), ()))
+
+    def claimants(self, link: Link) -> list[int]:
+        return [conn for each, conn in self._claims if each is link]
+
+    def release(self, link: Link, conn: int) -> None:
+        for _, hold in self._claims.pop((link, conn), ()):
+            hold.claims -= 1
+            if hold.claims == 0:
+                del self._holds[hold.key]
+                for waiting, vacate in hold.vacates:
+                    waiting.send(outgoing.vacated(vacate.request, self._highest))

@@ -1,0 +1,233 @@
+"""The state of one link to a node: upgrade, output buffer, credit and liveness. It performs no I/O."""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from .._base.errors import StarlingError
+from .._base.options import Address, Options
+from .._wire import incoming, outgoing
+from .._wire.fields import Json, Splitter, blob
+from . import tls, upgrade
+from .interest import Interest
+
+# Time is counted in ticks of the driver, so that a blocked worker does not mistake its own pause for a silent node.
+TICK_SECONDS = 0.25
+_PING_TICKS = 8
+_SILENCE_TICKS = 40
+# A node sends PING every 250 ms, or in revision 1 every 2 s.
+AVOID_TICKS = 6
+_AVOID_TICKS_OF_REVISION_1 = 12
+# A node that states a longer interval is avoided when it has missed this many.
+_AVOID_PINGS = 3
+
+_WINDOW = 4 << 20
+
+_HOLD_SECONDS_PER_NODE = 0.001
+_MAX_HOLD_SECONDS = 0.02
+_MAX_HELD_BYTES = 256 << 10
+
+
+def hold_seconds(nodes: int) -> float:
+    """The wait of a frame that probably has no recipient on its node.
+
+    Each write wakes a node, but a socket that joins or leaves the room meanwhile gets an older event or misses one.
+    """
+    return min((nodes - 1) * _HOLD_SECONDS_PER_NODE, _MAX_HOLD_SECONDS)
+
+
+class Link:
+    """Frames can be sent from the start: they are buffered until the upgrade is complete and the link has a `hello`.
+
+    The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
+    After `on_output` it writes at once if the output is `urgent`, and otherwise after `hold` seconds or the next call.
+    `on_upgrade` receives the number of a node of revision 2, and can raise an error to end the link before `HELLO`.
+    `backlog_for` then returns the `backlog` of `HELLO` for that node, and the frames that are resent.
+    """
+
+    def __init__(self, address: Address, options: Options, hello: Json | None = None) -> None:
+        self.address = address
+        self.tls = tls.context_at(address, options.tls)
+        self.verify = partial(tls.verify, address, options.key)
+        self.server_name = tls.server_name(address, options.seeds)
+        self.node: object = None
+        self.accepted: upgrade.Accepted | None = None
+        self.reached: int | None = None
+        self.revision: int | None = None
+        self.resumes = False
+        self.recovers = False
+        self.draining = False
+        self.has_had_clients = False
+        self.interest = Interest()
+        self.inbox: deque[incoming.Frame] = deque()
+        """The frames that have been read, and wait for their pass."""
+        self.takes_timings = False
+        self.urgent = True
+        self.hold = 0.0
+        self.changes = 0
+        self._silence_ticks = _SILENCE_TICKS
+        self.failure: StarlingError | None = None
+        self.on_output: Callable[[], object] = lambda: None
+        self.on_failure: Callable[[], object] = lambda: None
+        self.on_upgrade: Callable[[int], object] = lambda _: None
+        self.backlog_for: Callable[[int], tuple[Json, bytes]] | None = None
+        self.upgrade_request = upgrade.request(address, options.key)
+        self._resume = options.resume
+        self._recover = options.recover
+        self._limit = options.max_buffer
+        self._response = b""
+        self._splitter = Splitter()
+        self._hello = hello
+        self._output = bytearray()
+        self._consumed = 0
+        self._avoid_ticks: float = AVOID_TICKS
+        self._ticks = 0
+        self._last_input = 0
+
+    @property
+    def home(self) -> "Link | None":
+        """The link inside which this one travels."""
+        return None
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the output can take a whole backlog."""
+        return len(self._output) <= self._limit // 8
+
+    @property
+    def ready(self) -> bool:
+        return self.node is not None and self.failure is None
+
+    @property
+    def quiet_ticks(self) -> int:
+        return self._ticks - self._last_input
+
+    @property
+    def silent(self) -> bool:
+        """Whether requests must avoid the node. It still gets every broadcast, because it may only be paused."""
+        return self.quiet_ticks > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else self._avoid_ticks)
+
+    @property
+    def reports_moves(self) -> bool:
+        """Whether the node sends `MOVED`."""
+        return (self.revision or 1) >= 3
+
+    @property
+    def has_users(self) -> bool:
+        """Whether the node has the frames for users and presence."""
+        return (self.revision or 1) >= 4
+
+    @property
+    def continues(self) -> bool:
+        """Whether the node takes the operations of an earlier link."""
+        return (self.revision or 1) >= 5
+
+    def greet(self, hello: Json) -> None:
+        """Sends `HELLO` now, or when the upgrade is complete."""
+        self._hello = hello
+        if self.accepted:
+            self._last_input = self._ticks
+            try:
+                self._begin(self.accepted, hello)
+            except StarlingError as error:
+                self.fail(error)
+
+    def expect_pings(self, seconds: float) -> None:
+        self._avoid_ticks = max(AVOID_TICKS, _AVOID_PINGS * seconds / TICK_SECONDS)
+
+    def send_change(self, frame: bytes) -> None:
+        """Sends a frame that changes the members of a room or their users. A later query waits until it has effect."""
+        self.changes += 1
+        self.send(frame)
+
+    def send_revised(self, frame: bytes) -> None:
+        """Sends a frame of revision 2, unless the node has revision 1."""
+        if self.revision != 1:
+            self.send(frame)
+
+    def send(self, frame: bytes, hold: float = 0) -> None:
+        """The frame waits up to `hold` seconds for others to share its write."""
+        if self.failure:
+            return
+        if len(self._output) > self._limit:
+            self.fail(StarlingError("overflow", f"more than {self._limit} bytes of output are waiting (max_buffer)"))
+            return
+        was_empty = not self._output
+        self._output += frame
+        if self.urgent:
+            return
+        self.hold, self.urgent = hold, not hold or len(self._output) >= _MAX_HELD_BYTES
+        if self.urgent or was_empty:
+            self.on_output()
+
+    def take_output(self) -> bytearray:
+        """Removes and returns all frames that are ready to be written."""
+        if self.revision is None:
+            return bytearray()
+        output, self._output, self.urgent = self._output, bytearray(), False
+        return output
+
+    def receive(self, data: bytes) -> Iterator[incoming.Frame]:
+        self._last_input = self._ticks
+        if self.accepted is None:
+            self._response += data
+            self.accepted = upgrade.parse_response(self._response)
+            if self.accepted is None:
+                return
+            self._response, data = b"", self.accepted.rest
+            if self._hello is not None:
+                self._begin(self.accepted, self._hello)
+        for body in self._splitter.feed(data):
+            frame = incoming.decode(body)
+            if frame is not None:
+                yield frame
+
+    def consume(self, cost: int) -> None:
+        """Returns credit to the node, a quarter of the window at a time."""
+        self._consumed += cost
+        if self._consumed >= _WINDOW // 4:
+            self.send(outgoing.credit(self._consumed))
+            self._consumed = 0
+
+    def allow_silence(self, seconds: float) -> None:
+        """Waits at least this long for a silent node."""
+        self._silence_ticks = max(_SILENCE_TICKS, round(seconds / TICK_SECONDS))
+
+    def tick(self) -> None:
+        self._ticks += 1
+        if self.quiet_ticks > self._silence_ticks:
+            self.fail(StarlingError("timeout", f"the node sent nothing for {self._silence_ticks * TICK_SECONDS:g} s"))
+        elif self._ticks % _PING_TICKS == 0:
+            self.send(outgoing.PING)
+
+    def fail(self, failure: StarlingError) -> None:
+        """Discards the output and makes the driver close the socket. Only the first failure is recorded."""
+        if self.failure is None:
+            self.failure = failure
+            self._output = bytearray()
+            self.on_failure()
+
+    def connection_failed(self, error: OSError) -> None:
+        """Records the remedy if the TLS handshake has failed."""
+        if self.revision is None and (failure := tls.explain(error)):
+            self.fail(failure)
+
+    def _begin(self, accepted: upgrade.Accepted, hello: Json) -> None:
+        if accepted.node is not None:
+            self.on_upgrade(accepted.node)
+        self.reached, self.revision, resent = accepted.node, accepted.revision, b""
+        if self.reached is not None and self.backlog_for:
+            backlog = self.backlog_for(self.reached)
+            if self.continues:
+                hello["backlog"], resent = backlog
+        self.resumes = self._resume and self.revision > 1
+        self.recovers = self._recover and self.revision > 1
+        self._send_first(outgoing.hello({**hello, "window": _WINDOW}) + resent)
+
+    def _send_first(self, frames: bytes) -> None:
+        self._output[:0] = frames
+        if self.revision == 1:
+            bodies = Splitter().feed(bytes(self._output))
+            known = (body for body in bodies if body[0] < outgoing.FIRST_KIND_OF_REVISION_2)
+            self._output = bytearray().join(map(blob, known))
+        self.on_output()

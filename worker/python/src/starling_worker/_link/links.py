@@ -1,0 +1,406 @@
+"""The links to all nodes, and the operations that are sent on every link.
+
+Invariant: all events for history rooms are submitted through one link until that link is removed or avoided. Its
+unconfirmed events are then resubmitted first, so the rooms' owners store all events in the order of issue. Without any
+link they wait, for as long as the backlog keeps their markers.
+"""
+
+import logging
+import math
+import secrets
+import string
+import time
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future
+
+from .._base.errors import StarlingError
+from .._base.machine import BOOT_ID
+from .._base.options import Options
+from .._wire import outgoing
+from .._wire.fields import Json, Packet, Target
+from .._wire.history import unsupported
+from .._wire.incoming import Reply
+from .._wire.storage_rules import StorageRules
+from .backlog import Backlog
+from .fanout import Fanout
+from .interest import bucket_of
+from .link import Link, hold_seconds
+from .receipts import issue_receipt
+from .requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
+
+log = logging.getLogger("starling_worker")
+
+_UNLINKED = (
+    "Broadcasts and room changes can be lost while no node is linked. Use a starling_worker.Emitter, which retries, "
+    "and with an AsyncServer await use_starling on the event loop that keeps running"
+)
+# Stands for a node's recipients until it has replied with their number. Their acks can arrive before that.
+_UNCOUNTED = 1 << 32
+
+
+class Links:
+    def __init__(self, options: Options) -> None:
+        self.requests = Requests()
+        self.on_ack_request: Callable[[], None] = lambda: None
+        self.keeps_sessions = options.recover or options.resume
+        self._options = options
+        self.id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
+        self._links: list[Link] = []
+        self._fanout = Fanout([])
+        self.rules = StorageRules()
+        self._position = 0
+        # The positions of the last frame for all nodes, and of the last such frame that a connected client could miss.
+        self._shared = 0
+        self._visible = 0
+        self._published = 0
+        self._emitted = 0
+        self._backlog = Backlog(options.max_buffer)
+        # The links on which the node has listed the cluster, and no `SYNC` for the backlog awaits its reply.
+        self._confirmable: set[Link] = set()
+        # The nodes that were listed last, without those that have shut down.
+        self._members: set[object] = set()
+        self._was_intact = False
+        self._is_dialing = True
+        self._unsubmitted: list[tuple[int, Target, int, Packet]] = []
+        self._was_unlinked = False
+        self._submitter: Link | None = None
+        # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
+        self._unconfirmed: OrderedDict[int, Future[None] | None] = OrderedDict()
+        self._deferred: deque[tuple[int, Callable[[], None]]] = deque()
+
+    def __iter__(self) -> Iterator[Link]:
+        return iter(self._links)
+
+    def add(
+        self,
+        link: Link,
+        peers: Iterable[str] = (),
+        partial: bool = False,
+        profile: Json | None = None,
+        closing: bool = False,
+    ) -> Link:
+        """Greets a new link, which gets every later operation."""
+        if self._emitted > self._shared:
+            # A node delivers a resent `EMIT` only if an operation for all nodes follows it. This one names no socket.
+            self.send_park(outgoing.park("/", "", 0, 0, 0, b""))
+        hello = {
+            "id": self.id,
+            "name": self._options.name,
+            "machine": BOOT_ID,
+            "standby": self._options.standby or closing,
+            "pongs": self._options.recover,
+            "probes": True,
+            "interest": True,
+            "tolerant": True,
+            "replay": True,
+            "retain": True,
+            "seq": 0,
+            "number": self._published,
+            "revision": 6,
+            "resume": self._options.resume,
+            "recover": self._options.recover,
+            "recovery_ms": round(self._options.recovery_window * 1000) if self._options.recover else 0,
+            "position": self._shared,
+            "visible": self._visible,
+            "peers": [peer for peer in peers if peer != self.id],
+            "partial": partial,
+            "profile": profile,
+        }
+        dialed = self._backlog.seal()
+        link.backlog_for = lambda node: self._backlog.linked(node, dialed)
+        link.greet(hello)
+        self._links.append(link)
+        self._fanout = Fanout(self._links)
+        return link
+
+    def remove(self, link: Link) -> None:
+        self._links.remove(link)
+        self._fanout = Fanout(self._links)
+        self._confirmable.discard(link)
+        if link.reached is not None:
+            self._backlog.unlinked(link.reached)
+        if link.draining:
+            self._members.discard(link.node)
+        self._forget_rules()
+        self._abandon(link, Until.LINK_END)
+
+    def on_cluster(self, link: Link, cluster: Json) -> None:
+        link.draining = bool(cluster.get("draining"))
+        if limits := cluster.get("limits"):
+            link.allow_silence(limits["silence_ms"] / 1000)
+            self._backlog.limit_to(limits["backlog_bytes"])
+        self._members = {each["node"] for each in cluster["nodes"]}
+        self._forget_rules()
+        for node in self._members:
+            self._backlog.listed(node)
+        # Before this, the node's confirmation would drop what the others need.
+        if link.reached is not None:
+            self._confirmable.add(link)
+        self._submit_waiting()
+
+    def is_behind(self) -> bool:
+        """Whether a node that may be running has no link, and has not confirmed all broadcasts."""
+        return any(map(self._backlog.lacks_visible, self._members - {link.node for link in self._links if link.ready}))
+
+    def is_replaceable(self, link: Link) -> bool:
+        """Whether a new link could take the place of this one without any loss."""
+        is_steady = self._is_dialing and link.ready and link.continues and not (link.silent or link.draining)
+        is_unused = not (link.has_had_clients or self.requests.awaits(link, time.monotonic()))
+        return is_steady and is_unused and self._backlog.can_resend(link.reached)
+
+    def stop_keeping(self) -> None:
+        """Gives up the operations that wait for a new link, because the worker opens no more."""
+        if self._is_dialing:
+            self._is_dialing = False
+            self._give_up()
+
+    def tick(self) -> None:
+        for link in self._fanout.with_socket:
+            link.tick()
+        for link in self._links:
+            if link.silent:
+                self._abandon(link, Until.FAILOVER if self.responsive() else Until.SILENCE)
+        self._backlog.tick()
+        if self._backlog.is_confirmation_due:
+            for link in [link for link in self._confirmable if self._backlog.lacks_any(link.reached)]:
+                self._confirm(link)
+        was_intact, self._was_intact = self._was_intact, self._backlog.is_intact
+        if was_intact and not self._was_intact:
+            self._give_up()
+
+    def on_reply(self, link: Link, reply: Reply) -> None:
+        # A node before 0.3.0 refuses events for history rooms at the end of its graceful shutdown.
+        if link is self._submitter and (reply.result.get("error") or {}).get("code") == "draining":
+            link.draining = True
+            if staying := [other for other in self.responsive() if not other.draining]:
+                self._submitter = staying[0]
+                self.requests.abandon(link, Until.FAILOVER)
+        self.requests.on_reply(link, reply)
+
+    def responsive(self) -> list[Link]:
+        return [link for link in self._links if link.ready and not link.silent]
+
+    def preferred(self, revised: bool = False) -> Link | None:
+        """The oldest ready link, and a silent one only if there is no other."""
+        ready = (link for link in self._links if link.ready and not (revised and link.revision == 1))
+        return min(ready, key=lambda link: link.silent, default=None)
+
+    def sync(self) -> "list[Future[Reply]]":
+        return [self.requests.call(link, outgoing.sync) for link in self.responsive()]
+
+    def flush(self) -> "Future[None]":
+        """Completes when the earlier history events are stored, and each responsive node has applied all output."""
+        flushed: Future[None] = new_future()
+
+        def sync() -> None:
+            syncs = self.sync()
+
+            def check(_: object = None) -> None:
+                if not flushed.done() and all(each.done() for each in syncs):
+                    flushed.set_result(None)
+
+            for each in syncs:
+                each.add_done_callback(check)
+            check()
+
+        self._deferred.append((self._published, sync))
+        self._send_due_requests()
+        return flushed
+
+    def share(self, frames: bytes, skipped: Link | None = None) -> Sequence[Link]:
+        """Sends one copy of whole frames for as many links as possible. The caller sends them on the returned ones."""
+        return self._fanout.share(frames, skipped)
+
+    def send_all(self, frame: bytes, rooms: Iterable[str] = ()) -> None:
+        """Sends a frame to every node. A node without members in any of `rooms` gets it a little later."""
+        numbered = self._next_position(frame) + frame
+        links = self.share(numbered)
+        # The frames for a single node are never held.
+        buckets = [bucket_of(room) for room in rooms] if links and len(self._links) > 1 else []
+        for link in links:
+            hold = hold_seconds(len(self._links)) if buckets and not link.interest.may_have(buckets) else 0
+            link.send(frame if link.revision == 1 else numbered, hold)
+
+    def send_change(self, frame: bytes) -> None:
+        """Sends a bulk operation, which a later query must see."""
+        for link in self._links:
+            link.changes += 1
+        self.send_all(frame)
+
+    def send_one(self, link: Link, frame: bytes) -> int:
+        """Sends an `EMIT`, and returns its position."""
+        self._emitted = self._position = self._position + 1
+        self._backlog.keep(self._position, frame, shared=False, visible=False)
+        link.send(outgoing.position(self._position) + frame)
+        return self._position
+
+    def send_park(self, frame: bytes) -> None:
+        self._shared = self._position = self._position + 1
+        self._backlog.keep(self._position, frame, shared=True, visible=False)
+        numbered = outgoing.position(self._position) + frame
+        for link in self.share(numbered):
+            link.send_revised(numbered)
+
+    def broadcast(self, to: Target, packet: Packet, for_replay: bool = False) -> None:
+        if for_replay or (len(to.rooms) == 1 and self.rules.has_history(*to.rooms)):
+            self._publish(to, outgoing.FOR_REPLAY if for_replay else 0, packet)
+        else:
+            self.send_all(outgoing.broadcast(to, 0, packet), to.rooms)
+
+    def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck, from_all: bool = False) -> None:
+        """Calls `on_ack` for the first client that acknowledges the event, or for each one."""
+        self.on_ack_request()
+        request = self.requests.next_id()
+        frame = outgoing.broadcast_ack(request, ACK_SECONDS * 1000, to, packet)
+        self._position += 1
+        self._backlog.keep(self._position, frame, shared=False, visible=True)
+        # A node without a link receives the event later, so its clients may still acknowledge it.
+        candidates = len(self._links) + self.is_behind()
+
+        def on_reply(outcome: Reply | StarlingError) -> None:
+            nonlocal candidates
+            if isinstance(outcome, StarlingError) and outcome.code == LINK_LOST:
+                # The next link resends the event, so that node's clients may still acknowledge it.
+                return
+            if isinstance(outcome, StarlingError) or not outcome.result.get("count"):
+                candidates -= 1
+            elif from_all:
+                self.requests.count_acks(request, outcome.result["count"])
+            if from_all:
+                self.requests.count_acks(request, -_UNCOUNTED)
+            if candidates == 0:
+                self.requests.forget_ack(request)
+
+        self.requests.expect_ack(request, on_ack, time.monotonic(), candidates * _UNCOUNTED if from_all else 1)
+        for link in self._links:
+            self.requests.expect(link, request, on_reply, Until.LINK_END)
+        numbered = outgoing.position(self._position) + frame
+        for link in self.share(numbered):
+            link.send(numbered if link.continues else frame)
+
+    def call_history(self, encode: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
+        """Sends a request once this worker's earlier events are stored. `feature` names what needs revision 2."""
+        reply: Future[Reply] = new_future()
+
+        def on_reply(outcome: Reply | StarlingError) -> None:
+            if isinstance(outcome, Reply):
+                reply.set_result(outcome)
+            elif outcome.code == LINK_LOST:
+                send()
+            else:
+                reply.set_exception(outcome)
+
+        def send() -> None:
+            if link := self.preferred(revised=feature is not None):
+                request = self.requests.next_id()
+                self.requests.send(link, request, encode(request), on_reply, Until.FAILOVER)
+            elif feature and self.preferred():
+                reply.set_exception(unsupported(feature))
+            else:
+                reply.set_exception(StarlingError("unreachable", "no node is linked"))
+
+        self._deferred.append((self._published, send))
+        self._send_due_requests()
+        return reply
+
+    def _forget_rules(self) -> None:
+        # Without any node, the last rules apply to the events that wait for a link.
+        if self._members:
+            self.rules.retain(self._members | {link.node for link in self._links})
+
+    def _abandon(self, link: Link, reached: Until) -> None:
+        if link is self._submitter and reached >= Until.FAILOVER:
+            self._submitter = None
+        self.requests.abandon(link, reached)
+
+    def _confirm(self, link: Link) -> None:
+        mark, request = self._backlog.seal(), self.requests.next_id()
+
+        def on_reply(outcome: Reply | StarlingError) -> None:
+            if isinstance(outcome, Reply):
+                self._backlog.confirm(link.reached, mark)
+                self._confirmable.add(link)
+
+        if link.continues:
+            self._confirmable.remove(link)
+            self.requests.send(link, request, outgoing.sync(request), on_reply, Until.LINK_END)
+        else:
+            self._backlog.confirm(link.reached, mark)
+
+    def _is_keeping(self) -> bool:
+        return self._is_dialing and self._backlog.is_intact
+
+    def _give_up(self) -> None:
+        if self.is_behind():
+            log.warning("Broadcasts for the clients of a node may be lost: no new link came in time")
+        self._submit_waiting()
+
+    def _submit_waiting(self) -> None:
+        waiting, self._unsubmitted = self._unsubmitted, []
+        for number, to, flags, packet in waiting:
+            self._submit(number, to, flags | outgoing.RESUBMIT, packet)
+
+    def _next_position(self, frame: bytes) -> bytes:
+        """Keeps an operation, and returns the frame that numbers it. Every link must get both."""
+        is_unlinked = not any(link.ready for link in self._links) and not self._is_keeping()
+        if is_unlinked and not self._was_unlinked:
+            log.warning(_UNLINKED)
+        self._was_unlinked = is_unlinked
+        self._shared = self._visible = self._position = self._position + 1
+        self._backlog.keep(self._position, frame, shared=True, visible=True)
+        return outgoing.position(self._position)
+
+    def _send_due_requests(self) -> None:
+        while self._deferred and self._deferred[0][0] < next(iter(self._unconfirmed), math.inf):
+            self._deferred.popleft()[1]()
+
+    def _settle(self, number: int, failure: str | None) -> None:
+        receipt = self._unconfirmed.pop(number)
+        if receipt and failure is None:
+            receipt.set_result(None)
+        elif receipt:
+            receipt.set_exception(StarlingError("publish_failed", f"the history may lack an event: {failure}"))
+        self._send_due_requests()
+
+    def _publish(self, to: Target, flags: int, packet: Packet) -> None:
+        """One node submits the event to the room's owner. The others get a marker for its place in the order."""
+        number = self._position + 1
+        marker = outgoing.publish(0, number, to, flags, packet)
+        # They must be stored first, and no frame may come between a position and its operation.
+        if self._unsubmitted and self.preferred():
+            self._submit_waiting()
+        position = self._next_position(marker)
+        if submitter := self._choose_submitter():
+            submitter.send_revised(position)
+        self._published = number
+        self._unconfirmed[number] = issue_receipt()
+        self._submit(number, to, flags | outgoing.SUBMIT, packet)
+        for link in self.share(position + marker, submitter):
+            link.send_revised(position)
+            link.send(marker)
+
+    def _choose_submitter(self) -> Link | None:
+        self._submitter = self._submitter or self.preferred()
+        return self._submitter
+
+    def _submit(self, number: int, to: Target, flags: int, packet: Packet) -> None:
+        def on_reply(outcome: Reply | StarlingError) -> None:
+            if isinstance(outcome, StarlingError):
+                if outcome.code == LINK_LOST:
+                    self._submit(number, to, flags | outgoing.RESUBMIT, packet)
+                    return
+                log.warning("An event for room %r was not stored: %s", "".join(to.rooms), outcome)
+            self._settle(number, outcome.message if isinstance(outcome, StarlingError) else None)
+
+        link = self._choose_submitter()
+        if link is None and self._is_keeping():
+            self._unsubmitted.append((number, to, flags, packet))
+        elif link is None:
+            log.warning("An event for room %r may not have been stored: no node is linked", "".join(to.rooms))
+            self._settle(number, "no node is linked")
+        else:
+            request = self.requests.next_id()
+            self.requests.send(
+                link, request, outgoing.publish(request, number, to, flags, packet), on_reply, Until.FAILOVER
+            )

@@ -1,0 +1,74 @@
+"""Moves a link that has fallen back to a socket into the home link again, because only carried links keep causal order.
+
+Invariant: a socket ends only when its carried link is open, and nothing on it could be lost. It has never had a client,
+no request awaits a response on it, and the backlog has all that its node has not confirmed.
+"""
+
+from dataclasses import dataclass
+
+from .._base.errors import StarlingError
+from .carrier import CarriedLink
+from .connector import Connector
+from .link import Link
+from .links import Links
+
+# The time before the first dial: 1 s. It doubles, up to about 4 min, while the carried links do not last.
+_FIRST_WAIT_TICKS = 4
+_MAX_WAIT_TICKS = 1024
+# A carried link has lasted if it did not fall back for this long: 1 min.
+_LASTING_TICKS = 240
+# Each dial that fails adds a second to the time before the next, up to 10 s.
+_RETRY_TICKS = 4
+_MAX_RETRY_TICKS = 40
+
+
+@dataclass(slots=True)
+class _Attempt:
+    wait: int
+    due: int
+    """The tick of the next dial."""
+    failures: int = 0
+
+
+class Returns:
+    """The caller holds the worker's lock."""
+
+    def __init__(self, links: Links, connector: Connector) -> None:
+        self._links = links
+        self._connector = connector
+        self._ticks = 0
+        self._attempts: dict[Link, _Attempt] = {}
+        self._dials: dict[Link, tuple[CarriedLink, _Attempt]] = {}
+        # The tick of the last return to each node, and the wait before it.
+        self._recent: dict[object, tuple[int, int]] = {}
+
+    def tick(self) -> None:
+        self._ticks += 1
+        if (carrier := self._connector.carrier) is None:
+            return
+        sockets = [link for link in self._links if link.ready and not link.home and link is not carrier.home]
+        self._attempts = {link: self._attempts.get(link) or self._begin(link) for link in sockets}
+        for link, attempt in self._attempts.items():
+            is_due = self._ticks >= attempt.due and link not in self._dials
+            if is_due and link.reached is not None and self._links.is_replaceable(link):
+                self._dials[link] = carrier.dial(link.reached, link.address), attempt
+
+    def advance(self) -> None:
+        """Evaluates the dials that have an outcome."""
+        for link, (carried, attempt) in [*self._dials.items()]:
+            if not (carried.accepted or carried.failure):
+                continue
+            del self._dials[link]
+            if not carried.failure and carried.home.has_room and self._links.is_replaceable(link):
+                self._recent[link.node] = self._ticks, attempt.wait
+                self._connector.replace(link, carried)
+            else:
+                attempt.failures = attempt.failures + 1 if carried.failure else 1
+                attempt.due = self._ticks + min(attempt.failures * _RETRY_TICKS, _MAX_RETRY_TICKS)
+                carried.fail(StarlingError("closed", "the connection is not needed"))
+
+    def _begin(self, link: Link) -> _Attempt:
+        self._recent = {node: last for node, last in self._recent.items() if self._ticks - last[0] < _LASTING_TICKS}
+        _, last_wait = self._recent.get(link.node, (0, 0))
+        wait = min(2 * last_wait, _MAX_WAIT_TICKS) or _FIRST_WAIT_TICKS
+        return _Attempt(wait, self._ticks + wait)

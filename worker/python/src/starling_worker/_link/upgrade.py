@@ -1,0 +1,59 @@
+"""The HTTP request and response that open a link."""
+
+import json
+from typing import NamedTuple
+
+from .._base.errors import ProtocolError, StarlingError
+from .._base.options import Address
+
+_MAX_RESPONSE = 64 << 10
+
+
+class Accepted(NamedTuple):
+    """A 101 response and the bytes after it. A node of revision 1 does not state its number."""
+
+    revision: int
+    node: int | None
+    rest: bytes
+
+
+class Refused(StarlingError):
+    """The server replied with a status other than 101."""
+
+    def __init__(self, status: int, body: bytes) -> None:
+        try:
+            error = json.loads(body)
+            code, message = str(error["code"]), str(error["message"])
+        except (ValueError, LookupError, TypeError):
+            code, message = "refused", "this is not the admin address of a Starling node"
+        super().__init__(code, f"HTTP {status}: {message}")
+        self.permanent = status < 500 and status != 429
+
+
+def request(address: Address, key: str | None) -> bytes:
+    lines = ["GET /api/workers/link HTTP/1.1", f"Host: {address}", "Connection: Upgrade", "Upgrade: starling-worker/1"]
+    if key:
+        lines.append(f"Authorization: Bearer {key}")
+    return "\r\n".join([*lines, "", ""]).encode()
+
+
+def parse_response(received: bytes) -> Accepted | None:
+    """Returns None while the response is incomplete."""
+    head, complete, rest = received.partition(b"\r\n\r\n")
+    if not complete:
+        if len(received) > _MAX_RESPONSE:
+            raise ProtocolError("the HTTP response is too long")
+        return None
+    status_line, *lines = head.decode("latin-1").lower().split("\r\n")
+    headers = dict(line.partition(":")[::2] for line in lines)
+    try:
+        status, length = int(status_line.split()[1]), int(headers.get("content-length", 0))
+        revision = int(headers.get("starling-revision", 1))
+        node = int(headers["starling-node"]) if "starling-node" in headers else None
+    except (ValueError, IndexError):
+        raise ProtocolError("the response is not HTTP") from None
+    if status == 101:
+        return Accepted(revision, node, rest)
+    if len(rest) < min(length, _MAX_RESPONSE):
+        return None
+    raise Refused(status, rest[:length])

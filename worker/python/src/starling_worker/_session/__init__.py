@@ -1,0 +1,1 @@
+"""The state of this worker's connections and sockets."""

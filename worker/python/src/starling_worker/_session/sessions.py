@@ -1,0 +1,134 @@
+"""Keeps each socket's session saved on its node, and restores it for a resumed or recovered socket."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from .._base.identity import Identity
+from .._base.notices import Notices
+from .._wire import outgoing
+from .._wire import state as _state
+from .._wire.incoming import Restore
+from . import flask_session
+from .connection import Admission, Connection, Socket
+from .reports import Reports
+
+# A task can keep a session and change it at any time, so each tick also compares this many idle connections.
+_SWEEP = 250
+_MAX_REPORTED = 20
+
+
+def is_saved(connection: Connection) -> bool:
+    return connection.link.resumes or connection.link.recovers
+
+
+def saved_additions(frame: Restore) -> str | None:
+    """A recovering client has a new handshake, for which the result of the old one does not count."""
+    try:
+        return None if frame.recovers else _state.decode(frame.state).get("request")
+    except ValueError:
+        return None
+
+
+class Sessions:
+    """The caller holds the worker's lock, except for `touch`: waiting for the lock would reorder handler threads."""
+
+    def __init__(self, server: Any, reports: Reports) -> None:
+        self._server = server
+        self._reports = reports
+        self._touched: set[Connection] = set()
+        self._sweep: list[Connection] = []
+        self._reported: set[str] = set()
+        self._notices = Notices()
+
+    def touch(self, connection: Connection) -> None:
+        """Makes the next tick look for a change."""
+        if is_saved(connection):
+            self._touched.add(connection)
+
+    def tick(self, connections: Iterable[Connection]) -> None:
+        self._sweep = self._sweep or list(connections)
+        touched = {self._touched.pop() for _ in range(len(self._touched))}
+        due = touched.union(self._sweep[-_SWEEP:])
+        del self._sweep[-_SWEEP:]
+        self._touched.update([each for each in touched if each.handlers or each.running])
+        for connection in due:
+            self.save(connection)
+        self._reports.tick()
+
+    def save(self, connection: Connection) -> None:
+        """Sends each state that has changed. What a disconnect handler does to a session is not saved."""
+        if not is_saved(connection) or connection.closing or connection.released or connection.stand_in:
+            return
+        if connection.link.resumes and connection.environ_size:
+            self._report_additions(connection)
+        for socket in connection.sockets.values():
+            if socket.admission is Admission.DONE and not socket.parked:
+                state = self.encode(socket)
+                if state != socket.state:
+                    socket.state = state
+                    connection.link.send(outgoing.save(connection.conn, socket.namespace, state))
+                    self._reports.note_saved(socket)
+
+    def encode(self, socket: Socket) -> bytes:
+        """The state has no private id, because the nodes write it to disk. It is empty if it cannot be saved."""
+        connection = socket.connection
+        saved = {"socketio": connection.sessions.get(socket.namespace, {})}
+        flask = self._server.environ.get(connection.eio_sid, {}).get(flask_session.COPY)
+        if isinstance(flask, dict):
+            saved["flask"] = dict(flask)
+        if connection.cookie_session:
+            saved["cookie"] = connection.cookie_session.digests
+        if connection.additions is not None:
+            saved["request"] = connection.additions
+        if socket.recoverable:
+            saved["claim"] = socket.recoverable.claim
+        if socket.identity:
+            saved["identity"] = list(socket.identity)
+        try:
+            return _state.encode(saved)
+        except ValueError as error:
+            self._notices.once(f"A session cannot be saved, so its client will reconnect with a new one: {error}")
+            return b""
+
+    def restore(self, connection: Connection, frame: Restore) -> int | None:
+        """Returns the claim of a recoverable session. Raises `ValueError` if the client needs a new session."""
+        saved, environ = _state.decode(frame.state), self._server.environ[connection.eio_sid]
+        claim: int | None = frame.claim or saved.get("claim")
+        if claim is not None and not connection.link.recovers:
+            raise ValueError("it is recoverable, and this worker does not have the option recover")
+        if flask_session.APP in environ:
+            cookie = connection.cookie_session
+            if cookie is None or cookie.is_void(saved.get("cookie")):
+                raise ValueError("the application no longer accepts its Flask session cookie")
+            if "flask" in saved:
+                environ.setdefault(flask_session.COPY, cookie.merge(saved["flask"], saved.get("cookie")))
+        connection.sessions[frame.namespace] = saved.get("socketio", {})
+        connection.saved_identity = Identity(*saved["identity"]) if "identity" in saved else None
+        return claim
+
+    def empty(self, socket: Socket) -> None:
+        """Removes another user's data, also from a session to which the connect handler already has a reference."""
+        connection = socket.connection
+        sessions = [connection.sessions.pop(socket.namespace, None)]
+        if len(connection.sockets) == 1:
+            sessions.append(self._server.environ.get(connection.eio_sid, {}).pop(flask_session.COPY, None))
+        for session in sessions:
+            if isinstance(session, dict | list | set):
+                session.clear()
+
+    def undo_restore(self, connection: Connection, namespace: str) -> None:
+        """After a refusal the client can connect on the same transport again, perhaps as another user."""
+        connection.sessions.pop(namespace, None)
+        if not connection.sockets:
+            self._server.environ.get(connection.eio_sid, {}).pop(flask_session.COPY, None)
+
+    def _report_additions(self, connection: Connection) -> None:
+        """Warns about entries that event handlers have put in the environ. Frameworks give theirs a dotted name."""
+        environ = self._server.environ.get(connection.eio_sid, {})
+        if len(environ) <= connection.environ_size:
+            return
+        names, connection.environ_size = list(environ)[connection.environ_size :], len(environ)
+        for name in map(str, names):
+            if "." not in name and name != flask_session.COPY and len(self._reported) < _MAX_REPORTED:
+                self._reported.add(name)
+                self._notices.once(f"environ[{name!r}] will not move to another worker: keep it in the session")

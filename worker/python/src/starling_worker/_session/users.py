@@ -1,0 +1,54 @@
+"""Names the users of this worker's sockets, and makes a socket visible to a query of its own connect handler."""
+
+from collections.abc import Hashable
+
+from .._base.identity import Declined, Identity
+from .._wire.convert import room_name
+from .connection import Admission, connecting_sid, released_sids
+from .sockets import Sockets
+
+
+def identify(sockets: Sockets, sid: str, namespace: str, identity: Identity) -> None:
+    with sockets.lock:
+        socket = sockets.find_own(sid, namespace)
+        if socket is None:
+            sockets.check_namespace(sid, namespace)
+            return
+        connection = socket.connection
+        if socket.parked or connection.closing or connection.released or sid in released_sids.get():
+            return
+        if (frame := socket.restoring) and (saved := connection.saved_identity):
+            if not frame.recovers:
+                # The connect handler sees the original handshake, which is older than a sign-out or a change of user.
+                identity = saved
+            elif identity.user != saved.user:
+                connection.declined = True
+                sockets.sessions.empty(socket)
+                raise Declined
+        previous, socket.identity = socket.identity, identity
+        if identity != previous and socket.admission is not Admission.PENDING:
+            # After a crash between the two frames, the next worker repeats the saved identity.
+            sockets.sessions.save(connection)
+            sockets.send_identity(socket)
+
+
+def admit_caller(sockets: Sockets, namespace: str, room: Hashable) -> None:
+    """Admits the socket whose connect handler is the caller, if that has put it in the room.
+
+    Without a room, the handler must have named its user. The nodes would otherwise miss the handler's own change.
+    """
+    socket = sockets.find(connecting_sid.get(), namespace)
+    if socket is None or socket.admission is not Admission.PENDING or socket.declined:
+        return
+    is_named = socket.identity is not None
+    if socket.restoring and socket.restoring.recovers and socket.connection.saved_identity and not is_named:
+        # The session may still prove to be another user's.
+        return
+    if room is None:
+        is_changed = is_named
+    else:
+        # A restored room is in the list once without the handler's doing.
+        is_entered = socket.early_rooms.count(room) > (room_name(room) in socket.restored_rooms)
+        is_changed = is_entered and sockets.is_member(socket, room)
+    if is_changed:
+        sockets.admit_early(socket)

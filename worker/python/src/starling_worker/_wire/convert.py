@@ -1,0 +1,83 @@
+"""Converts python-socketio's room names and packets to and from those of the worker protocol."""
+
+import ast
+import os
+import re
+import secrets
+from collections.abc import Hashable
+from typing import Any
+from uuid import UUID
+
+from .fields import Packet
+
+# Any hashable value can name a room in Python, and the rooms 5 and "5" differ. A node only has strings.
+_PREFIX = "python:"
+_SOCKET_ID = re.compile(r"[A-Za-z0-9_-]{20}")
+# The beginnings of the usual results of `repr`. A string such as "python:help" resembles none, and is its own name.
+_LIKE_VALUE = re.compile(_PREFIX + r"""([-\d<]|b?['"]|[\w.]*\(|(True|False|None|inf|nan)\Z)""")
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
+_INTERPRETER = secrets.token_hex(16)
+
+
+class _Name(str):
+    """Stands for a room of which only the name on the nodes is known, such as a UUID of another process."""
+
+    __slots__ = ()
+
+
+def is_socket_id(sid: object) -> bool:
+    return isinstance(sid, str) and _SOCKET_ID.fullmatch(sid) is not None
+
+
+def check_namespace(namespace: str) -> None:
+    if not isinstance(namespace, str) or not namespace.startswith("/") or "," in namespace or "\0" in namespace:
+        raise ValueError(f"{namespace!r} is not a namespace")
+
+
+def as_list(rooms: Any) -> list[Any]:
+    """Reads one room or a collection of rooms, as python-socketio does."""
+    return list(rooms) if hasattr(rooms, "__len__") and not isinstance(rooms, str) else [rooms]
+
+
+def payload_of(event: str, data: object) -> list[object]:
+    return [event, *(data if isinstance(data, tuple) else () if data is None else (data,))]
+
+
+def room_name(room: object) -> str:
+    if isinstance(room, str):
+        is_ambiguous = _LIKE_VALUE.match(room) or (not room.isascii() and _SURROGATE.search(room))
+        return _PREFIX + str.__repr__(room) if is_ambiguous and not isinstance(room, _Name) else room
+    if type(room).__repr__ is object.__repr__:
+        # Another process can have another object at the same address.
+        return f"{_PREFIX}{room!r} {_INTERPRETER} {os.getpid()}"
+    return f"{_PREFIX}{room!r}"
+
+
+def has_one_name(room: object) -> bool:
+    """False if an equal room may have another name, as 1 has for `True`, 1.0 and a member of an `IntEnum`."""
+    return room is None or isinstance(room, str) or type(room) in (int, UUID)
+
+
+def room_from_name(name: str) -> Hashable:
+    """Reverses `room_name` for strings and literals. Any other room keeps its string name."""
+    if not _LIKE_VALUE.match(name):
+        return name
+    try:
+        room: Hashable = ast.literal_eval(name.removeprefix(_PREFIX))
+        hash(room)
+    except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
+        return _Name(name)
+    return room if room is not None and room_name(room) == name else _Name(name)
+
+
+def encode(packet: Any) -> Packet:
+    encoded = packet.encode()
+    return Packet(encoded[0], tuple(encoded[1:])) if isinstance(encoded, list) else Packet(encoded)
+
+
+def arguments(packet_class: Any, packet: Packet) -> list[Any]:
+    """The payload of an event, which starts with its name, or of an ack."""
+    decoded = packet_class(encoded_packet=packet.text)
+    for attachment in packet.attachments:
+        decoded.add_attachment(attachment)
+    return list(decoded.data or ())
