@@ -31,7 +31,9 @@
 //! | [`app`] | Threads, wiring, startup and shutdown |
 //! | [`cli`] | The commands of the `starling` binary |
 //!
-//! To follow a message, read `server` (a client connects), `shard::gateway` (it joins and publishes), `shard::room`
+//! To follow an application's broadcast, read `broadcaster.ts` in the Node.js package, `links::carrier` and `links::quic`
+//! (it crosses to the other nodes), `links::dispatch` and `shard::workers` (each node delivers it).
+//! To follow a message of a built-in room, read `server` (a client connects), `shard::gateway` (it joins and publishes), `shard::room`
 //! (members receive) and `app::mesh_events` (other nodes take part).
 //!
 //! # Invariants

@@ -12,7 +12,7 @@ use crate::state::{
 };
 
 /// The body of `POST /api/reload`.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ReloadRequest {
     /// Stop each old process before its successor starts.
@@ -23,14 +23,8 @@ pub(super) struct ReloadRequest {
     force: bool,
     /// Used by the commands, to apply the environment or the directory that they have passed through a Unix socket.
     ticket: Option<u64>,
-    /// How long a new process may take to serve, from 1 to 3,600 seconds.
-    timeout_s: u16,
-}
-
-impl Default for ReloadRequest {
-    fn default() -> ReloadRequest {
-        ReloadRequest { stop_first: false, restart: false, force: false, ticket: None, timeout_s: 30 }
-    }
+    /// How long a new process may take to serve, from 1 to 3,600 seconds. Default: twice its last start, and at least 30.
+    timeout_s: Option<u16>,
 }
 
 /// The parameters of `GET /api/reload`.
@@ -43,7 +37,7 @@ pub(super) struct ReloadQuery {
 
 /// `POST /api/reload`
 pub(super) async fn reload(caller: Caller, request: ReloadRequest) -> Result<ReloadReport, ApiError> {
-    if !(1..=3_600).contains(&request.timeout_s) {
+    if request.timeout_s.is_some_and(|seconds| !(1..=3_600).contains(&seconds)) {
         return Err(ApiError::bad_request("timeout_s must lie between 1 and 3600"));
     }
     let node = caller.state.node.context();
@@ -62,7 +56,8 @@ pub(super) async fn reload(caller: Caller, request: ReloadRequest) -> Result<Rel
         (false, true) => Strategy::StopFirst,
         (false, false) => Strategy::StartFirst,
     };
-    let options = ReloadOptions { strategy, force, ticket, timeout: Duration::from_secs(timeout_s.into()) };
+    let timeout = timeout_s.map(|seconds| Duration::from_secs(seconds.into()));
+    let options = ReloadOptions { strategy, force, ticket, timeout };
     node.reloads.request(options, processes).ok_or_else(|| ApiError::conflict("another reload is running"))
 }
 

@@ -28,9 +28,9 @@ pub(super) struct ReloadArgs {
     /// Stop each old process before its successor starts. `restart` stops all of them first.
     #[arg(long)]
     stop_first: bool,
-    /// Seconds that a new process may take to serve.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..=3600))]
-    timeout: u16,
+    /// Seconds that a new process may take to serve [default: twice its last start, and at least 30].
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u16).range(1..=3600))]
+    timeout: Option<u16>,
     #[command(flatten)]
     node: AdminArgs,
 }
@@ -42,7 +42,10 @@ pub(super) fn run(arguments: ReloadArgs, is_restart: bool) -> Exit {
         Ok(reply) => reply,
         Err(error) => return fail(format_args!("{error:#}")),
     };
-    let mut request = json!({"stop_first": stop_first || is_restart, "timeout_s": timeout});
+    let mut request = json!({"stop_first": stop_first || is_restart});
+    if let Some(seconds) = timeout {
+        request["timeout_s"] = json!(seconds);
+    }
     if let Some(reply) = reply {
         request["ticket"] = json!(reply.ticket);
         if !reply.removed.is_empty() {

@@ -115,8 +115,10 @@ macro_rules! checks {
                     system::ignores_hangup().is_some(),
                     system::user_of(pid) == Some(rustix::process::geteuid().as_raw()),
                     system::program_of(pid).is_some(),
+                    system::parent_of(pid) == Some(std::os::unix::process::parent_id()),
+                    system::arguments_of(pid) == std::env::args().collect::<Vec<_>>(),
                 ];
-                assert_eq!(found, [$is_complete; 8]);
+                assert_eq!(found, [$is_complete; 10]);
                 assert!(!files.contains(&OpenFile::Locked(shared.path().canonicalize().unwrap())));
                 assert!(!system::ended_children().contains(&pid));
             }

@@ -44,8 +44,8 @@ pub(crate) struct ReloadOptions {
     pub(crate) force: bool,
     /// The ticket of an [`Update`].
     pub(crate) ticket: Option<u64>,
-    /// How long a new process may take to serve.
-    pub(crate) timeout: Duration,
+    /// How long a new process may take to serve. By default that follows the last start.
+    pub(crate) timeout: Option<Duration>,
 }
 
 /// The progress of one reload.

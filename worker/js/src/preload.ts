@@ -3,14 +3,22 @@
 // Invariant: this file and preload/stock_process.ts also run on Node.js 12, so they use no `?.`, `??` or `node:`.
 
 import { Server } from "net";
-import { failureOf, leaveAsStock } from "./preload/stock_process.js";
+import { failureOf, leaveAsStock, missingPermissions } from "./preload/stock_process.js";
 
-const { listen } = Server.prototype;
-try {
-  // eslint-disable-next-line @typescript-eslint/no-require-imports -- The error of an import could not be caught.
-  require("./preload/install.js");
-} catch (error) {
-  if (!/stock_fallback/.test(process.env.STARLING_RUN_SETTINGS || "")) throw error;
-  Server.prototype.listen = listen;
-  leaveAsStock(failureOf(error));
+function install(): void {
+  const { listen } = Server.prototype;
+  try {
+    // eslint-disable-next-line @typescript-eslint/no-require-imports -- The error of an import could not be caught.
+    require("./preload/install.js");
+  } catch (error) {
+    if (!/stock_fallback/.test(process.env.STARLING_RUN_SETTINGS || "")) throw error;
+    Server.prototype.listen = listen;
+    leaveAsStock(failureOf(error));
+  }
 }
+
+const missing = missingPermissions();
+if (missing.length === 0) install();
+// Without these two, the preload cannot even reach the supervisor.
+else if (!missing.includes("--allow-env") && !missing.includes("--allow-net"))
+  leaveAsStock(`it runs on Deno without ${missing.join(" and ")}, which a worker needs`);

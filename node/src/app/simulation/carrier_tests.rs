@@ -200,7 +200,7 @@ fn a_stamp_counts_only_after_the_resend_has_ended() {
     hello["position"] = 2.into();
     hello["backlog"] = json!({"after": 0, "lost": 0});
     let resend = |position, out: &mut Vec<u8>| {
-        Event::After(&vec![(UNREACHABLE, position)]).encode(out);
+        Event::After(&[(UNREACHABLE, position)]).encode(out);
         Frame::new(frames::RESENT).u64(position).encode(out);
         Frame::broadcast(EVERYONE, 0).encode(out);
     };

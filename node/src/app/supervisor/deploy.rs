@@ -27,8 +27,9 @@ use crate::{
     trace::{Kind, Note},
 };
 
-const HOLDS_VISITORS: &str = "a restart holds visitors whom another instance could serve: use `starling reload` if the \
-                              application can run twice, and otherwise take this instance out of the balancer first";
+const HOLDS_VISITORS: &str = "while an instance is in the balancer, its restart holds visitors whom another could serve: \
+                              use `starling reload` if the application can run twice, and otherwise always take the \
+                              instance out of the balancer first";
 
 /// A request to replace a runner's process.
 pub(super) struct Request {

@@ -35,6 +35,8 @@ use crate::{
 
 /// Many applications fail just after they listen, at their first connection to a database.
 const PROBATION: Duration = Duration::from_secs(1);
+/// The shortest time that a new process gets to serve, unless the request names one.
+const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// A lock counts if it is held in so many samples. That of a database's transaction is not.
 const SAMPLES: usize = 8;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(125);
@@ -122,7 +124,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
             Ok(()) => return Ok(()),
             Err(Fault::Late(reason)) => {
                 self.runner.hold_requests();
-                format!("{reason}; it keeps starting")
+                format!("{reason}; it keeps starting, and --timeout would wait longer")
             }
             Err(Fault::Failed(reason)) => reason,
         };
@@ -213,7 +215,8 @@ impl<'s, 'a> Replacement<'s, 'a> {
 
     /// Waits until a new process has served for its probation.
     async fn probe(&self, new: &Candidate<'a>, accepts_pages: bool) -> Result<(), Fault> {
-        let (deadline, mut pages_since) = (Instant::now() + self.options.timeout, None);
+        let limit = self.options.timeout.unwrap_or_else(|| self.runner.start_bound().max(TIMEOUT_MIN));
+        let (deadline, mut pages_since) = (Instant::now() + limit, None);
         loop {
             let output = new.output.last_line().map(|line| format!(", which has printed: {line}"));
             self.progress(&format!("waiting for the new process{}", output.unwrap_or_default()));
@@ -232,7 +235,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
             }
             if now >= deadline {
                 let why = preload::explain(obstacle, new.processes, &new.workers).await;
-                let limit = self.options.timeout.as_secs();
+                let limit = limit.as_secs();
                 return Err(Fault::Late(format!("the new process does not serve within {limit} s: {why}")));
             }
             sleep(POLL_INTERVAL).await;
@@ -261,7 +264,7 @@ impl<'s, 'a> Replacement<'s, 'a> {
             Fault::Late(reason) => {
                 let output = new.output().tail();
                 self.stragglers.add(new);
-                (format!("{reason}; it is stopped once it has started"), output)
+                (format!("{reason}; it is stopped once it has started, and --timeout would wait longer"), output)
             }
         };
         let is_taken = ["EADDRINUSE", "ddress already in use"].iter().any(|text| output.contains(text));

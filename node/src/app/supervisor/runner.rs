@@ -26,8 +26,8 @@ use crate::{
 const SLOW_START: Duration = Duration::from_secs(5);
 /// What a process holds after it has served for this long belongs to its start.
 pub(super) const STARTED_AFTER: Duration = Duration::from_secs(2);
-/// After a restart, requests wait for a process until it has taken this many times as long as the last start.
-const HELD_STARTS: u32 = 2;
+/// A start may take this many times as long as the last one.
+const START_FACTOR: u32 = 2;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a runner knows about its present process.
@@ -97,10 +97,15 @@ impl<'a> Runner<'a> {
         old
     }
 
+    /// The longest time that a start should take, judging by the last one.
+    pub(super) fn start_bound(&self) -> Duration {
+        START_FACTOR * self.last_start
+    }
+
     /// Keeps requests waiting for a process that is still starting when its restart ends.
     pub(super) fn hold_requests(&mut self) {
         let starting = self.current.as_ref().filter(|_| !self.findings.serves);
-        let until = starting.map(|execution| execution.started() + HELD_STARTS * self.last_start);
+        let until = starting.map(|execution| execution.started() + self.start_bound());
         self.findings.hold = until.map(|until| self.launcher.node().reloads.hold(until.into_std()));
     }
 

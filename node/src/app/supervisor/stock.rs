@@ -26,10 +26,8 @@ const UNKNOWN: &str = "it listens, but Starling has found no Socket.IO server in
 
 /// Fails with a message if the application has to be a worker.
 pub(super) fn check(node: &NodeState, reason: &str) -> Result<(), String> {
-    match as_stock(reason, &facts::command(node)) {
-        Placement::Refuse(reason) => Err(refusal_at(node, &reason)),
-        _ => Ok(()),
-    }
+    let is_refused = matches!(as_stock(reason, &facts::command(node)), Placement::Refuse(_));
+    if is_refused { Err(refusal_at(node, reason)) } else { Ok(()) }
 }
 
 /// The message for an application that must be a worker on this node.

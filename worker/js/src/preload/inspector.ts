@@ -4,8 +4,8 @@ import { onTick } from "../link/ticks.js";
 import type { Requests } from "./requests.js";
 
 export async function reportInspector(requests: Requests): Promise<void> {
-  if (!process.features.inspector) return;
-  const { url } = await import("node:inspector");
+  const url = await readerOfAddress();
+  if (!url) return;
   if (!url()) {
     // SIGUSR1 and `inspector.open` open it later, and Node.js has no event for that.
     let stopTicks!: () => void;
@@ -13,4 +13,15 @@ export async function reportInspector(requests: Requests): Promise<void> {
     stopTicks();
   }
   await requests.inspector();
+}
+
+/** Undefined if the runtime has no inspector, or its permissions deny access to that. */
+async function readerOfAddress(): Promise<(() => string | undefined) | undefined> {
+  try {
+    const { url } = await import("node:inspector");
+    url();
+    return url;
+  } catch {
+    return undefined;
+  }
 }

@@ -8,6 +8,23 @@ type Listen = (this: Server, ...args: unknown[]) => Server;
 
 export const OLD_NODE = `it has Node.js ${process.versions.node}, and a worker needs version 20`;
 
+interface Deno {
+  permissions: { querySync(permission: object): { state: string } };
+}
+
+const PERMISSIONS = [
+  { name: "env" },
+  { name: "net", host: "127.0.0.1" },
+  { name: "sys", kind: "hostname" },
+];
+
+/** The flags that a worker would need under Deno. A query neither prompts for a permission nor grants one. */
+export function missingPermissions(): string[] {
+  const deno = (globalThis as { Deno?: Deno }).Deno;
+  const missing = PERMISSIONS.filter((it) => deno && deno.permissions.querySync(it).state !== "granted");
+  return missing.map(({ name }) => `--allow-${name}`);
+}
+
 /** The reason to serve as a stock server after an unexpected error. */
 export function failureOf(error: unknown): string {
   if (parseInt(process.versions.node) < 20) return OLD_NODE;

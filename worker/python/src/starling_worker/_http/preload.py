@@ -113,6 +113,8 @@ class _AfterImport:
             if module.__name__ == name:
                 patch(module)
 
+        # A warning skips frames with such a file name, and so names the importer as it does without this hook.
+        execute_and_patch.__code__ = execute_and_patch.__code__.replace(co_filename="<starling importlib._bootstrap>")
         loader.exec_module = execute_and_patch
         return spec
 

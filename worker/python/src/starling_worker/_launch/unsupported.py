@@ -8,7 +8,7 @@ from typing import Any
 from . import first_client, records
 from .facts import Facts
 from .listeners import Address
-from .placement import UNKNOWN_SERVER, Front, placement, verdict_on
+from .placement import Front, placement, verdict_on
 from .wrapping import around
 
 _LIBRARIES = ("cheroot", "daphne", "hypercorn", "waitress", "wsgiref")
@@ -35,11 +35,12 @@ def _examine(port: int) -> list[str]:
     callers = {frame: str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(inspect.currentframe())}
     if _SUPPORTED.intersection(callers.values()):
         return []
-    of_library = {frame: name for frame, name in callers.items() if name.startswith(_LIBRARIES)}
+    of_library = {frame: name.partition(".")[0] for frame, name in callers.items() if name.startswith(_LIBRARIES)}
     server = Facts.of(next(iter(of_library.values()), None), [port])._replace(hooks="unsupported")
     if verdict_on(server._replace(socket_io="hidden" if records.servers else "absent")).kind != "test":
         return []
     if of_library:
         variables = [[*frame.f_locals.values()] for frame in of_library]
-        placement.note_unsupported(Front("unsupported", None, variables, UNKNOWN_SERVER))
+        reason = f"its HTTP server is not supported ({server.library})"
+        placement.note_unsupported(Front("unsupported", None, variables, reason))
     return [*records.paths] or ([first_client.DEFAULT_PATH] if of_library else [])
