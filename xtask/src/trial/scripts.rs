@@ -178,7 +178,16 @@ pub(crate) struct Routing {
     /// The instances that take turns at sending. With several, each event has a stamp.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     senders: u32,
-    /// The absolute path of another `starling` binary, which gets a cluster of its own over QUIC.
+    /// The events of one turn. Short turns and many rounds suit a small difference.
+    #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u32).range(1..))]
+    events: u32,
+    /// Rounds of each fault of one instance; 0 omits them.
+    #[arg(long, default_value_t = 3)]
+    faults: u32,
+    /// Kills of a sender, after which the lost events are counted; 0 omits them.
+    #[arg(long, default_value_t = 10)]
+    kills: u32,
+    /// The absolute path of another `starling` binary. Its cluster over QUIC replaces the other sides.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     against: Option<String>,
