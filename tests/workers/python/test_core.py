@@ -9,7 +9,15 @@ from starling_worker._base.options import Address, Options
 from starling_worker._handshake.application import Application
 from starling_worker._link.link import Link
 from starling_worker._link.links import Links
-from starling_worker._wire.fields import Packet, Reader, Splitter, Target, document, frame, u32
+from starling_worker._wire.fields import (
+    Packet,
+    Reader,
+    Splitter,
+    Target,
+    document,
+    frame,
+    u32,
+)
 from starling_worker._wire.incoming import Reply
 from starling_worker._wire.outgoing import read
 from starling_worker._worker import Worker

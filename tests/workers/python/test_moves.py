@@ -12,7 +12,18 @@ from harness import TIMEOUT
 from starling_worker import Starling
 from starling_worker._session.flask_session import CookieSession
 from starling_worker._wire import state as _state
-from starling_worker._wire.fields import Packet, blob, document, frame, packet, text, texts, u8, u32, u64
+from starling_worker._wire.fields import (
+    Packet,
+    blob,
+    document,
+    frame,
+    packet,
+    text,
+    texts,
+    u8,
+    u32,
+    u64,
+)
 from test_revisions import BROADCAST, HELLO, RELEASED, SAVE, SYNC, Rig, sent
 
 ACCEPT, ADMIT, CLOSE, STOP, PARK, EVICTED, TRIED, CLAIMED, VACATED = 66, 69, 72, 85, 93, 94, 95, 96, 97

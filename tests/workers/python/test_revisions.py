@@ -9,7 +9,18 @@ from harness import TIMEOUT, until
 from starling_worker import Starling, StarlingError, _threaded
 from starling_worker._base.options import Address, Options
 from starling_worker._handshake.application import Application
-from starling_worker._wire.fields import Packet, Reader, Splitter, document, frame, packet, text, u8, u32, u64
+from starling_worker._wire.fields import (
+    Packet,
+    Reader,
+    Splitter,
+    document,
+    frame,
+    packet,
+    text,
+    u8,
+    u32,
+    u64,
+)
 from starling_worker._worker import Worker
 
 HELLO, WRITE, BROADCAST, BULK_LEAVE, PUBLISH, READ, SYNC = 65, 68, 73, 76, 78, 80, 82

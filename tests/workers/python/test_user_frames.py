@@ -7,7 +7,18 @@ import pytest
 import socketio
 from starling_worker import Starling, StarlingError
 from starling_worker._wire import state as _state
-from starling_worker._wire.fields import Packet, blob, document, frame, packet, text, texts, u8, u32, u64
+from starling_worker._wire.fields import (
+    Packet,
+    blob,
+    document,
+    frame,
+    packet,
+    text,
+    texts,
+    u8,
+    u32,
+    u64,
+)
 from starling_worker._wire.presence import Query
 from test_moves import ACCEPT, ADMIT, CLOSE, PARK, REQUEST, kinds
 from test_revisions import SAVE, SYNC, Rig, sent

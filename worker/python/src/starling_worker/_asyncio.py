@@ -20,7 +20,15 @@ from ._link.receipts import collect_receipts
 from ._session import users
 from ._wire.fields import Json
 from ._wire.history import History, Joined, parse_history, query
-from ._wire.presence import Count, Presence, Query, count_query, parse_count, parse_presence, presence_query
+from ._wire.presence import (
+    Count,
+    Presence,
+    Query,
+    count_query,
+    parse_count,
+    parse_presence,
+    presence_query,
+)
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")

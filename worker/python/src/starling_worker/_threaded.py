@@ -26,7 +26,15 @@ from ._link.tls import TlsStream
 from ._session import users
 from ._wire.fields import Json
 from ._wire.history import History, Joined, parse_history, query
-from ._wire.presence import Count, Presence, Query, count_query, parse_count, parse_presence, presence_query
+from ._wire.presence import (
+    Count,
+    Presence,
+    Query,
+    count_query,
+    parse_count,
+    parse_presence,
+    presence_query,
+)
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")

@@ -10,7 +10,14 @@ from .._session.connection import Socket
 from .._session.late_joins import defer_event, defer_later_event
 from .._session.sockets import Sockets
 from .._wire import outgoing
-from .._wire.convert import arguments, as_list, encode, is_socket_id, payload_of, room_name
+from .._wire.convert import (
+    arguments,
+    as_list,
+    encode,
+    is_socket_id,
+    payload_of,
+    room_name,
+)
 from .._wire.fields import Packet, Target
 
 Callback = Callable[..., object]

@@ -12,7 +12,14 @@ from .._link import tls as _tls
 from .._wire import outgoing
 from .._wire.convert import as_list, encode, is_socket_id, payload_of, room_name
 from .._wire.fields import Target
-from .._wire.presence import Count, Presence, count_query, parse_count, parse_presence, presence_query
+from .._wire.presence import (
+    Count,
+    Presence,
+    count_query,
+    parse_count,
+    parse_presence,
+    presence_query,
+)
 from .sender import TIMEOUT_SECONDS, Sender
 
 

@@ -13,7 +13,13 @@ from socketio.packet import CONNECT_ERROR
 
 from .._base.notices import Notices
 from .._session import flask_session
-from .._session.connection import Admission, Connection, Socket, current_stand_in, released_sids
+from .._session.connection import (
+    Admission,
+    Connection,
+    Socket,
+    current_stand_in,
+    released_sids,
+)
 from .._session.disconnects import end_socket
 from .._session.sessions import saved_additions
 from .._session.sockets import Sockets

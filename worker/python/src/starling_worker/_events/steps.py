@@ -16,7 +16,13 @@ from .._handshake.findings import has_connect_handler
 from .._handshake.guards import Accepted, Guards
 from .._handshake.replay import Response
 from .._session import flask_session
-from .._session.connection import Admission, Connection, Recoverable, connecting_sid, released_sids
+from .._session.connection import (
+    Admission,
+    Connection,
+    Recoverable,
+    connecting_sid,
+    released_sids,
+)
 from .._session.disconnects import end_connection
 from .._session.endings import Endings
 from .._session.engine import AsyncEngineSocket, EngineSocket

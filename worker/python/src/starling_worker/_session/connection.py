@@ -12,7 +12,16 @@ from .._base.identity import Identity
 from .._link.keys import Hold
 from .._link.link import Link
 from .._wire.fields import Json, Packet
-from .._wire.incoming import Closed, Data, Disconnected, Moved, Open, Release, Restore, Verify
+from .._wire.incoming import (
+    Closed,
+    Data,
+    Disconnected,
+    Moved,
+    Open,
+    Release,
+    Restore,
+    Verify,
+)
 from .flask_session import CookieSession
 
 Queued = Open | Data | Restore | Verify | Disconnected | Closed | Moved

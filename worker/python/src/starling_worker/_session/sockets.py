@@ -21,9 +21,21 @@ from .._base.lock import Lock
 from .._link.links import Links
 from .._link.requests import LINK_LOST, Until, new_future
 from .._wire import outgoing
-from .._wire.convert import encode, has_one_name, is_socket_id, room_from_name, room_name
+from .._wire.convert import (
+    encode,
+    has_one_name,
+    is_socket_id,
+    room_from_name,
+    room_name,
+)
 from .._wire.fields import Json, Target
-from .._wire.history import UNCONFIRMED_JOIN, Joined, parse_joined, position_of, unsupported
+from .._wire.history import (
+    UNCONFIRMED_JOIN,
+    Joined,
+    parse_joined,
+    position_of,
+    unsupported,
+)
 from .._wire.incoming import Membership, Reply
 from .connection import Admission, Connection, Socket, current_stand_in, released_sids
 from .gate import Gate

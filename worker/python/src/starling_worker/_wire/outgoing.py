@@ -6,7 +6,21 @@ python-socketio has no volatile emits, so that flag is never set. Only the nodes
 import struct
 from collections.abc import Collection
 
-from .fields import Json, Packet, Target, blob, document, frame, packet, target, text, texts, u8, u32, u64
+from .fields import (
+    Json,
+    Packet,
+    Target,
+    blob,
+    document,
+    frame,
+    packet,
+    target,
+    text,
+    texts,
+    u8,
+    u32,
+    u64,
+)
 
 OWN_SOCKETS = 2
 RECOVERABLE = 2
