@@ -33,12 +33,28 @@ pub(super) fn time_us(frame: &Frame) -> u64 {
     frame.time_ms.saturating_mul(1_000).saturating_add(999)
 }
 
+/// Each source's entries, with times that never fall.
+///
+/// Only the socket's old node has its `EMIT` entries, and may have read one later than the new node read the next
+/// broadcast. That time would put the broadcast after its effects.
+fn by_source<'a>(entries: impl Iterator<Item = &'a Entry>) -> BTreeMap<u64, VecDeque<(u64, &'a Entry)>> {
+    let mut sources = BTreeMap::<u64, VecDeque<_>>::new();
+    entries.for_each(|entry| sources.entry(entry.source).or_default().push_back((entry.time_us, entry)));
+    for entries in sources.values_mut() {
+        let mut next_us = u64::MAX;
+        for (time_us, _) in entries.iter_mut().rev() {
+            next_us = next_us.min(*time_us);
+            *time_us = next_us;
+        }
+    }
+    sources
+}
+
 /// Merges `entries`, which are sorted by position for each source, with the messages of each room.
 pub(super) fn merge<'a>(entries: impl Iterator<Item = &'a Entry>, rooms: &'a [Vec<Arc<Frame>>]) -> Vec<Step<'a>> {
     let id = |entry: &Entry| (entry.source, entry.position);
-    let mut workers = BTreeMap::<u64, VecDeque<&Entry>>::new();
-    entries.for_each(|entry| workers.entry(entry.source).or_default().push_back(entry));
-    let journaled: HashSet<(u64, u64)> = workers.values().flatten().map(|entry| id(entry)).collect();
+    let mut workers = by_source(entries);
+    let journaled: HashSet<(u64, u64)> = workers.values().flatten().map(|(_, entry)| id(entry)).collect();
     let rooms = rooms.iter().filter(|frames| !frames.is_empty());
     let mut rooms: Vec<VecDeque<&Frame>> = rooms.map(|frames| frames.iter().map(Arc::as_ref).collect()).collect();
     let mut room_of = HashMap::new();
@@ -53,7 +69,7 @@ pub(super) fn merge<'a>(entries: impl Iterator<Item = &'a Entry>, rooms: &'a [Ve
                 .is_none_or(|room| rooms[*room].front().and_then(|it| publisher_of(it)) == Some(id(entry)))
         };
         let entries = workers.values().filter_map(VecDeque::front);
-        let entry = entries.map(|entry| (!is_due(entry), entry.time_us, entry.source)).min();
+        let entry = entries.map(|(time_us, entry)| (!is_due(entry), *time_us, entry.source)).min();
         let frames = rooms.iter().enumerate().filter_map(|(room, frames)| Some((*frames.front()?, room)));
         let frames = frames.filter(|(frame, _)| publisher_of(frame).is_none_or(|id| !journaled.contains(&id)));
         let frame = frames.map(|(frame, room)| (time_us(frame), room)).min();
@@ -62,7 +78,7 @@ pub(super) fn merge<'a>(entries: impl Iterator<Item = &'a Entry>, rooms: &'a [Ve
         {
             steps.extend(rooms[room].pop_front().map(Step::Frame));
         } else if let Some((waits, _, source)) = entry
-            && let Some(entry) = workers.get_mut(&source).and_then(VecDeque::pop_front)
+            && let Some((_, entry)) = workers.get_mut(&source).and_then(VecDeque::pop_front)
         {
             let frame = room_of.get(&id(entry)).and_then(|room| {
                 let at = rooms[*room].iter().position(|frame| publisher_of(frame) == Some(id(entry)))?;
@@ -72,5 +88,27 @@ pub(super) fn merge<'a>(entries: impl Iterator<Item = &'a Entry>, rooms: &'a [Ve
         } else {
             return steps;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::worker::journal::Effect;
+
+    #[test]
+    fn an_entry_with_the_later_time_of_another_node_delays_none_of_its_successors() {
+        let entry = |(source, position, time_us)| Entry {
+            source,
+            position,
+            time_us,
+            ..Entry::new(&[], &[], Effect::Disconnect)
+        };
+        let entries = [(1, 1, 50), (1, 2, 10), (2, 1, 20)].map(entry);
+        let id = |step: &Step<'_>| {
+            if let Step::Entry(entry, _) = step { Some((entry.source, entry.position)) } else { None }
+        };
+        let order: Vec<_> = merge(entries.iter(), &[]).iter().filter_map(id).collect();
+        assert_eq!(order, [(1, 1), (1, 2), (2, 1)]);
     }
 }
