@@ -145,15 +145,6 @@ fn ignores_path(arguments: &[String]) -> bool {
     false
 }
 
-/// The reason to give if a process has found the reserved `port` taken, without having sent a request for it.
-pub(super) fn unloaded_at(port: u16, program: &Path) -> String {
-    format!(
-        "Starling has not loaded in the process that `{}` has started for port {port}: run it on Node.js or Python, \
-         and keep NODE_OPTIONS and PYTHONPATH",
-        program.display()
-    )
-}
-
 /// Whether a runtime has ended because it was not permitted to load or to run the preload.
 pub(super) fn shows_denial(output: &str) -> bool {
     DENIALS.iter().any(|text| output.contains(text)) && output.contains("starling-worker")

@@ -34,6 +34,11 @@ impl Reservation {
         *state = State { has_ended: state.has_ended || is_final, ..State::default() };
     }
 
+    /// Whether a preload has sent a request about a port, or the execution serves or has ended.
+    pub(super) fn has_ended(&self) -> bool {
+        self.state().has_ended
+    }
+
     /// Why the command lacks the package, if it does.
     pub(super) fn reason(&self) -> Option<String> {
         self.state().reason.clone()

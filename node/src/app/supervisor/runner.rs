@@ -12,7 +12,7 @@ use super::{
     ending::{ApplicationExit, Ending},
     exclusive::Holdings,
     execution::{Execution, Launcher, Occasion},
-    ports, preload, privileges, stock,
+    ports, preload, privileges, stock, unloaded,
     vitals::{State, Troubles, Vitals},
     workers::POLL_INTERVAL,
 };
@@ -160,9 +160,7 @@ impl<'a> Runner<'a> {
                 let Some(execution) = self.current.take() else { return Ok(()) };
                 self.findings.hold = None;
                 let (node, environment) = (self.launcher.node(), self.launcher.environment());
-                let (workers, reserved) = (execution.workers(), node.application.ports().reserved_port());
-                let unloaded = reserved.map(|port| preload::unloaded_at(port, environment.program()));
-                let absence = workers.members().reservation().reason().or(unloaded);
+                let absence = unloaded::reason_for_taken_port(node, environment, execution.workers().members());
                 let output = execution.kill().await.output;
                 let mut absence = absence.filter(|_| preload::shows_taken_port(&output));
                 if !self.has_served && node.settings().config.is_start() && preload::shows_denial(&output) {

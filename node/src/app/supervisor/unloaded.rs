@@ -27,6 +27,7 @@ use super::{
     exclusive::INSPECTOR_PORT,
     facts,
     group::Processes,
+    members::Members,
     placement::{Command, Hooks, Placement, Server, SocketIo, place},
     preload::{self, Absence},
     stock,
@@ -91,6 +92,19 @@ pub(super) async fn watch(
         }
     }
     members.reservation().release(true);
+}
+
+/// The reason to give if the execution has ended because it has found a port taken that the node has reserved.
+pub(super) fn reason_for_taken_port(node: &NodeState, environment: &Environment, members: &Members) -> Option<String> {
+    let is_silent = !members.reservation().has_ended() && members.site().loaded().is_empty();
+    let of_named_port = node.application.ports().reserved_port().filter(|_| is_silent).map(|port| {
+        format!(
+            "Starling has not loaded in the process that `{}` has started for port {port}: run it on Node.js or Python, \
+             and keep NODE_OPTIONS and PYTHONPATH",
+            environment.program().display()
+        )
+    });
+    members.reservation().reason().or(of_named_port)
 }
 
 /// Ends early when the process `pid` runs another `program`, as after the `exec` of an entry script.
