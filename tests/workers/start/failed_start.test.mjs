@@ -64,7 +64,7 @@ describe("an instance of a cluster", { concurrency: 2 }, () => {
     edit(app, `
       const { Module } = require("module");
       Module.prototype.load = function (filename) {
-        Object.assign(this, { filename, paths: Module._nodeModulePaths(filename) });
+        Object.defineProperties(this, { filename: { value: filename }, paths: { value: Module._nodeModulePaths(filename) } });
         Module._extensions[filename.endsWith(".json") ? ".json" : ".js"](this, filename);
         this.loaded = true;
       };
