@@ -49,8 +49,7 @@ def find(http_server: str, application: object) -> Target | None:
     targets = [each for each in targets if _startup.worker_of(each.server)] or targets
     if not targets:
         return None
-    # A server without a message queue needs the worker most.
-    first, *others = sorted(targets, key=lambda each: (_has_queue(each), _path_of(each) != "socket.io", _path_of(each)))
+    first, *others = sorted(targets, key=_rank)
     further = ("shared" if all(map(_has_queue, others)) else "local") if others else None
     try:
         return first._replace(obstacle=_obstacle(http_server, first.server), further=further)
@@ -62,9 +61,10 @@ def _has_queue(target: Target) -> bool:
     return isinstance(target.server.manager, (PubSubManager, AsyncPubSubManager))
 
 
-def _path_of(target: Target) -> str:
-    """Empty if the mount has none, as under aiohttp and Tornado."""
-    return str(getattr(target.route[-1], "engineio_path", None) or "").strip("/")
+def _rank(target: Target) -> tuple[bool, bool, str]:
+    """A server without a message queue needs the worker most. A mount of aiohttp or Tornado has no path."""
+    path = str(getattr(target.route[-1], "engineio_path", None) or "").strip("/")
+    return _has_queue(target), path != first_client.DEFAULT_PATH, path
 
 
 def hidden_paths(http_server: object) -> set[str]:
