@@ -276,9 +276,36 @@ const noticesStopAt = (at) => (s) => {
   s.resume({ at: at + 990 });
 };
 const lagsUntil = (to) => (s) => s.record.lags.push({ from: 11_000, to });
-allows("an absence whose start the clients' process has missed", noticesStopAt(14_000), lagsUntil(14_000), stored([15_000, false]));
-finds("needless-event", "an offline for a client that a stop has closed late", noticesStopAt(14_000), stored([15_000, false]));
-finds("needless-event", "an offline after a short absence despite a lag", noticesStopAt(12_000), lagsUntil(12_000), stored([15_000, false]));
+const noticesLate = [noticesStopAt(14_000), lagsUntil(14_000)];
+const disconnect = (at, reason = "transport close", source = "w0") => (s) => s.write("disconnect", at, { reason, source });
+const release = (at, source) => disconnect(at, "server shutting down", source);
+const admit = (at, source) => (s) => s.resume({ at, source });
+const offline = stored([15_000, false]);
+allows("an absence whose start the clients' process has missed", ...noticesLate, disconnect(11_000), offline);
+allows("an absence that the stop of a worker without resume starts", withoutResume, ...noticesLate, release(11_000), offline);
+allows("an absence that starts in the worker to which the socket has moved", ...noticesLate, release(5000), admit(5100, "w2"), disconnect(11_000, undefined, "w2"), offline);
+allows("an absence that starts during a move", ...noticesLate, release(10_950), disconnect(11_000), offline);
+allows("an absence whose start the node has missed", recover, admit(14_990, "w1"), disconnect(14_980), offline);
+allows("an absence whose start a killed worker has not recorded", ...noticesLate, killWorker, offline);
+finds("needless-event", "an offline during a lag for a client that a stop has closed late", ...noticesLate, disconnect(13_900), offline);
+finds("needless-event", "an offline during a lag without a recorded disconnect", ...noticesLate, offline);
+finds("needless-event", "an offline during a lag for a socket that waits for a worker", ...noticesLate, release(11_000), offline);
+finds("needless-event", "an offline during a lag for a socket that has moved", ...noticesLate, release(11_000), admit(11_100, "w2"), disconnect(13_900, undefined, "w2"), offline);
+finds("needless-event", "an offline during a lag for a socket that its old worker ends", ...noticesLate, admit(5000, "w2"), disconnect(11_000), offline);
+finds("needless-event", "an offline after a short absence despite a lag", noticesStopAt(12_000), lagsUntil(12_000), disconnect(11_000), offline);
+
+/** The client is admitted again at 12 s, and notices that at 15 s. */
+const returnsUnnoticed = [recover, disconnect(11_000), admit(12_000, "w1"), lag(12_000, 15_000)];
+const signInAt = (...times) => (s) => {
+  s.record.presence.signIn = "event";
+  for (const at of times) s.write("sign-in", at);
+};
+finds("needless-event", "an offline for a client whose return its process has missed", ...returnsUnnoticed, offline);
+finds("needless-event", "an offline for a client whose return and move its process has missed", ...returnsUnnoticed, release(14_800, "w1"), admit(14_900, "w2"), offline);
+allows("an absence during which the client gave up an attempt", ...returnsUnnoticed, disconnect(12_010, undefined, "w1"), admit(14_900, "w2"), offline);
+allows("an absence until a late sign-in", ...returnsUnnoticed, offline, signInAt(110, 15_010));
+allows("an absence of a client that has not signed in again", ...returnsUnnoticed, offline, signInAt(110));
+finds("needless-event", "an offline after a quick sign-in", recover, returnsAt(12_000), admit(11_990, "w1"), offline, signInAt(110, 12_010));
 
 test("a plan depends only on its seed, and has every kind of step", () => {
   const names = (seed) => randomPlan(seed, undefined, new Options(["--setup", "separate"]).setup()).map(({ name }) => name);

@@ -63,7 +63,10 @@ function onConnection(socket) {
   write("connection", { client, id, recovered, last: data.last, user: data.user, rooms: [...socket.rooms], middleware: authorized.has(socket) });
   // A client sends what it has buffered before its `connect` listener runs, so requests can precede the sign-in, and wait for it.
   const signedIn = signIn === "event" ? signInByEvent(socket) : signInByHandshake(socket);
-  socket.on("disconnect", () => members.delete(socket));
+  socket.on("disconnect", (reason) => {
+    write("disconnect", { id, reason });
+    members.delete(socket);
+  });
   socket.on("request", async (n, _client, ack) => {
     write("handled", { client, id, n });
     data.last = n;
@@ -85,6 +88,7 @@ function signInByEvent(socket) {
     socket.once("disconnect", () => resolve({}));
     socket.once("sign_in", (text) => {
       const { client, group } = parseUser(text);
+      write("sign-in", { id: socket.id });
       if (presence) starling.identify(socket, client);
       resolve({ user: client, edit: enterGroup(socket, client, group, true) });
     });

@@ -93,6 +93,7 @@ class Application(socketio.AsyncNamespace):
 
     async def on_sign_in(self, sid: str, text: str) -> None:
         user, group = parse_user(text)
+        write("sign-in", id=sid)
         if SETTINGS.get("presence"):
             await linked.wait()
             starling.identify(sid, user, namespace=self.namespace)
@@ -122,7 +123,8 @@ class Application(socketio.AsyncNamespace):
             await self.enter_room(sid, f"chat:{group}")
         await self.emit("joined", to=sid)
 
-    async def on_disconnect(self, sid: str, _reason: str) -> None:
+    async def on_disconnect(self, sid: str, reason: str) -> None:
+        write("disconnect", id=sid, reason=reason)
         if (member := members.pop(sid, None)) is None:
             return
         member.signed_in.set()

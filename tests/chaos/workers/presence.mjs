@@ -35,7 +35,7 @@ export class Presence {
   /** The part of the trial's record that `check/presence.mjs` reads. */
   get record() {
     const visitors = this.#tabs.flatMap(({ client }) => client.records);
-    return { offlineAfter: offlineAfter(this.#options), events: this.#events, comparisons: this.#comparisons, visitors };
+    return { offlineAfter: offlineAfter(this.#options), signIn: this.#options.signIn, events: this.#events, comparisons: this.#comparisons, visitors };
   }
 
   /**

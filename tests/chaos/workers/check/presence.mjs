@@ -1,24 +1,42 @@
 // Checks the list that the application has built from `online` and `offline`, and that only a user's own change causes an event.
 //
-// record.presence  {offlineAfter, events: [{user, online, source, at}], comparisons: [{at, missing, extra}], visitors}, where a visitor
-//                  is like a client, one for each tab. It is absent if the trial has no presence
+// record.presence  {offlineAfter, signIn, events: [{user, online, source, at}], comparisons: [{at, missing, extra}], visitors}, where
+//                  a visitor is like a client, one for each tab. It is absent if the trial has no presence
 
 import { LINK_ENDS, indexBy } from "./record.mjs";
-import { hasLagged } from "./requests.mjs";
 
 /** How long after a crash or a freeze the nodes may still repeat events. */
 const REPEATS_MS = 15_000;
+/** With `resume`, a worker gives this reason to a socket that moves or has only had a trial. Its user stays online. */
+const MOVE_REASON = "server shutting down";
 
-/** When a connection ended. If the clients' process was too slow to notice that in time, it is the start of the fault that ended it. */
-function endOf(record, tab, connection) {
-  if (connection.endedAt === undefined) return Infinity;
-  const cause = hasLagged(record, connection) ? record.causeOfEnd(tab, connection) : undefined;
-  return cause?.from ?? connection.endedAt;
+/** When the socket of an admission ended in that worker. A move is no end, and a killed worker records none. */
+function endOf(record, { id, source, at }) {
+  const isEnd = (entry) => entry.source === source && entry.at >= at && !(record.resume && entry.reason === MOVE_REASON);
+  return record.disconnectsOf(id).find(isEnd)?.at ?? Infinity;
+}
+
+/**
+ * The periods in which a tab's connections kept its user online. They have the application's times, because the clients' process can lag.
+ * The client's own time of an end counts if it is earlier, as after a silent loss of its network, or if no worker has recorded one.
+ */
+function* periodsOf(record, tab) {
+  for (const [index, { id, at, endedAt = Infinity }] of tab.connections.entries()) {
+    // A recovered socket has the id of its earlier connections.
+    const since = tab.connections[index - 1]?.endedAt ?? -Infinity;
+    const admissions = record.admissionsOf(tab.name).filter((entry) => entry.id === id && entry.at > since && entry.at <= endedAt);
+    // Attempts that the client gave up can precede the connection's first admission, and moves can follow it.
+    const first = admissions.findLast((entry, n) => entry.at <= at && (n === 0 || endOf(record, admissions[n - 1]) <= entry.at));
+    const end = Math.min(endedAt, first ? endOf(record, admissions.at(-1)) : Infinity);
+    const admittedAt = first?.at ?? at;
+    const start = record.presence.signIn === "event" ? record.signInsOf(id).find((entry) => entry.at >= admittedAt)?.at : admittedAt;
+    if (start <= end) yield { at: start, end };
+  }
 }
 
 /** The periods in which none of a user's tabs was connected. */
 function* absences(record, tabs) {
-  const periods = tabs.flatMap((tab) => tab.connections.map((connection) => ({ at: connection.at, end: endOf(record, tab, connection) })));
+  const periods = tabs.flatMap((tab) => [...periodsOf(record, tab)]);
   let from = -Infinity;
   for (const { at, end } of periods.sort((a, b) => a.at - b.at)) {
     if (at > from) yield { from, to: at };

@@ -15,8 +15,8 @@
 //            fresh, recovered, joinedAt, endedAt, reason, detail, transport, received: [{source, n, at}],
 //            sent: [{n, at, buffered, writtenAt, ack, user}]}]}; `node` got the handshake, and `via` has the nodes of the last transport
 // journal    {type, source, at}, and by type: emit {to, n, api, unconfirmed}, connection {client, id, recovered, last, user, rooms,
-//            middleware}, handled {client, id, n}, ack {expected, value}, call {method, n}, returned {n, error}, refused,
-//            open {key, handover}, close {key}, heap {size}
+//            middleware}, sign-in {id}, disconnect {id, reason}, handled {client, id, n}, ack {expected, value}, call {method, n},
+//            returned {n, error}, refused, open {key, handover}, close {key}, heap {size}
 
 /** How long after a worker's start its keys may still move to it. */
 const KEYS_MOVE_MS = 15_000;
@@ -80,6 +80,8 @@ export function indexed(record) {
     emitOf: (event) => emits.get(labelOf(event)),
     emitsTo: indexBy(entries("emit"), ({ to }) => to),
     handledOf: indexBy(entries("handled"), ({ client }) => client),
+    signInsOf: indexBy(entries("sign-in"), ({ id }) => id),
+    disconnectsOf: indexBy(entries("disconnect"), ({ id }) => id),
     time: (at) => `${((at - record.start) / 1000).toFixed(3)} s`,
     /** The time until which this connection was sure to carry events. A failover may delay them, so it is the start of a step. */
     reliableUntil: ({ endedAt }) => (endedAt === undefined ? Infinity : stepAt(endedAt).from - record.inFlight),
