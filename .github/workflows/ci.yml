@@ -9,6 +9,9 @@ on:
       release-checks:
         description: A group of `cargo xtask release-checks`, which runs instead of .ci/run
         type: string
+      all:
+        description: Whether that group runs with `--all`
+        type: boolean
 
 permissions:
   contents: read
@@ -26,27 +29,60 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The checks of a release build the earlier releases.
           fetch-depth: 0
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install --yes --no-install-recommends iproute2 python3-venv
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      # The release checks build other trees, and need the incremental compilation that this action turns off.
+      - if: ${{ !inputs.release-checks }}
+        uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - if: ${{ !inputs.release-checks }}
         run: .ci/run
       - if: inputs.release-checks
-        run: cargo xtask release-checks "$GROUP"
+        run: cargo xtask release-checks ${{ inputs.all && '--all' || '' }} "$GROUP"
         env:
           GROUP: ${{ inputs.release-checks }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: test-steps-${{ inputs.release-checks || 'ci' }}
           path: target/test-steps
+      # The cache would restore the other folders without their files, and a tool's folder must be complete or absent.
+      - if: ${{ !inputs.release-checks }}
+        name: Keep only the build for the cache
+        run: find target -mindepth 1 -maxdepth 1 -type d ! -name debug -exec rm -rf {} +
+
+  # The job above has the oldest supported Node.js and Python. The worker packages use private members of their runtimes.
+  workers:
+    if: ${{ !inputs.release-checks }}
+    strategy:
+      fail-fast: false
+      matrix:
+        node: [22, 24]
+        python: ["3.15"]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          node: ${{ matrix.node }}
+          python: ${{ matrix.python }}
+      - uses: Swatinem/rust-cache@v2
+        with:
+          # Both jobs build the same binaries.
+          save-if: ${{ github.ref == 'refs/heads/main' && strategy.job-index == 0 }}
+      - run: cargo xtask test --quick --only worker-js --only worker-py --keep-going

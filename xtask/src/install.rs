@@ -14,7 +14,8 @@ const NEXTEST: &str = "0.9.143";
 const SEMVER_CHECKS: &str = "0.47.0";
 /// The conda-forge package with `kubectl`, which includes kustomize.
 const KUBECTL_PACKAGE: &str = "kubernetes-client>=1.30";
-/// The newest releases of the workers' runtimes, as conda-forge packages. Raise them when another one appears.
+/// The newest releases of the workers' runtimes, as conda-forge packages. Raise them when another one appears,
+/// together with the matrix in `.github/workflows/ci.yml`.
 const NEWEST: [&str; 2] = ["nodejs=26", "python=3.15"];
 /// The Python packages that the workers' quick tests need.
 const QUICK_PACKAGES: [&str; 5] = ["pytest", "Flask-SocketIO", "aiohttp", "requests", "websocket-client"];

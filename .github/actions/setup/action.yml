@@ -1,13 +1,20 @@
 name: Set up
-description: Installs the Rust of rust-toolchain.toml, and the oldest supported Node.js and Python.
+description: Installs the Rust of rust-toolchain.toml, Node.js and Python. The defaults are the oldest supported versions.
+inputs:
+  node:
+    description: The version of Node.js
+    default: "20"
+  python:
+    description: The version of Python
+    default: "3.11"
 runs:
   using: composite
   steps:
     - run: rustup toolchain install
       shell: bash
-    - uses: actions/setup-node@v5
+    - uses: actions/setup-node@v7
       with:
-        node-version: 20
-    - uses: actions/setup-python@v6
+        node-version: ${{ inputs.node }}
+    - uses: actions/setup-python@v7
       with:
-        python-version: "3.11"
+        python-version: ${{ inputs.python }}
