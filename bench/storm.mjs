@@ -2,6 +2,7 @@
 // stock server and under `starling start`. It prints the refused users, and when the first and the last one are back.
 // It fails if a user is refused although `workers.connect_rate` fits the database.
 
+import assert from "node:assert/strict";
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import { parseArgs } from "node:util";
@@ -10,7 +11,7 @@ import { serve } from "../tests/workers/traffic/service.mjs";
 
 const option = (value) => ({ type: "string", default: String(value) });
 const options = { users: option(2000), rate: option(500), "start-ms": option(2000), rounds: option(3), processes: option(8) };
-const { values } = parseArgs({ options });
+const { values } = parseArgs({ options: { ...options, only: option("") } });
 const [users, rate, startMs, rounds, processes] = Object.keys(options).map((name) => Number(values[name]));
 
 /** The middleware. A query of the limited database fails if it would wait for more than a second. */
@@ -69,10 +70,12 @@ async function restart(middleware, server) {
   }
 }
 
+const databases = Object.entries(DATABASES).filter(([name]) => name.includes(values.only));
+assert.ok(databases.length > 0, `the databases are ${Object.keys(DATABASES).join(" and ")}`);
 console.log(`${users} users in ${processes} processes, a start of ${startMs} ms, one figure for each round\n`);
 console.log("| Database | Server | Refused | First is back (s) | Last is back (s) |\n|---|---|---|---|---|");
 let hasFailed = false;
-for (const [database, middleware] of Object.entries(DATABASES)) {
+for (const [database, middleware] of databases) {
   const rows = Object.entries(SERVERS).map(([name, server]) => ({ name, server, results: [] }));
   // The refusals depend on tenths of a second of the outage, so the servers alternate while the machine's speed drifts.
   for (let round = 0; round < rounds; round++) {

@@ -13,8 +13,9 @@ const [BATCH, WAIT_MS] = [25, 90_000];
 /** @type {import("socket.io-client").Socket[]} */
 const clients = [];
 while (clients.length < Number(users)) {
-  const batch = Array.from({ length: Math.min(BATCH, Number(users) - clients.length) }, () => io(url, { forceNew: true, transports: ["websocket"] }));
+  const batch = Array.from({ length: Math.min(BATCH, Number(users) - clients.length) }, () => io(url, { forceNew: true }));
   await Promise.all(batch.map((client) => once(client, "hello")));
+  await until(() => batch.every((client) => client.io.engine.transport.name === "websocket"), WAIT_MS, () => "the users to upgrade");
   clients.push(...batch);
 }
 process.on("disconnect", () => process.exit());

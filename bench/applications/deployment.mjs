@@ -18,6 +18,7 @@ const SIDES = {
   stock: { title: "stock instances", mode: "stock" },
   again: { title: "stock instances again", mode: "stock" },
   start: { title: "`start` with Redis", mode: "keep" },
+  cluster: { title: "`start` with Redis, in a cluster", mode: "cluster" },
   mesh: { title: "`start` on the mesh", mode: "mesh" },
   before: { title: "an earlier `start` with Redis", mode: "keep" },
   "mesh-before": { title: "an earlier `start` on the mesh", mode: "mesh" },
@@ -27,6 +28,9 @@ const SIDES = {
 };
 /** It holds the databases of boardgame.io, and is a private mount in memory, so that no disk is measured. */
 const DATA = "/dev/shm";
+
+/** The command of the smallest Socket.IO server. @param {string} address */
+export const smallestServer = (address) => [process.execPath, pathOf("bench/peers/socketio_peer.mjs"), "--listen", address];
 
 /**
  * All users have one address, so sticky sessions hash the query or the user agent, in which they differ.
@@ -93,10 +97,12 @@ export class Deployment {
     return this.#service.balancer ? [`http://127.0.0.1:${this.#port}`] : this.#service.instances.map(({ url }) => url);
   }
 
-  /** Starts one instance of the smallest Socket.IO server. */
-  async startAlone() {
-    const command = [process.execPath, pathOf("bench/peers/socketio_peer.mjs"), "--listen", `127.0.0.1:${this.#port}`];
-    this.#service.start(Machine.host("127.0.0.1"), { command, port: this.#port });
+  /**
+   * Starts one instance, without a balancer.
+   * @param {(address: string) => string[]} commandFor @param {import("../../tests/support/service/release.mjs").Release} [changes]
+   */
+  async startAlone(commandFor, changes) {
+    this.#service.start(Machine.host("127.0.0.1"), { command: commandFor(`127.0.0.1:${this.#port}`), port: this.#port, ...changes });
     await this.#admitAll();
   }
 
@@ -109,7 +115,7 @@ export class Deployment {
     const env = { NODE_ENV: "production", DATA: mkdtempSync(`${DATA}/`), SECRET: secret, SESSION_SECRET: secret, REDIS_URL, ADAPTER_URL };
     await Promise.all(Array.from({ length: INSTANCES }, () => service.spawn({ command, cwd: newFolder?.(), port: PORT, env })));
     await this.#admitAll();
-    if (this.#mode === "mesh") await service.healthy();
+    if (service.instances[0].isClustered) await service.healthy();
   }
 
   /** Starts an application behind nginx. @param {import("./catalog.mjs").Application} application */

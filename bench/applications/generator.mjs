@@ -19,9 +19,9 @@ export class Generator {
   /** @type {Promise<string>} */
   #report;
 
-  /** @param {string[]} targets @param {string[]} words the scenario and its flags */
+  /** `loadtest` starts the fewest processes that have enough descriptors. @param {string[]} targets @param {string[]} words the scenario and its flags */
   constructor(targets, words) {
-    const own = ["--allow-remote", "--procs=1", "--plain", "--stepwise", "--json=-"];
+    const own = ["--allow-remote", "--plain", "--stepwise", "--json=-"];
     this.#words = ["run", ...words, ...targets.map((url) => `--target=${url}`), ...own];
   }
 

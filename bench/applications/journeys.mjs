@@ -25,8 +25,8 @@ const WARM_UP = { users: 30, think: '"30ms"', holdsMax: 200 };
 const P99_MS = 100;
 /** The users rise by this factor, from those of the busy load. */
 const GROWTH = 1.25;
-/** nginx needs two descriptors for each user, and many machines allow a process 20,000. */
-const USERS_MAX = 9500;
+/** `loadtest` reserves up to four local ports for a user that upgrades, and Linux has 28,232 by default. */
+const USERS_MAX = 6900;
 
 /** Every journey has whole groups with a multiple of ten. @type {(users: number) => number} */
 const inGroups = (users) => 10 * Math.ceil(users / 10);

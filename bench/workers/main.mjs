@@ -23,17 +23,20 @@ const [kind, server, size] = process.argv.slice(2);
 const servers = new Servers();
 const clients = [];
 
+const hasUpgraded = ({ socket }) => socket.connected && socket.io.engine.transport.name === "websocket";
+
+/** All requests of one session go to one address, which gives stock servers their sticky sessions. */
 async function connectUpTo(count) {
   const connectInTurn = async () => {
     while (clients.length < count) {
-      const socket = io(servers.nextUrl(), { forceNew: true, transports: ["websocket"], auth: { client: clients.length } });
+      const socket = io(servers.nextUrl(), { forceNew: true, auth: { client: clients.length } });
       const client = { socket, received: new Set(), notices: 0, disconnects: 0 };
       clients.push(client);
       socket.io.on("reconnect_attempt", () => (socket.io.uri = servers.nextUrl()));
       socket.on("event", (id) => client.received.add(id));
       socket.on("notice", () => (client.notices += 1));
       socket.on("disconnect", () => (client.disconnects += 1));
-      await until(() => socket.connected, WAIT_MS, () => "a client to connect");
+      await until(() => hasUpgraded(client), WAIT_MS, () => "a client to connect and upgrade");
     }
   };
   await Promise.all(Array.from({ length: CONNECTING_AT_ONCE }, connectInTurn));

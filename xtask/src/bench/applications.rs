@@ -69,6 +69,32 @@ const SCENARIOS: &[Scenario] = &[
         ],
     },
     Scenario {
+        name: "Flask threads",
+        peers: &[ALONE, ALONE_STARTED],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: Load::Script("threads", 1_000),
+        metrics: &[
+            Metric { heading: "clients with an ack", pointer: "/acked" },
+            Metric { heading: "with a WebSocket", pointer: "/upgraded" },
+            Metric { heading: "pages served of 10", pointer: "/pages" },
+        ],
+    },
+    Scenario {
+        name: "Compressed clients",
+        peers: &[ALONE, ALONE_STARTED],
+        sharing: Sharing::Alone,
+        wire: Wire::Compressed,
+        load: Load::Script("compression", 2_000),
+        metrics: &[
+            Metric { heading: "memory, MiB", pointer: "/total" },
+            Metric { heading: "of that, application", pointer: "/application" },
+            Metric { heading: "without clients, MiB", pointer: "/idle" },
+            Metric { heading: "% of the text, from clients", pointer: "/sent" },
+            Metric { heading: "% of the text, to clients", pointer: "/received" },
+        ],
+    },
+    Scenario {
         name: "Default clients",
         peers: &[STICKY_STOCK, STICKY_CLUSTER, CLUSTER],
         sharing: Sharing::Alone,
@@ -90,7 +116,10 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[STOCK, WORKER],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
-        load: Load::Generator("broadcast --dialect emit:join,publish --members 3000 --outstanding 1 --duration 5s"),
+        load: Load::Generator(
+            "broadcast --dialect emit:join,publish --transport upgrade --members 3000 --arrivals 1000 \
+             --outstanding 1 --duration 5s",
+        ),
         metrics: SATURATED,
     },
     Scenario {
@@ -98,7 +127,10 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[STOCK, WORKER],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
-        load: Load::Generator("broadcast --dialect emit:join,publish --members 3000 --outstanding 16 --duration 5s"),
+        load: Load::Generator(
+            "broadcast --dialect emit:join,publish --transport upgrade --members 3000 --arrivals 1000 \
+             --outstanding 16 --duration 5s",
+        ),
         metrics: SATURATED,
     },
     Scenario {

@@ -10,19 +10,16 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use std::path::Path;
 
-const BASELINE: &str = "bench/applications/baseline.mjs";
-const DEFAULT_CLIENTS: &str = "bench/applications/default_clients.mjs";
-const WORKERS: &str = "bench/workers/main.mjs";
-/// The script that starts each program, and its word for that program.
-const SERVERS: [(Program, &str, &str); 8] = [
-    (Program::Service(Instances::Stock), BASELINE, "stock"),
-    (Program::Service(Instances::Start), BASELINE, "start"),
-    (Program::Service(Instances::StickyStock), DEFAULT_CLIENTS, "stock"),
-    (Program::Service(Instances::StickyCluster), DEFAULT_CLIENTS, "sticky"),
-    (Program::Service(Instances::Cluster), DEFAULT_CLIENTS, "mesh"),
-    (Program::Application { recover: false }, WORKERS, "redis"),
-    (Program::Worker(Level::Default), WORKERS, "worker"),
-    (Program::Worker(Level::Resume), WORKERS, "resume"),
+/// The scripts' word for each program.
+const SERVERS: [(Program, &str); 8] = [
+    (Program::Service(Instances::Stock), "stock"),
+    (Program::Service(Instances::Start), "start"),
+    (Program::Service(Instances::StickyStock), "stock"),
+    (Program::Service(Instances::StickyCluster), "sticky"),
+    (Program::Service(Instances::Cluster), "mesh"),
+    (Program::Application { recover: false }, "redis"),
+    (Program::Worker(Level::Default), "worker"),
+    (Program::Worker(Level::Resume), "resume"),
 ];
 
 /// Runs the script's measurement `kind` with this many clients.
@@ -33,21 +30,26 @@ pub(super) fn measure(
     binaries: &Path,
     smoke: bool,
 ) -> Result<Measurement> {
-    let found = SERVERS.into_iter().find(|(program, ..)| *program == peer.program);
-    let (_, script, server) = found.with_context(|| format!("no script starts {}", peer.name))?;
+    let found = SERVERS.into_iter().find(|(program, _)| *program == peer.program);
+    let (_, server) = found.with_context(|| format!("no script starts {}", peer.name))?;
+    let script = if matches!(peer.program, Program::Service(_)) {
+        install::machines()?;
+        format!("bench/applications/{}.mjs", kind.replace('-', "_"))
+    } else {
+        "bench/workers/main.mjs".to_owned()
+    };
     let clients = clients / if smoke { SMOKE_DIVISOR } else { 1 };
     let mut node = on_core((scenario.sharing != Sharing::Cluster).then_some("1"), "node");
-    node.args([script, kind, server, &clients.to_string()]).env(WORKER_PACKAGES, peer.worker_packages());
+    node.args([&script, kind, server, &clients.to_string()]).env(WORKER_PACKAGES, peer.worker_packages());
     node.env("STARLING_BIN", peer.earlier_build.unwrap_or(binaries).join("starling"));
     install::npm()?;
     install::redis()?;
     install::programs(&[("nginx", "nginx")])?;
-    if script == BASELINE {
-        install::machines()?;
+    if kind == "baseline" {
         node.env("LOADTEST_BIN", binaries.join("loadtest"));
         node.args(smoke.then_some("--smoke"));
-    } else if script == DEFAULT_CLIENTS {
-        install::machines()?;
+    } else if kind == "threads" {
+        node.env("WORKER_PYTHON", install::worker_python()?);
     } else if kind == "site" {
         install::wrk()?;
         install::openssl()?;

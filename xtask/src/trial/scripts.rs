@@ -117,8 +117,8 @@ pub(crate) struct Costs {
     /// The tables to measure.
     #[arg(long, default_value = "costs,users,connects")]
     measure: String,
-    /// The deployments, of which the first is the reference. `sticky` is `mesh` with sticky sessions. `connects` also
-    /// takes `streams` and `recover`.
+    /// The deployments, of which the first is the reference. `sticky` is `mesh` with sticky sessions, and `cluster` is
+    /// `start` as a cluster, without them. `connects` also takes `streams` and `recover`.
     #[arg(long, default_value = "stock,again,start,mesh")]
     sides: String,
     /// The numbers of users for `users`, as rising multiples of ten. By default they rise until every side fails.
@@ -242,6 +242,9 @@ pub(crate) struct Storm {
     /// The processes that run the clients.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     processes: u32,
+    /// Only the database whose name contains this, such as `sign-ins`.
+    #[arg(long, default_value = "")]
+    only: String,
 }
 
 /// Options of `cargo xtask trial replay`.
