@@ -317,6 +317,11 @@ impl Link {
         self.duty.is_serving()
     }
 
+    /// Whether the worker must give up its clients. One that has only closed its server keeps them, as a stock server does.
+    pub(crate) fn must_have_no_clients(&self) -> bool {
+        !self.is_serving() && self.read_profile(Profile::has_closed_server) != Some(true)
+    }
+
     /// Whether the worker belongs to another instance. It then gets no pages, and clients only by `workers.route_by`.
     pub(crate) fn is_foreign(&self) -> bool {
         self.duty.is_foreign()

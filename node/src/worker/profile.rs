@@ -67,6 +67,11 @@ impl fmt::Debug for PeerToken {
 }
 
 impl Profile {
+    /// Whether an application with handlers takes no more clients.
+    pub(crate) fn has_closed_server(&self) -> bool {
+        self.handlers && self.clients == Some(false)
+    }
+
     pub(crate) fn wants_connection_errors(&self) -> bool {
         self.connection_errors
     }

@@ -139,6 +139,26 @@ describe("the ports of starling start", { concurrency: 3 }, () => {
     await app.until(() => app.log.includes("exit 0"));
   });
 
+  test("a closed server keeps its clients, and receives their last events when it stops", async (t) => {
+    const app = await service(t, `${site("page")}
+      const alive = setInterval(() => {}, 1000);
+      process.on("SIGTERM", () => clearInterval(alive));
+      io.on("connection", (socket) => socket.on("close", () => server.close(() => log("closed"))).on("echo", (ack) => ack()).on("last", () => log("last")));
+      server.listen(PORT);`);
+    await linked(app);
+    const client = clientAt(app, app.port);
+    await app.until(() => client.connected && client.io.engine.transport.name === "websocket");
+    client.emit("close");
+    await app.until(async () => (await app.command(["status", "--json"])).output.includes('"job"'));
+    await client.timeout(30_000).emitWithAck("echo");
+    assert.deepEqual(client.seen.disconnect, []);
+    // The client writes this when the node's close frame arrives, and before it replies to that.
+    const { ws } = client.io.engine.transport;
+    ws._receiver.prependListener("conclude", () => ws.send('42["last"]'));
+    await app.stop();
+    assert.deepEqual(app.log, ["closed", "last"]);
+  });
+
   test("a new server in the same process takes over from a closed one", async (t) => {
     const app = await service(t, `
       function create(number) {

@@ -56,7 +56,7 @@ impl<'a, G: Host> Mover<'a, G> {
     pub(crate) fn reroute(&mut self) {
         let (connections, peers) = (&self.gateway.workers().connections, &self.gateway.workers().peers);
         if self.gateway.env().settings.config.workers.route_by.is_none()
-            && peers.links().all(|link| link.is_serving() || link.connections() == 0)
+            && peers.links().all(|link| link.connections() == 0 || !link.must_have_no_clients())
         {
             return;
         }
@@ -109,7 +109,7 @@ impl<'a, G: Host> Mover<'a, G> {
             && owned.routes().filter_map(|route| peers.keeper_of(route)).all(|keeper| keeper.id() == link.id());
         if has_key && self.gateway.workers().stickiness.applies_to(link) {
             None
-        } else if !link.is_serving() {
+        } else if link.must_have_no_clients() {
             Some(Reason::Job)
         } else if route.is_some_and(|route| self.is_divided(key, route)) {
             Some(Reason::Divided)
