@@ -14,7 +14,7 @@ use std::{
 use tokio::time::sleep;
 
 use super::{environment::Environment, group::Processes, workers::Workers};
-use crate::platform;
+use crate::{config::SECRET_VARIABLES, platform};
 
 const CUSTOMARY_FILE: &str = ".env";
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -23,8 +23,6 @@ const FLAGS: [&str; 2] = ["--env-file", "--env-file-if-exists"];
 const LATE_READERS: [&str; 2] = ["uvicorn", "flask"];
 /// Starling sets these, and a runtime takes from its file only the variables that are not set.
 const HIDDEN: [&str; 2] = ["NODE_OPTIONS", "PYTHONPATH"];
-/// What the node reads besides the variables of its keys, which have two underscores.
-const OF_NODE: [&str; 3] = ["STARLING_CLUSTER", "STARLING_SECRET", "STARLING_SECRET_FILE"];
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The warnings that have been logged.
@@ -109,7 +107,10 @@ fn warnings(file: &Path, names: &BTreeSet<String>, is_read_by_runtime: bool) -> 
             format!("{name} in {file} has no effect, because Starling also sets that variable: set it {remedy}")
         })
         .collect();
-    let is_of_node = |name: &&str| OF_NODE.contains(name) || (name.starts_with("STARLING_") && name.contains("__"));
+    let is_of_node = |name: &&str| {
+        let is_key = name.starts_with("STARLING_") && name.contains("__");
+        is_key || *name == "STARLING_CLUSTER" || SECRET_VARIABLES.contains(name)
+    };
     let unread: Vec<&str> = names.iter().map(String::as_str).filter(is_of_node).collect();
     if !unread.is_empty() {
         warnings.push(format!("the node does not read {file}: set {} {remedy}", unread.join(", ")));

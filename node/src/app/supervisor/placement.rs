@@ -90,6 +90,13 @@ pub(super) struct Command {
     pub(super) held: Vec<u16>,
 }
 
+impl Command {
+    /// The port of `--port`, if only a worker may serve there.
+    pub(super) fn port_for_worker(&self) -> Option<u16> {
+        self.needs_worker.and(self.port)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
     /// The node listens in its place.
@@ -119,7 +126,7 @@ enum Role {
 pub(super) fn place(server: &Server, command: &Command) -> Placement {
     let role = role(server, command);
     // A probe decides about the instance, or the operator has stated that this server is the application.
-    let is_strict = command.is_in_cluster || (command.needs_worker.is_some() && server.has(command.port));
+    let is_strict = command.is_in_cluster || server.has(command.port_for_worker());
     let stock = || as_stock(server.obstacle.as_deref().unwrap_or(NO_SOCKET_IO), command);
     match (server.socket_io, server.hooks) {
         (SocketIo::Visible, _) if server.obstacle.is_some() => stock(),

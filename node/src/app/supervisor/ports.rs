@@ -67,8 +67,7 @@ impl<'a> Ports<'a> {
 
 /// Keeps the port of `--port` for a worker, so that no other server passes a probe there.
 pub(super) fn reserve_named(node: &NodeState) {
-    let command = facts::command(node);
-    if let Some(port) = command.port.filter(|_| command.needs_worker.is_some()) {
+    if let Some(port) = facts::command(node).port_for_worker() {
         node.application.ports().reserve(port);
     }
 }
