@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -31,7 +32,10 @@ impl Trust {
         let mut roots = RootCertStore::empty();
         let certificate = CertificateDer::from_pem_file(file);
         roots.add(certificate.with_context(|| format!("there is no certificate in {}", file.display()))?)?;
-        let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        #[expect(deprecated, reason = "the server uses ring")]
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let mut config =
+            builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         config.resumption = Resumption::disabled();
         Ok(Trust { file: file.to_owned(), name: ServerName::try_from(name.to_owned())?, config: Arc::new(config) })
     }

@@ -75,6 +75,7 @@ impl Trust {
 
 /// Builds the certificates and TLS configurations of `node`. An error indicates a bug.
 pub(crate) fn crypto(keys: &ClusterKeys, node: NodeId) -> Result<Crypto, Box<dyn std::error::Error>> {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no second library of cryptography")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let (mut roots, mut leaves) = (RootCertStore::empty(), Vec::new());
     for key in keys.iter() {

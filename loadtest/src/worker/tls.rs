@@ -26,6 +26,7 @@ pub(super) fn config(authorities: &[Vec<u8>]) -> anyhow::Result<Arc<ClientConfig
     if authorities.is_empty() && roots.is_empty() {
         roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     }
+    #[expect(deprecated, reason = "the server uses ring")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build()?;
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;

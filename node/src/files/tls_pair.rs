@@ -152,6 +152,7 @@ pub(crate) fn acceptor(
 }
 
 /// The cryptography that TLS uses.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no second library of cryptography")]
 pub(crate) fn provider() -> CryptoProvider {
     ring::default_provider()
 }

@@ -84,6 +84,7 @@ fn dial(node: &Node, trusted: &Certificate, versions: Versions<'_>) -> Option<Tl
 fn handshake(mut tcp: TcpStream, trusted: &Certificate, versions: Versions<'_>) -> Option<TlsStream> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
+    #[expect(deprecated, reason = "the server uses ring")]
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let config = config.with_protocol_versions(versions).unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();

@@ -126,6 +126,7 @@ fn client(key: &ClusterKey, node: u16) -> ClientConfig {
     let leaf = CertificateParams::new(vec![format!("{node}.starling"), "any.starling".to_owned()]).unwrap();
     let leaf = leaf.signed_by(&leaf_key, &Issuer::new(authority, &authority_key)).unwrap();
 
+    #[expect(deprecated, reason = "the server uses ring")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = rustls::ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])

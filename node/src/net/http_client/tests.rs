@@ -102,7 +102,7 @@ async fn an_unreachable_server_is_distinguished_from_an_invalid_response() {
 async fn a_certificate_is_trusted_only_if_its_authority_is() {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(crate::files::tls_pair::provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

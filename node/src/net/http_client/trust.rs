@@ -11,12 +11,11 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::ring,
     server::ParsedCertificate,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 
-use crate::files::key_file;
+use crate::files::{key_file, tls_pair::provider};
 
 /// The TLS configuration for outgoing connections.
 ///
@@ -37,7 +36,7 @@ pub(super) fn untrusting() -> Result<ClientConfig, String> {
 }
 
 fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, String> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider()));
     builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())
 }
 
@@ -69,7 +68,7 @@ impl CaFile {
             CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|error| unreadable(&error))?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());
-        let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(ring::default_provider()));
+        let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(provider()));
         let standard =
             standard.build().map_err(|_| format!("{} holds no certificate in PEM format", file.display()))?;
         Ok(CaFile { certificates, standard })

@@ -244,7 +244,7 @@ pub(crate) mod tests {
     use std::sync::Arc;
 
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
-    use rustls::{ClientConfig, RootCertStore, ServerConfig, crypto::ring};
+    use rustls::{ClientConfig, RootCertStore, ServerConfig};
     use rustls_pki_types::{PrivateKeyDer, ServerName};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
@@ -253,6 +253,7 @@ pub(crate) mod tests {
     use tokio_rustls::{TlsAcceptor, TlsConnector, client};
 
     use super::*;
+    use crate::files::tls_pair;
 
     pub(crate) async fn readable(tcp: &Tcp) {
         ready(tcp, PollFlags::IN).await;
@@ -272,7 +273,7 @@ pub(crate) mod tests {
     pub(crate) async fn encrypted(near: TcpStream, far: TcpStream) -> (Tcp, client::TlsStream<TcpStream>) {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(tls_pair::provider());
         let server =
             ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
         let server = server.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key).unwrap();
