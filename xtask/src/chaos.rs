@@ -1,6 +1,7 @@
 //! `cargo xtask chaos`: builds and runs the `chaos` crate, which injects faults into real node processes.
 //!
-//! Invariant: `dist` binaries are the default, because the pauses of a debug build are not representative.
+//! Invariant: `dist` binaries are the default, because the pauses of a debug build are not representative. An earlier
+//! release is always a development build.
 
 pub(crate) mod workers;
 
@@ -53,7 +54,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let mut chaos = run::command(built.join("chaos"));
     chaos.args(&options.chaos).arg("--binary").arg(binary.canonicalize()?).arg("--dir").arg(dir);
     if needs_released(&options.chaos) {
-        chaos.arg("--from").arg(build_released(options.debug)?);
+        chaos.arg("--from").arg(build_released()?);
     }
     let ended = chaos.env("STARLING_E2E", install::tests()).status().context("cannot start chaos")?;
     if ended.code() == Some(run::EXIT_SKIPPED) {
@@ -84,8 +85,8 @@ fn has(arguments: &[String], word: &str) -> bool {
 }
 
 /// Builds the released version from the git history in a directory of its own; returns its binary.
-pub(crate) fn build_released(debug: bool) -> Result<PathBuf> {
-    released::build(RELEASED, debug).context("cannot build the released version: name its binary instead")
+pub(crate) fn build_released() -> Result<PathBuf> {
+    released::build(RELEASED).context("cannot build the released version: name its binary instead")
 }
 
 /// Runs scenarios of `cargo xtask test`, each with its arguments. Each round counts as one test.

@@ -8,7 +8,7 @@
 //! Invariants: the tree itself is never modified; a patch that does not apply or does not build is an error, not a
 //! detection; each detecting test must pass without the bug.
 
-use crate::{counts, install, run};
+use crate::{counts, install, released, run};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use std::collections::BTreeSet;
@@ -16,17 +16,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-#[derive(Args)]
-pub(crate) struct Options {
+/// Which bugs of a folder are injected.
+#[derive(Args, Default)]
+pub(crate) struct Selection {
     /// Only bugs whose name contains this.
     #[arg(long, default_value = "")]
     only: String,
+    /// Only bugs whose patch, or a file that it modifies, has changed since the latest release.
+    #[arg(long)]
+    changed: bool,
 }
 
 /// Injects the bugs of `node/bugs`. Returns true if each bug's test fails with the bug and passes without it.
-pub(crate) fn command(options: &Options) -> Result<bool> {
+pub(crate) fn command(selection: &Selection) -> Result<bool> {
     install::npm()?;
-    check_bugs("node/bugs", &options.only, fails)
+    check_bugs("node/bugs", selection, fails)
 }
 
 /// A copy of the repository with its own target directory, into which bugs are injected.
@@ -39,23 +43,28 @@ struct Bug {
     run: String,
 }
 
-/// Injects each bug of `folder` whose name contains `only`. `find` runs the bug's test in the copy and returns a
+/// Injects the selected bugs of `folder`. `find` runs the bug's test in the copy and returns a
 /// description of the failure, if any. Returns true if every bug is detected and every test passes without a bug.
 ///
 /// # Errors
 /// A patch does not apply or does not build.
 pub(crate) fn check_bugs(
     folder: &str,
-    only: &str,
+    selection: &Selection,
     find: impl Fn(&TreeCopy, &str) -> Result<Option<String>>,
 ) -> Result<bool> {
+    let bugs = read(folder, selection)?;
+    if bugs.is_empty() {
+        println!("no bug of {folder} is selected");
+        // A name that matches nothing is a mistake.
+        return Ok(selection.changed && selection.only.is_empty());
+    }
     let copy = TreeCopy(run::target().join("planted"));
     fs::create_dir_all(&copy.0)?;
     let lock = fs::File::create(copy.0.join("lock"))?;
     lock.try_lock().context("another process is already using the copy of the tree")?;
     let files = run::output(run::command("git").args(["ls-files", "--cached", "--others", "--exclude-standard"]))?;
     copy.fill(&run::root(), &files)?;
-    let bugs = read(folder, only)?;
     let mut broken = BTreeSet::new();
     for run in bugs.iter().map(|bug| bug.run.as_str()).collect::<BTreeSet<_>>() {
         match find(&copy, run)? {
@@ -80,16 +89,16 @@ pub(crate) fn check_bugs(
         }
     }
     println!("{found} of {} injected bugs found", bugs.len());
-    Ok(found == bugs.len() && found > 0)
+    Ok(found == bugs.len())
 }
 
-/// Reads the bugs of a folder, sorted by name.
-fn read(folder: &str, only: &str) -> Result<Vec<Bug>> {
+/// Reads the selected bugs of a folder, sorted by name.
+fn read(folder: &str, Selection { only, changed }: &Selection) -> Result<Vec<Bug>> {
     let mut bugs = Vec::new();
     for patch in run::list(&run::root().join(folder))? {
         let Some(name) = patch.file_name().and_then(|name| name.to_str()?.strip_suffix(".patch")) else { continue };
-        if name.contains(only) {
-            let text = fs::read_to_string(&patch)?;
+        let text = fs::read_to_string(&patch)?;
+        if name.contains(only) && (!changed || has_changed(&patch, &text)?) {
             let run = text.lines().find_map(|line| line.strip_prefix("run: "));
             let run = run.with_context(|| format!("{name}.patch has no `run:` line"))?.to_owned();
             bugs.push(Bug { name: name.to_owned(), patch: patch.clone(), run });
@@ -97,6 +106,15 @@ fn read(folder: &str, only: &str) -> Result<Vec<Bug>> {
     }
     bugs.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(bugs)
+}
+
+/// Whether a patch, or a file that it modifies, has changed since the latest release.
+fn has_changed(patch: &Path, text: &str) -> Result<bool> {
+    modified_files(text).try_fold(released::has_changed(patch)?, |any, file| Ok(any || released::has_changed(file)?))
+}
+
+fn modified_files(patch: &str) -> impl Iterator<Item = &Path> {
+    patch.lines().filter_map(|line| line.strip_prefix("+++ b/")?.split('\t').next()).map(Path::new)
 }
 
 impl TreeCopy {
@@ -210,11 +228,15 @@ mod tests {
     fn every_patch_applies_and_names_an_existing_test() {
         let mut problems = Vec::new();
         for (folder, package) in FOLDERS {
-            let bugs = read(folder, "").unwrap();
+            let bugs = read(folder, &Selection::default()).unwrap();
             assert!(!bugs.is_empty(), "{folder} has no patches");
             for Bug { name, patch, run } in bugs {
                 if let Err(error) = apply(&run::root(), &patch, &["--dry-run"]) {
                     problems.push(format!("{folder}/{name}.patch does not apply: {error:#}"));
+                }
+                let text = fs::read_to_string(&patch).unwrap();
+                if !modified_files(&text).any(|file| run::root().join(file).is_file()) {
+                    problems.push(format!("{folder}/{name}.patch has no line `+++ b/FILE`, by which it is selected"));
                 }
                 if !is_defined(package, &run) {
                     problems.push(format!("{folder}/{name}.patch names an unknown test or scenario: {run}"));

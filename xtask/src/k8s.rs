@@ -204,7 +204,7 @@ fn add_images(own: &OwnCluster, server: &Path, trials: &Trials, selected: &str) 
     own.add_image(server, packages.path(), &[image::NAME, NEXT_IMAGE])?;
     if selected.contains("upgrade") {
         let given = trials.released_binary.as_deref().map(existing_file);
-        let released = given.unwrap_or_else(|| chaos::build_released(trials.debug))?;
+        let released = given.unwrap_or_else(chaos::build_released)?;
         own.add_image(&released, packages.path(), &[RELEASED_IMAGE])?;
     }
     let applications: BTreeSet<Application> = selected.lines().filter_map(Application::of_trial).collect();

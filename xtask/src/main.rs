@@ -105,7 +105,7 @@ enum Command {
     /// Simulate parts of the cluster in virtual time, with more nodes and faults than real processes allow.
     Sim(sim::Options),
     /// Inject the bugs of node/bugs into a copy of the tree, one at a time; the test that each names must fail.
-    Plant(inject::Options),
+    Plant(inject::Selection),
     /// Fuzz every decoder of untrusted input, one target after another; fails on a crash.
     Fuzz(fuzz::Options),
 }
@@ -159,7 +159,9 @@ mod tests {
 
     #[test]
     fn each_check_of_a_release_is_a_command() {
-        for line in release_checks::GROUPS.iter().flat_map(|(_, lines)| *lines) {
+        use release_checks::plan::{Extent, GROUPS};
+        let commands = |group| [Extent::All.commands(group), Extent::Selection(0).commands(group)].concat();
+        for line in GROUPS.into_iter().flat_map(commands) {
             assert!(command_line().try_get_matches_from(format!("xtask {line}").split(' ')).is_ok(), "{line}");
         }
     }

@@ -1,9 +1,11 @@
 //! Exports and builds released versions from the git history, for the checks of compatibility.
 //!
-//! Invariant: each version has its own folder below the target directory, and the working tree is not touched.
+//! Invariants: each version has its own folder below the target directory, and the working tree is not touched; the
+//! versions share their compiled dependencies, but never a workspace crate.
 
 use crate::run;
 use anyhow::{Context, Result};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The commit of the latest release.
@@ -14,31 +16,68 @@ pub(crate) fn tree(commit: &str) -> PathBuf {
     run::target().join(format!("released-{commit}/tree"))
 }
 
-/// Writes the files of a commit to `tree`. They get the commit's timestamp, so cargo does not rebuild them on later runs.
+/// Writes the files of a commit to `tree`. They get the current time, because cargo would otherwise reuse the crates of
+/// another commit that has the same version number.
 pub(crate) fn export(commit: &str, tree: &Path) -> Result<()> {
     let archive = tree.with_extension("tar");
-    std::fs::create_dir_all(tree).with_context(|| format!("cannot create {}", tree.display()))?;
+    fs::create_dir_all(tree).with_context(|| format!("cannot create {}", tree.display()))?;
     run::check(run::command("git").args(["archive", commit, "--output"]).arg(&archive))
         .with_context(|| format!("cannot export commit {commit}: fetch the full history"))?;
-    run::check(run::command("tar").arg("-xf").arg(&archive).arg("-C").arg(tree))
+    run::check(run::command("tar").arg("-xmf").arg(&archive).arg("-C").arg(tree))
 }
 
-/// Builds the server of a commit, and returns its binary.
-pub(crate) fn build(commit: &str, debug: bool) -> Result<PathBuf> {
-    Ok(build_targets(commit, debug, &["-p", "node", "--bin", "starling"])?.join("starling"))
+/// Returns a development build of a commit's server.
+pub(crate) fn build(commit: &str) -> Result<PathBuf> {
+    Ok(build_programs(commit, &[("node", "starling")])?.join("starling"))
 }
 
-/// Builds `starling` and `loadtest` of a commit without optimization, and returns their folder.
+/// Returns the folder with development builds of a commit's `starling` and `loadtest`.
 pub(crate) fn build_tools(commit: &str) -> Result<PathBuf> {
-    build_targets(commit, true, &["-p", "node", "-p", "loadtest", "--bins"])
+    build_programs(commit, &[("node", "starling"), ("loadtest", "loadtest")])
 }
 
-fn build_targets(commit: &str, debug: bool, targets: &[&str]) -> Result<PathBuf> {
-    let tree = tree(commit);
-    let target = tree.with_file_name("target");
+/// Builds these programs of these packages unless an earlier run has, and returns their folder.
+fn build_programs(commit: &str, programs: &[(&str, &str)]) -> Result<PathBuf> {
+    let (tree, target) = (tree(commit), run::target().join("released"));
+    let folder = tree.with_file_name("programs");
+    if programs.iter().all(|(_, name)| folder.join(name).is_file()) {
+        return Ok(folder);
+    }
     export(commit, &tree)?;
-    let (profile, output) = if debug { ("dev", "debug") } else { ("release", "release") };
-    let mut cargo = run::cargo(&["build", "--profile", profile, "--locked"]);
-    run::check(cargo.args(targets).current_dir(&tree).env("CARGO_TARGET_DIR", &target))?;
-    Ok(target.join(output))
+    let profile = tree.with_file_name("profile.toml");
+    fs::write(&profile, development_profile()?)?;
+    let mut cargo = run::cargo(&["build", "--locked", "--config"]);
+    cargo.arg(profile).args(programs.iter().flat_map(|(package, name)| ["--package", package, "--bin", name]));
+    run::check(cargo.current_dir(&tree).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0"))?;
+    fs::create_dir_all(&folder)?;
+    for (_, name) in programs {
+        fs::rename(target.join("debug").join(name), folder.join(name))
+            .with_context(|| format!("the build of {commit} has no {name}"))?;
+    }
+    Ok(folder)
+}
+
+/// The end of this tree's manifest. With one profile for all releases, each dependency is compiled once.
+fn development_profile() -> Result<String> {
+    let manifest = fs::read_to_string(run::root().join("Cargo.toml"))?;
+    let start = manifest.find("\n[profile.dev]\n").context("Cargo.toml has no [profile.dev]")?;
+    Ok(manifest[start..].to_owned())
+}
+
+/// Whether a file of the working tree differs from the latest release. A file that Git does not track does.
+pub(crate) fn has_changed(file: &Path) -> Result<bool> {
+    let differences = run::output(run::command("git").args(["diff", "--name-only", LATEST, "--"]).arg(file))
+        .context("cannot compare with the latest release: fetch the full history")?;
+    Ok(!differences.is_empty() || run::output(run::command("git").args(["ls-files", "--"]).arg(file))?.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manifest_ends_with_the_development_profile() {
+        let settings: toml::Table = toml::from_str(&development_profile().unwrap()).unwrap();
+        assert_eq!(settings.keys().collect::<Vec<_>>(), ["profile"]);
+    }
 }

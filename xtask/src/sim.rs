@@ -10,7 +10,7 @@
 mod seeds;
 mod slot;
 
-use crate::inject::{self, TreeCopy};
+use crate::inject::{self, Selection, TreeCopy};
 use crate::run;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
@@ -42,6 +42,7 @@ enum Kind {
 
 /// Options of `cargo xtask sim members`.
 #[derive(Args)]
+#[command(mut_group("Selection", |group| group.requires("bugs")))]
 struct Members {
     /// Only this scenario: loss-10, loss-20, loss-30, chaos, blink, starved, islands.
     #[arg(long, alias = "story", default_value = "")]
@@ -61,6 +62,8 @@ struct Members {
     /// Inject the bugs of mesh/bugs one at a time into a copy of the tree; each must make a scenario fail.
     #[arg(long, conflicts_with = "scenario")]
     bugs: bool,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 /// Options of `cargo xtask sim interest`.
@@ -82,7 +85,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         Kind::Slot(slot) => slot::command(slot),
         Kind::Workers(seeds) => seeds::explore("node", "app::simulation::explore", seeds),
         Kind::Members(members) if members.bugs => {
-            inject::check_bugs("mesh/bugs", "", |copy, test| run_scenarios(copy, test, members.seeds))
+            inject::check_bugs("mesh/bugs", &members.selection, |copy, test| run_scenarios(copy, test, members.seeds))
         }
         Kind::Members(members) => {
             let mut arguments =

@@ -9,7 +9,7 @@ use anyhow::Result;
 use std::process::Command;
 
 /// The releases that have workers, newest first. `tests/chaos/workers/setup.mjs` lists what each supports.
-const RELEASES: [&str; 6] = ["2cfbe22", "ec53480", "2c923f3", "bae7c4d", "9366ae7", "be47f4b"];
+pub(crate) const RELEASES: [&str; 6] = ["2cfbe22", "ec53480", "2c923f3", "bae7c4d", "9366ae7", "be47f4b"];
 
 /// Runs the trial with these arguments, and an upgrade that names no release once from each. Returns true if every guarantee held.
 pub(super) fn command(options: &Options, arguments: &[String]) -> Result<bool> {
@@ -58,7 +58,7 @@ fn run_trial(options: &Options, arguments: &[String]) -> Result<bool> {
     // The script reports an upgrade that names no known release.
     if let Some(release) = RELEASES.into_iter().find(|release| has("--upgrade") && has(release)) {
         if is_unset("RELEASED_BIN") {
-            trial.env("RELEASED_BIN", released::build(release, options.debug)?);
+            trial.env("RELEASED_BIN", released::build(release)?);
         }
         if is_unset("RELEASED_WORKERS") {
             let tree = released::tree(release);

@@ -4,7 +4,7 @@
 //! Invariant: the simulations are tests of `mesh`, so CI and this command apply the same checks.
 
 use super::seeds::{self, Seeds};
-use crate::inject::{self, TreeCopy};
+use crate::inject::{self, Selection, TreeCopy};
 use anyhow::{Result, bail};
 use clap::Args;
 
@@ -13,21 +13,21 @@ const EXPLORE: &str = "slot::tests::simulation::runs::explore";
 
 /// Options of `cargo xtask sim slot`.
 #[derive(Args)]
+#[command(mut_group("Selection", |group| group.requires("bugs")))]
 pub(crate) struct Runs {
     #[command(flatten)]
     seeds: Seeds,
     /// Inject the bugs of mesh/slot-bugs one at a time into a copy of the tree; each must violate an invariant.
     #[arg(long)]
     bugs: bool,
-    /// Only bugs whose name contains this.
-    #[arg(long, default_value = "", requires = "bugs")]
-    only: String,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 /// Runs the simulation. Returns true if every invariant held or, with `--bugs`, every bug was found.
 pub(crate) fn command(options: &Runs) -> Result<bool> {
     if options.bugs {
-        return inject::check_bugs("mesh/slot-bugs", &options.only, |copy, run| {
+        return inject::check_bugs("mesh/slot-bugs", &options.selection, |copy, run| {
             explore(copy, run, options.seeds.count())
         });
     }

@@ -14,7 +14,7 @@ pub(crate) fn command() -> Result<bool> {
     let mut node = run::command("node");
     node.arg("--test-reporter=spec").arg(install::tests().join("cluster/rollback.mjs"));
     if std::env::var_os("RELEASED_BIN").is_none() {
-        node.env("RELEASED_BIN", released::build(RELEASE, true)?);
+        node.env("RELEASED_BIN", released::build(RELEASE)?);
     }
     Ok(run::tee(binaries::with_binaries(&mut node)?)?.success)
 }

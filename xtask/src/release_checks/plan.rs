@@ -1,0 +1,77 @@
+//! The commands of each group of the release checks.
+//!
+//! Invariant: the selection always upgrades from the newest and the oldest release, and successive minor versions take
+//! turns with the others.
+
+use crate::chaos::workers::RELEASES;
+
+/// The names of the groups. The workflows run them on separate machines.
+pub(crate) const GROUPS: [&str; 6] = ["compat", "long", "stock", "upgrade", "model", "plant"];
+
+/// How much of the checks that grow with each release a run has.
+#[derive(Clone, Copy)]
+pub(crate) enum Extent {
+    /// Three releases, and the bugs in changed files. The number is this tree's minor version.
+    Selection(usize),
+    All,
+}
+
+impl Extent {
+    /// The commands of xtask that a group runs.
+    pub(crate) fn commands(self, group: &str) -> Vec<String> {
+        let fixed = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect();
+        match group {
+            "long" => fixed(&["test --long --keep-going", "chaos workers --machines"]),
+            "stock" => fixed(&[
+                "trial stock",
+                "trial programs",
+                "trial sequences",
+                "trial apps --modes start,run,line",
+                "trial leave-redis",
+            ]),
+            "upgrade" => [fixed(&["chaos upgrade", "trial rollback"]), self.worker_upgrades()].concat(),
+            "plant" => {
+                let flag = if matches!(self, Extent::All) { "" } else { " --changed" };
+                ["plant", "sim slot --bugs", "sim members --bugs"].map(|line| format!("{line}{flag}")).into()
+            }
+            command => fixed(&[command]),
+        }
+    }
+
+    fn worker_upgrades(self) -> Vec<String> {
+        let upgrade = |release, language| format!("chaos workers --upgrade --from {release} --language {language}");
+        self.releases().into_iter().flat_map(|release| [upgrade(release, "js"), upgrade(release, "python")]).collect()
+    }
+
+    fn releases(self) -> Vec<&'static str> {
+        let [newest, middle @ .., oldest] = RELEASES;
+        match self {
+            Extent::Selection(minor) => vec![newest, middle[minor % middle.len()], oldest],
+            Extent::All => RELEASES.into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{released, run};
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn successive_versions_upgrade_from_every_release() {
+        let selections: Vec<_> = (7..5 + RELEASES.len()).map(|minor| Extent::Selection(minor).releases()).collect();
+        for releases in &selections {
+            assert!(matches!(releases[..], [released::LATEST, _, "be47f4b"]), "{releases:?}");
+        }
+        assert_eq!(BTreeSet::from_iter(selections.concat()), BTreeSet::from_iter(Extent::All.releases()));
+    }
+
+    #[test]
+    fn the_workflows_run_every_group() {
+        for name in ["release.yml", "scheduled.yml"] {
+            let workflow = std::fs::read_to_string(run::root().join(".github/workflows").join(name)).unwrap();
+            assert!(workflow.contains(&format!("group: [{}]", GROUPS.join(", "))), "{name}");
+        }
+    }
+}
