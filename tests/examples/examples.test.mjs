@@ -206,7 +206,8 @@ const CHECKS = {
 const names = readdirSync(pathOf("target"), { withFileTypes: true }).flatMap((entry) => (entry.isDirectory() ? [entry.name] : []));
 
 test("each example has a check, and its manifest names the versions that the check runs", () => {
-  assert.deepEqual(names.toSorted(), Object.keys(CHECKS).sort());
+  const hasOwnFile = (/** @type {string} */ name) => existsSync(pathOf(`${name}.test.mjs`));
+  assert.deepEqual(names.filter((name) => !hasOwnFile(name)).sort(), Object.keys(CHECKS).sort());
   const npm = { ...JSON.parse(read("package.json")).dependencies, "starling-worker": "file:../../worker/js" };
   const pip = [...read("requirements.txt").split("\n"), "../../worker/python"];
   for (const name of names) {
