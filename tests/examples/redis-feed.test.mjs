@@ -64,6 +64,7 @@ async function startCluster(t, command) {
   const until = (/** @type {() => unknown} */ holds) => instances[0].until(holds);
   const leads = async (/** @type {Application} */ app) => /^starling_bridge_leads 1$/m.test(await (await fetch(`${app.admin[1]}/metrics`)).text());
   await Promise.all(instances.map((app) => app.serving()));
+  assert.ok((await redis.pubSubNumSub("feed")).feed > 0, "the bridge must read before an instance serves");
   await until(async () => (await Promise.all(instances.map(leads))).filter(Boolean).length === 1);
 
   /** Publishes as the backend does. */

@@ -62,7 +62,8 @@ pub(super) fn report(node: &NodeState, server: &str, adapter: &AdapterUse) {
             );
         }
         (_, None) if has_several || node.mesh.is_some() => tracing::info!(
-            "if each process emits what it receives from a message bus, clients get that twice: use --adapter keep"
+            "if each process emits what it receives from a message bus, clients get a copy from each: emit that only \
+             locally, or use --adapter keep"
         ),
         (AdapterMode::Listen | AdapterMode::Replace, _) => {}
     }

@@ -146,10 +146,10 @@ impl Election {
         due.into_iter().chain(self.awaited.as_ref().map(|other| other.until)).min()
     }
 
-    /// Handles a new subscription to the election channel. If this node `led` when its connection broke, it claims
-    /// leadership immediately, because the other nodes probably lost their connections too.
-    pub(crate) fn handle_connected(&mut self, led: bool, now: Instant) {
-        self.state = State::Follower(if led { now } else { now + LEADER_TIMEOUT });
+    /// Handles a new subscription to the election channel. This node claims leadership immediately if that `is_vacant`:
+    /// it is the first node, or it led when its connection broke, and the other nodes probably lost theirs too.
+    pub(crate) fn handle_connected(&mut self, is_vacant: bool, now: Instant) {
+        self.state = State::Follower(if is_vacant { now } else { now + LEADER_TIMEOUT });
     }
 
     /// Handles the loss of the connection. Returns whether this node was the leader.

@@ -38,7 +38,7 @@ const OPTIONAL: &str = "optional";
 pub(super) async fn run(bridge: &Bridge) {
     let mut election = Election::new(bridge.uid.clone());
     let mut inbound = Inbound::new(bridge);
-    let (mut backoff, mut rejoin, mut led) = (Backoff::new(), Rejoin::default(), false);
+    let (mut backoff, mut rejoin, mut led) = (Backoff::new(), Rejoin::default(), None);
     loop {
         let name = format!("starling-{}-hears", bridge.context.settings().config.cluster.node);
         let error = match Link::open(&bridge.redis, &bridge.url, &name, decoder_limits(bridge).bytes).await {
@@ -55,7 +55,7 @@ pub(super) async fn run(bridge: &Bridge) {
                 };
                 let Err(error) = subscriber.run(led).await;
                 bridge.subscribed.take();
-                led = election.handle_disconnected();
+                led = Some(election.handle_disconnected());
                 bridge.context.metrics.bridge_leads.set(0);
                 error
             }
@@ -82,11 +82,16 @@ struct Subscriber<'a, 'b> {
 }
 
 impl Subscriber<'_, '_> {
-    async fn run(&mut self, led: bool) -> Result<Infallible, LinkError> {
+    /// `led` is whether this node was the leader on its previous connection, if it has had one.
+    async fn run(&mut self, led: Option<bool>) -> Result<Infallible, LinkError> {
+        let is_vacant = match led {
+            Some(led) => led,
+            None => self.is_first_node().await?,
+        };
         self.say(&[&[b"SUBSCRIBE", self.bridge.channels.election().as_bytes()]]).await?;
         self.bridge.set_status(Side::Subscriber, None);
         self.note_reply();
-        self.election.handle_connected(led && !self.rejoin.is_pending(clock::now()), clock::now());
+        self.election.handle_connected(is_vacant && !self.rejoin.is_pending(clock::now()), clock::now());
         let mut second = interval(Duration::from_secs(1));
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut surveys = self.bridge.surveyed.subscribe();
@@ -125,6 +130,16 @@ impl Subscriber<'_, '_> {
                 () = self.bridge.failed_over.notified() => return Err(LinkError::Replica),
                 () = &mut leaving, if !self.election.is_leaving() => self.election.leave(clock::now()),
             }
+        }
+    }
+
+    /// Whether no other node takes part in the election, so that waiting for a heartbeat would only lose messages.
+    async fn is_first_node(&mut self) -> Result<bool, LinkError> {
+        match self.link.query(&[b"PUBSUB", b"NUMSUB", self.bridge.channels.election().as_bytes()]).await {
+            Ok(reply) => Ok(matches!(reply[..], [_, Part::Integer(0)])),
+            // The user's ACL may forbid `PUBSUB`.
+            Err(LinkError::Refused(_)) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
