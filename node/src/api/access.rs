@@ -329,7 +329,8 @@ mod tests {
     #[test]
     fn a_bearer_is_read_whatever_the_case_of_its_scheme() {
         let key = |value: &str| {
-            let headers = HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_str(value).unwrap())]);
+            let headers =
+                HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_bytes(value.as_bytes()).unwrap())]);
             bearer(&headers).map(<[u8]>::to_vec)
         };
         assert_eq!((key("Bearer abc"), key("bearer  abc ")), (Some(b"abc".to_vec()), Some(b"abc".to_vec())));

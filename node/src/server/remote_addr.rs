@@ -199,7 +199,7 @@ mod tests {
     fn client_info(from: &str, secure: bool, lines: &[(&'static str, &str)]) -> ClientInfo {
         let mut headers = HeaderMap::new();
         for (name, value) in lines {
-            headers.append(*name, value.parse().unwrap());
+            headers.append(*name, http::HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         let trusted = Networks(vec!["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()]);
         ClientInfo::of(RemoteAddr { address: from.parse().unwrap(), secure, ends: None }, &headers, &trusted)

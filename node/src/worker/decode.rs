@@ -253,7 +253,7 @@ fn verdict(accept: bool, response: Response) -> Result<Verdict, FieldError> {
     let mut headers = HeaderMap::new();
     for (name, value) in response.headers {
         // An application can derive a header from a client's input, so an invalid one must not end the link.
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes())) {
             headers.try_append(name, value).map_err(|_| FieldError::Invalid("too many headers"))?;
         }
     }

@@ -121,7 +121,7 @@ fn key_in(info: &[u8], algorithm: Algorithm) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use base64::engine::general_purpose::STANDARD;
-    use rcgen::{CertificateParams, DnType, Issuer, KeyPair, PublicKeyData};
+    use rcgen::{CertificateParams, DnType, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 
     use super::*;
 
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn every_format_yields_the_key_and_none_passes_for_a_secret() {
-        let pair = KeyPair::generate().unwrap();
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = params("issuer").self_signed(&pair).unwrap();
         let (pem, info) = (pair.public_key_pem(), pair.subject_public_key_info());
         for content in [
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn the_authority_of_a_chain_is_no_key_for_tokens() {
-        let [authority, first, second] = [(); 3].map(|()| KeyPair::generate().unwrap());
+        let [authority, first, second] = [(); 3].map(|()| KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap());
         let root = params("authority").self_signed(&authority).unwrap();
         let leaf = params("issuer").signed_by(&first, &Issuer::new(params("authority"), &authority)).unwrap();
         let keys = |pems: [String; 2]| read(pems.concat().as_bytes(), Algorithm::Es256).unwrap();

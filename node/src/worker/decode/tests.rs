@@ -134,3 +134,10 @@ proptest! {
         prop_assert!(!matches!(decode(&mut buffer), Ok(None)) && buffer.is_empty());
     }
 }
+
+#[test]
+fn a_header_of_the_application_may_have_text_beyond_ascii() {
+    let response = serde_json::from_str(r#"{"headers": [["set-cookie", "city=Köln"], ["x-split", "a\nb"]]}"#).unwrap();
+    let Ok(Verdict::Accept(Acceptance { headers, .. })) = verdict(true, response) else { panic!("no acceptance") };
+    assert_eq!(headers.values().collect::<Vec<_>>(), ["city=Köln"]);
+}
