@@ -5,6 +5,7 @@
 
 import { once } from "node:events";
 import { io } from "socket.io-client";
+import { hasWebSocket } from "../tests/support/load/crowd.mjs";
 import { until } from "../tests/support/wait.mjs";
 
 const [url, users] = process.argv.slice(2);
@@ -15,7 +16,7 @@ const clients = [];
 while (clients.length < Number(users)) {
   const batch = Array.from({ length: Math.min(BATCH, Number(users) - clients.length) }, () => io(url, { forceNew: true }));
   await Promise.all(batch.map((client) => once(client, "hello")));
-  await until(() => batch.every((client) => client.io.engine.transport.name === "websocket"), WAIT_MS, () => "the users to upgrade");
+  await until(() => batch.every(hasWebSocket), WAIT_MS, () => "the users to upgrade");
   clients.push(...batch);
 }
 process.on("disconnect", () => process.exit());

@@ -6,6 +6,7 @@
 
 import assert from "node:assert/strict";
 import { io } from "socket.io-client";
+import { hasWebSocket } from "../../tests/support/load/crowd.mjs";
 import { isolate } from "../../tests/support/machines.mjs";
 import { pause, until } from "../../tests/support/wait.mjs";
 import { pathOf } from "./catalog.mjs";
@@ -17,9 +18,6 @@ const ARRIVALS = 200;
 const PAGES = 10;
 /** How long to wait for the upgrade of one client, for those of all, and for an ack or a page. */
 const [UPGRADE_MS, SETTLE_MS, REPLY_MS] = [1000, 5000, 3000];
-
-/** @param {import("socket.io-client").Socket} client */
-const hasWebSocket = (client) => client.connected && client.io.engine.transport.name === "websocket";
 
 /** @param {Promise<boolean>[]} attempts */
 const successes = async (attempts) => (await Promise.allSettled(attempts)).filter(({ value }) => value).length;

@@ -5,6 +5,7 @@
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { io } from "socket.io-client";
 import { starling } from "../../tests/support/cluster.mjs";
+import { hasWebSocket } from "../../tests/support/load/crowd.mjs";
 import { pause, until } from "../../tests/support/wait.mjs";
 import { indexBy } from "../../tests/chaos/workers/check/record.mjs";
 import { now } from "../../tests/chaos/workers/clock.mjs";
@@ -23,8 +24,6 @@ const [kind, server, size] = process.argv.slice(2);
 const servers = new Servers();
 const clients = [];
 
-const hasUpgraded = ({ socket }) => socket.connected && socket.io.engine.transport.name === "websocket";
-
 /** All requests of one session go to one address, which gives stock servers their sticky sessions. */
 async function connectUpTo(count) {
   const connectInTurn = async () => {
@@ -36,7 +35,7 @@ async function connectUpTo(count) {
       socket.on("event", (id) => client.received.add(id));
       socket.on("notice", () => (client.notices += 1));
       socket.on("disconnect", () => (client.disconnects += 1));
-      await until(() => hasUpgraded(client), WAIT_MS, () => "a client to connect and upgrade");
+      await until(() => hasWebSocket(socket), WAIT_MS, () => "a client to connect and upgrade");
     }
   };
   await Promise.all(Array.from({ length: CONNECTING_AT_ONCE }, connectInTurn));

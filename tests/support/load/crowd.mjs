@@ -18,8 +18,8 @@ const CONNECTING_MAX = 30;
 const UPGRADE_MS = 15_000;
 const WAIT_MS = 60_000;
 
-/** @param {Member} member */
-const hasWebSocket = ({ socket }) => socket.connected && socket.io.engine.transport.name === "websocket";
+/** @param {import("socket.io-client").Socket} socket */
+export const hasWebSocket = (socket) => socket.connected && socket.io.engine.transport.name === "websocket";
 
 export class Crowd {
   /** @type {Member[]} */
@@ -51,8 +51,8 @@ export class Crowd {
       void new Promise((resolve) => member.socket.once("connect", resolve).once("connect_error", resolve).connect()).then(() => (connecting -= 1));
     }
     // The result reports the members that have not upgraded by then.
-    await until(() => this.members.every(hasWebSocket), UPGRADE_MS, () => "").catch(() => {});
-    return this.members.filter(hasWebSocket).length;
+    await until(() => this.members.every(({ socket }) => hasWebSocket(socket)), UPGRADE_MS, () => "").catch(() => {});
+    return this.members.filter(({ socket }) => hasWebSocket(socket)).length;
   }
 
   /**
