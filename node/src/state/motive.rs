@@ -12,6 +12,8 @@ pub(crate) enum Motive {
     Wait,
     /// Their wait keeps growing beyond the ping timeout.
     Backlog,
+    /// A move for one of those has sent a node more clients than it can serve.
+    Overshoot,
 }
 
 impl Motive {
@@ -25,6 +27,7 @@ impl Motive {
             Motive::Uneven => "uneven",
             Motive::Wait => "wait",
             Motive::Backlog => "backlog",
+            Motive::Overshoot => "overshoot",
         }
     }
 
@@ -34,6 +37,9 @@ impl Motive {
             Motive::Wait => "packets wait more than a second for this instance's process, while another has no backlog",
             Motive::Backlog => {
                 "the backlog of this instance's process has grown beyond `pingTimeout`, while another has none"
+            }
+            Motive::Overshoot => {
+                "too many of the clients that left an overloaded instance have reconnected to this one"
             }
         }
     }

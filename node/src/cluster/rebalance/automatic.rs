@@ -1,7 +1,8 @@
 //! Begins a rebalance without a command, as `cluster.balance` allows.
 //!
 //! Invariants:
-//! - A node requests the others' reports only while it is overloaded, or as the first member after a node has joined.
+//! - A node requests the others' reports only while it is overloaded or has recently shed for that, or as the first
+//!   member after a node has joined.
 //! - Nothing moves unless every member replies, which a node of an earlier release does not.
 
 use std::{future::pending, time::Duration};
@@ -21,6 +22,7 @@ use super::{
 };
 use crate::{
     api::MemberState,
+    metrics::{Label as _, Transport},
     runtime::{
         clock,
         time::{IDLE_TICK, next_tick},
@@ -85,27 +87,31 @@ fn sample(context: &Context) -> Sample {
     let own = links.iter().filter(|link| is_start && link.hello().is_own);
     let wait = own.map(|link| (link.wait().duration(now), link.wait().is_blocked(now))).max().unwrap_or_default();
     let is_deploying = context.reloads.report(None).is_some_and(|reload| reload.running);
-    Sample { members: members(context), is_ready: context.health.ready().ok && !is_deploying, wait }
+    let open = Transport::ALL.iter().map(|transport| context.metrics.connections.of(*transport).get());
+    let sessions = u64::try_from(open.sum::<i64>()).unwrap_or(0);
+    Sample { members: members(context), is_ready: context.health.ready().ok && !is_deploying, sessions, wait }
 }
 
 async fn consider(coordinator: &Coordinator) {
     let Coordinator { context, local, .. } = coordinator;
     let (own, first) = (local.standing(), members(context).iter().map(|(node, _)| *node).min());
     let compares = own.evens && first == Some(context.node) && local.watch(|watch| watch.is_comparison_due());
-    if own.overload.is_none() && !compares {
+    // The clients that this node has shed may overload another one.
+    let relieves = own.overload.is_some() || own.recent_relief_s().is_some();
+    if !relieves && !compares {
         return;
     }
     let Some((loads, standings)) = gather(context, own.clone()).await else { return };
     let counts: Vec<MemberLoad> = loads.iter().map(|(_, load)| load.clone()).collect();
     let Ok(even) = plan::plan(&counts, None) else { return };
-    let decide = if own.overload.is_some() { decision::for_overload } else { decision::for_new_nodes };
+    let decide = if relieves { decision::for_overload } else { decision::for_new_nodes };
     let is_decided = match decide(&standings, &even) {
         Decision::Move(next) if loads[next.leader].0 == context.node => carry_out(coordinator, loads, next).await,
         Decision::Move(_) | Decision::Later => false,
         Decision::Stay => true,
     };
     // If the members have changed meanwhile, the next comparison is not due yet.
-    if is_decided && own.overload.is_none() && local.watch(|watch| watch.is_comparison_due()) {
+    if is_decided && !relieves && local.watch(|watch| watch.is_comparison_due()) {
         local.watch(Watch::note_compared);
     }
 }

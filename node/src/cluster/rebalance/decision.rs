@@ -5,6 +5,8 @@
 //! - For an overload, only overloaded nodes shed. The first of them coordinates.
 //! - An overload that has begun after clients were moved for another one may have come with those clients. Its node
 //!   sheds only its excess over the mean, so that one user cannot drive the others from node to node.
+//! - A node to which a move has sent too many clients passes on at most those that it has gained, and only for a time
+//!   that such further moves do not extend.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +19,8 @@ pub(super) const STABLE_S: u64 = 60;
 const NOTICED_S: u64 = 2;
 /// For this long after a move, a new overload may be its result.
 const FOLLOWS_S: u64 = 600;
+/// For this long after a move, a node that it has overloaded passes clients on.
+pub(super) const OVERSHOOT_S: u64 = 120;
 /// A node is uneven if it is this far from the mean, in percent, and further than chance explains.
 const UNEVEN_PERCENT: u64 = 15;
 
@@ -27,6 +31,8 @@ pub(super) struct Standing {
     pub(super) connections: u64,
     /// Its connections without the handshakes that still wait, which may end up on another node.
     pub(super) sessions: u64,
+    /// By how many its sessions exceed their lowest number in the last `OVERSHOOT_S`.
+    pub(super) gained: u64,
     /// How long it has been ready, and without a deploy.
     pub(super) ready_s: u64,
     /// The time since it has seen a node leave or restart.
@@ -40,10 +46,19 @@ pub(super) struct Standing {
     /// How long its processes have been behind, and whether their wait grows.
     pub(super) behind_s: u64,
     pub(super) is_growing: bool,
+    /// Whether their wait rises, which shows sooner and at a shorter wait.
+    pub(super) is_rising: bool,
     /// The time since it has shed for an overload, unless the members have changed since.
     pub(super) relieved_s: Option<u64>,
     /// Whether it has recently given up a rebalance.
     pub(super) is_paused: bool,
+}
+
+impl Standing {
+    /// The time since it has shed for an overload, while those clients may still overload another node.
+    pub(super) fn recent_relief_s(&self) -> Option<u64> {
+        self.relieved_s.filter(|ago| *ago < OVERSHOOT_S)
+    }
 }
 
 /// A rebalance that is to begin.
@@ -96,7 +111,20 @@ pub(super) fn for_overload(nodes: &[Standing], even: &Plan) -> Decision {
     plan(Motive::Backlog, &most)
         .or_else(|| plan(Motive::Wait, &excess))
         .or_else(|| plan(Motive::Wait, &third))
+        .or_else(|| overshoot(nodes, even).map(Decision::Move))
         .unwrap_or(Decision::Stay)
+}
+
+/// Corrects a move whose clients the balancer has spread unevenly. The first node that has shed for it coordinates.
+fn overshoot(nodes: &[Standing], even: &Plan) -> Option<Move> {
+    let leader = nodes.iter().position(|it| it.recent_relief_s().is_some())?;
+    let moved_s = nodes.iter().filter_map(Standing::recent_relief_s).max()?;
+    let limit = |it: &Standing| {
+        let is_harmed = it.is_rising && it.behind_s < moved_s && (it.evens || it.behind_s > 0);
+        if is_harmed && it.sessions > even.target { it.gained.min(it.sessions - even.mean) } else { 0 }
+    };
+    let plan = Plan { mean: even.mean, target: 0, limits: nodes.iter().map(limit).collect() };
+    plan.limits.iter().any(|limit| *limit > 0).then_some(Move { motive: Motive::Overshoot, plan, leader })
 }
 
 /// Decides about the connections after a node has joined. The first node coordinates.

@@ -18,7 +18,7 @@ const CALM: Duration = Duration::from_millis(250);
 /// The recent waits of one instance.
 #[derive(Debug, Default)]
 pub(super) struct Gauge {
-    /// The waits since the processes fell behind or were last blocked, oldest first.
+    /// The waits since the processes were last calm or blocked, oldest first.
     waits: VecDeque<Duration>,
     latest: Duration,
     /// The samples since the processes fell behind.
@@ -33,7 +33,7 @@ impl Gauge {
         self.latest = wait;
         self.behind_s = if wait >= BEHIND { self.behind_s + 1 } else { 0 };
         self.since_move = self.since_move.map(|time| time + Duration::from_secs(1)).filter(|time| *time <= wait);
-        if wait < BEHIND || is_blocked || self.since_move.is_some() {
+        if wait < CALM || is_blocked || self.since_move.is_some() {
             return self.waits.clear();
         }
         if self.waits.len() == TREND {
@@ -50,17 +50,27 @@ impl Gauge {
         self.behind_s
     }
 
+    /// How many of the latest waits were at least `BEHIND`.
+    fn lasting(&self) -> usize {
+        self.waits.iter().rev().take_while(|wait| **wait >= BEHIND).count()
+    }
+
+    /// Whether the wait has lasted and has risen, however short it still is.
+    pub(super) fn is_rising(&self) -> bool {
+        self.waits.iter().nth_back(LASTING - 1).is_some_and(|earlier| self.latest > *earlier)
+    }
+
     pub(super) fn is_growing(&self) -> bool {
         // The halves are compared by their least waits, which a single slow handler does not raise.
         let least = |skip| self.waits.iter().skip(skip).take(TREND / 2).min().copied().unwrap_or_default();
-        self.waits.len() == TREND && least(TREND / 2) >= least(0) + CHANGE_MIN / 2 && self.latest > least(TREND / 2)
+        self.lasting() == TREND && least(TREND / 2) >= least(0) + CHANGE_MIN / 2 && self.latest > least(TREND / 2)
     }
 
     pub(super) fn overload(&self, ping_timeout: Duration) -> Option<Motive> {
         if self.latest > ping_timeout && self.is_growing() {
             Some(Motive::Backlog)
         } else {
-            (self.waits.len() >= LASTING).then_some(Motive::Wait)
+            (self.lasting() >= LASTING).then_some(Motive::Wait)
         }
     }
 
@@ -101,6 +111,20 @@ mod tests {
             gauge.overload(Duration::from_secs(20)).is_some()
         });
         assert_eq!(first, Some(33));
+    }
+
+    #[test]
+    fn a_short_wait_rises_only_if_it_lasts_and_grows() {
+        let rises = |waits: [u64; 6]| {
+            let mut gauge = Gauge::default();
+            for ms in waits {
+                gauge.sample(Duration::from_millis(ms), false);
+            }
+            gauge.is_rising()
+        };
+        assert!(rises([240, 260, 280, 300, 320, 340]));
+        assert!(!rises([220, 240, 260, 280, 300, 320]));
+        assert!(!rises([900, 800, 700, 600, 500, 400]));
     }
 
     #[test]

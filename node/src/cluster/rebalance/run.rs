@@ -26,7 +26,6 @@ use tokio::{
 use super::{decision::Standing, tally::Tally, watch::Watch};
 use crate::{
     cluster::shedder::Shedder,
-    metrics::{Label as _, Transport},
     runtime::{clock, pace::Pace},
     shard::context::Context,
     state::{motive::Motive, shutdown::Urgency},
@@ -92,9 +91,8 @@ impl Rebalancer {
 
     pub(super) fn standing(&self) -> Standing {
         let (settings, connections) = (self.context.settings(), self.context.open_connections() as u64);
-        let open = Transport::ALL.iter().map(|transport| self.context.metrics.connections.of(*transport).get());
         let standing = self.watch(|watch| watch.standing(settings.config.balance, settings.session.ping_timeout));
-        Standing { connections, sessions: u64::try_from(open.sum::<i64>()).unwrap_or(0), ..standing }
+        Standing { connections, ..standing }
     }
 
     /// Handles a peer's request. While this node coordinates rounds, it reports that the rebalance goes on.
@@ -146,8 +144,8 @@ impl Rebalancer {
         if !begun {
             return refusal(ALREADY_MOVING);
         }
-        if command.motive.is_some_and(Motive::is_overload) {
-            self.watch(Watch::note_relief);
+        if let Some(motive) = command.motive.filter(|motive| motive.is_overload()) {
+            self.watch(|watch| watch.note_relief(motive));
         }
         self.wake.notify_one();
         moving

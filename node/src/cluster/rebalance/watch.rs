@@ -1,12 +1,12 @@
 //! What a node remembers for automatic rebalances: its wait, its readiness, the members and the last moves.
 //! It performs no I/O, and counts time in samples, of which there is one per second.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use mesh::NodeId;
 
 use super::{
-    decision::{STABLE_S, Standing},
+    decision::{OVERSHOOT_S, STABLE_S, Standing},
     gauge::Gauge,
 };
 use crate::{config::Balancing, state::motive::Motive};
@@ -22,6 +22,7 @@ pub(super) struct Sample {
     /// The members, each with its generation.
     pub(super) members: Vec<(NodeId, u64)>,
     pub(super) is_ready: bool,
+    pub(super) sessions: u64,
     /// The longest wait of the instance's own processes, and whether that process is blocked.
     pub(super) wait: (Duration, bool),
 }
@@ -31,6 +32,8 @@ pub(super) struct Watch {
     now: u64,
     gauge: Gauge,
     ready_s: u64,
+    /// The sessions at each of the last `OVERSHOOT_S` samples.
+    sessions: VecDeque<u64>,
     members: Vec<(NodeId, u64)>,
     changed_at: u64,
     departed_at: Option<u64>,
@@ -45,8 +48,13 @@ pub(super) struct Watch {
 
 impl Watch {
     /// Returns whether the members have changed.
-    pub(super) fn sample(&mut self, Sample { members, is_ready, wait: (wait, is_blocked) }: Sample) -> bool {
+    pub(super) fn sample(&mut self, sample: Sample) -> bool {
+        let Sample { members, is_ready, sessions, wait: (wait, is_blocked) } = sample;
         self.now += 1;
+        if self.sessions.len() as u64 == OVERSHOOT_S {
+            self.sessions.pop_front();
+        }
+        self.sessions.push_back(sessions);
         self.gauge.sample(wait, is_blocked);
         self.ready_s = if is_ready { self.ready_s + 1 } else { 0 };
         if members == self.members {
@@ -68,9 +76,13 @@ impl Watch {
             Balancing::Backlog => *motive == Motive::Backlog,
             Balancing::Even => true,
         };
+        let sessions = self.sessions.back().copied().unwrap_or(0);
         Standing {
+            sessions,
+            gained: self.sessions.iter().min().map_or(0, |least| sessions - least),
             ready_s: self.ready_s,
             departure_s: self.departed_at.map(|at| self.now - at),
+            is_rising: self.gauge.is_rising() && balancing != Balancing::Never,
             evens: balancing == Balancing::Even,
             is_calm: self.gauge.is_calm(),
             overload: self.gauge.overload(ping_timeout).filter(is_wanted),
@@ -92,8 +104,10 @@ impl Watch {
     }
 
     /// Records that this node begins to shed for an overload.
-    pub(super) fn note_relief(&mut self) {
-        self.relieved_at = Some(self.now);
+    pub(super) fn note_relief(&mut self, motive: Motive) {
+        if motive != Motive::Overshoot {
+            self.relieved_at = Some(self.now);
+        }
         self.gauge.restart();
     }
 
@@ -114,11 +128,16 @@ impl Watch {
 mod tests {
     use super::*;
 
-    /// Passes `seconds` with these generations of the nodes 0, 1 and so on, and with a wait of 2 s.
+    /// Passes `seconds` with these generations of the nodes 0, 1 and so on, with a wait of 2 s and a new session each second.
     fn pass(watch: &mut Watch, seconds: u64, generations: &[u64]) -> Standing {
         for _ in 0..seconds {
             let members = (0..).map(NodeId).zip(generations.iter().copied()).collect();
-            watch.sample(Sample { members, is_ready: true, wait: (Duration::from_secs(2), false) });
+            watch.sample(Sample {
+                members,
+                is_ready: true,
+                sessions: watch.now,
+                wait: (Duration::from_secs(2), false),
+            });
         }
         watch.standing(Balancing::Even, Duration::from_secs(20))
     }
@@ -157,6 +176,16 @@ mod tests {
             results.map(|(clients, had_effect)| watch.note_result(clients, had_effect)),
             [false, false, false, true]
         );
+    }
+
+    #[test]
+    fn only_recent_sessions_count_as_gained_and_an_overshoot_is_no_new_relief() {
+        let mut watch = Watch::default();
+        assert_eq!(pass(&mut watch, 600, &[1]).gained, OVERSHOOT_S - 1);
+        for (motive, ago) in [(Motive::Backlog, 10), (Motive::Overshoot, 20)] {
+            watch.note_relief(motive);
+            assert_eq!(pass(&mut watch, 10, &[1]).relieved_s, Some(ago));
+        }
     }
 
     #[test]

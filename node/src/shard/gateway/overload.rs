@@ -4,6 +4,7 @@
 //! - Shedding closes the transport and never sends a Socket.IO DISCONNECT, after which stock clients do not reconnect.
 //! - The connections that have been idle longest go first. Those that wait for a reply go last. None is shed twice.
 //! - For an overload the order is arbitrary, because idle connections would take no load with them.
+//!   After an overshoot the newest go first, because those have just been moved.
 //! - WebSockets that this node forwards count as connections. The session's node closes them, behind its last output.
 //! - Memory is relieved in small steps, so that no more connections are closed than necessary.
 
@@ -85,10 +86,12 @@ impl Overload {
         let is_spent = if motive.is_some() { count == 0 } else { self.queue.is_empty() };
         if std::mem::replace(&mut self.motive, motive) != motive || is_spent {
             let mut candidates: Vec<(ConnKey, u32)> = not_shed(clients).filter(|(key, _)| may_move(*key)).collect();
-            if motive.is_some_and(Motive::is_overload) {
-                candidates.sort_by_cached_key(|(key, _)| clients.get(*key).map(|it| ConnectionId::of(&it.sid)));
-            } else {
-                candidates.sort_by_key(|(_, last_input)| Reverse(*last_input));
+            match motive {
+                Some(Motive::Wait | Motive::Backlog) => {
+                    candidates.sort_by_cached_key(|(key, _)| clients.get(*key).map(|it| ConnectionId::of(&it.sid)));
+                }
+                Some(Motive::Overshoot) => candidates.sort_by_key(|(key, _)| clients.get(*key).map(|it| it.opened)),
+                Some(Motive::Uneven) | None => candidates.sort_by_key(|(_, last_input)| Reverse(*last_input)),
             }
             self.queue = candidates.into_iter().map(|(key, _)| key).collect();
         }

@@ -92,3 +92,24 @@ fn uneven_nodes_wait_for_a_stable_minute_and_need_the_setting_everywhere() {
     assert_eq!(with(Standing { behind_s: 1, ..calm(0) }), Decision::Later);
     assert_eq!(with(Standing { evens: false, ..calm(0) }), Decision::Stay);
 }
+
+#[test]
+fn a_node_that_a_move_has_overloaded_passes_on_its_new_clients() {
+    let relieved = |ago| Standing { relieved_s: Some(ago), is_calm: false, behind_s: 90, ..calm(10) };
+    let full = Standing { is_calm: false, is_rising: true, gained: 40, ..calm(40) };
+    let with = |ago, full| decide(for_overload, &[calm(10), relieved(ago), full]);
+    assert_eq!(moved(with(10, full.clone())), (vec![0, 0, 20], 1));
+    assert_eq!(moved(with(10, Standing { gained: 5, ..full })).0, [0, 0, 5]);
+    assert_eq!(moved(with(10, Standing { evens: false, behind_s: 1, ..full })).0, [0, 0, 20]);
+    assert_eq!(with(OVERSHOOT_S, full.clone()), Decision::Stay);
+    let others = [
+        Standing { is_rising: false, ..full },
+        Standing { gained: 0, ..full },
+        Standing { behind_s: 10, ..full },
+        Standing { evens: false, ..full },
+        Standing { connections: 10, sessions: 10, ..full },
+    ];
+    for other in others {
+        assert_eq!(with(10, other.clone()), Decision::Stay, "{other:?}");
+    }
+}

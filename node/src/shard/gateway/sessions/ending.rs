@@ -79,7 +79,7 @@ impl Gateway {
             Some(_) if workers.connections.has_route(key) => false,
             // The instance may have other processes, which keep up.
             Some(Motive::Backlog) => workers.link_of(key).is_some_and(|it| it.wait().duration(now) > ping_timeout / 2),
-            Some(Motive::Wait | Motive::Uneven) => true,
+            Some(Motive::Wait | Motive::Overshoot | Motive::Uneven) => true,
         };
         let mut round = self.overload.begin_shedding(count, motive, &self.clients, may_move);
         while let Some(key) = self.overload.next_to_shed(&mut round, &mut self.clients, &self.pending) {
