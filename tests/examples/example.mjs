@@ -110,16 +110,22 @@ export class Example {
   async deploy() {
     const shell = this.#run(this.#blocks.find((block) => DEPLOY.test(block)));
     await this.until(() => !shells.has(shell));
-    assert.equal(shell.exitCode, 0, this.#output);
+    assert.equal(shell.exitCode, 0, this.#explained(`the deploy has ended with ${shell.signalCode ?? shell.exitCode}`));
   }
 
   /** Waits for a condition, and fails if a server ends first. */
   until(/** @type {() => unknown} */ holds, /** @type {() => string} */ what = () => String(holds)) {
     const holdsWhileServing = () => {
-      assert.ok(this.#servers.every((shell) => shells.has(shell)), `a server has ended:\n${this.#output}`);
+      const ended = this.#servers.find((shell) => !shells.has(shell));
+      if (ended) assert.fail(this.#explained(`${JSON.stringify(ended.spawnargs.at(-1).trim().split("\n").at(-1))} has ended with ${ended.signalCode ?? ended.exitCode}`));
       return holds();
     };
-    return until(holdsWhileServing, WAIT_MS, () => `${what()}\n${this.#output}`);
+    return until(holdsWhileServing, WAIT_MS, () => this.#explained(what()));
+  }
+
+  /** The end of the output comes first, because the summary of a test run has only the first lines of an error. */
+  #explained(/** @type {string} */ failure) {
+    return [failure, ...this.#output.trimEnd().split("\n").slice(-8), "The whole output:", this.#output].join("\n");
   }
 
   #serve(/** @type {string} */ commands) {

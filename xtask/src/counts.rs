@@ -57,7 +57,7 @@ pub(crate) fn nextest(output: &str) -> Result<Count> {
 pub(crate) fn failures(output: &str) -> impl Iterator<Item = &str> {
     const STARTS: [&str; 6] = ["FAIL", "ERROR:", "TIMEOUT [", "✖ ", "VIOLATION", "to repeat:"];
     let lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
-    let errors = lines.clone().skip_while(|line| *line != "✖ failing tests:").skip(1).take(20);
+    let errors = lines.clone().skip_while(|line| *line != "✖ failing tests:").skip(1).take(12);
     lines.filter(|line| STARTS.iter().any(|start| line.starts_with(start))).take(10).chain(errors)
 }
 
