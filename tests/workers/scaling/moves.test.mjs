@@ -89,6 +89,22 @@ describe("in either language", { concurrency: 3 }, () => {
     assert.deepEqual([unbalanced.spread, unbalanced.total("disconnects")], [[60, 0], 0]);
   });
 
+  test("by default a replica that gets all moved clients passes on the newest when it falls behind", async (t) => {
+    const service = await startReplicas("node", 1, { test: t, env: IMPATIENT });
+    const users = new Users(service);
+    await users.fill(30);
+    const [crowded, empty] = await service.addMany(2);
+    const resident = await crowded.connect();
+    await service.switchTo([crowded]);
+    // One process can serve 15 of these users.
+    users.keepBusy({ ms: 65 });
+    await until(() => users.spread[1] >= 20, WAIT_MS, () => `two thirds of the users to move: ${users.spread}`);
+    await service.switchTo([empty]);
+    await recovered(users, 3);
+    assert.match(await traceOf(crowded), /left an overloaded instance have reconnected to this one/);
+    assert.ok(resident.connected);
+  });
+
   test("behind a balancer that sends all clients back, it gives up and reports that", async (t) => {
     const service = await startReplicas("node", 1, { test: t, flags: ["--balance"] });
     const [[first], users] = [service.instances, new Users(service)];
