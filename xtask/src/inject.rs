@@ -3,18 +3,22 @@
 //! A bug is a patch file. The text before its first diff is a description, in which a line `run: NAME` names the test
 //! or simulation that must fail. Make the diff with `git diff -U1`, so that nearby changes do not invalidate it.
 //!
-//! `cargo xtask plant` injects the bugs in `node/bugs`, which the tests of `node` and the end-to-end tests must detect.
+//! `cargo xtask plant` injects the bugs in `worker/bugs` and `node/bugs`.
 //!
 //! Invariants: the tree itself is never modified; a patch that does not apply or does not build is an error, not a
 //! detection; each detecting test must pass without the bug.
 
-use crate::{counts, install, released, run};
-use anyhow::{Context, Result, bail};
+mod detect;
+
+use crate::{install, released, run};
+use anyhow::{Context, Result};
 use clap::Args;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+pub(crate) use detect::unit_fails;
 
 /// Which bugs of a folder are injected.
 #[derive(Args, Default)]
@@ -27,11 +31,15 @@ pub(crate) struct Selection {
     changed: bool,
 }
 
-/// Injects the bugs of `node/bugs`. Returns true if each bug's test fails with the bug and passes without it.
+/// Returns true if each bug's test fails with the bug and passes without it.
 pub(crate) fn command(selection: &Selection) -> Result<bool> {
     install::npm()?;
-    check_bugs("node/bugs", selection, fails)
+    install::worker_js()?;
+    check_bugs(&[("worker/bugs", &detect::in_worker), ("node/bugs", &detect::in_node)], selection)
 }
+
+/// Runs the test that a bug names in the copy, and returns a description of the failure, if any.
+type Find<'a> = &'a dyn Fn(&TreeCopy, &str) -> Result<Option<String>>;
 
 /// A copy of the repository with its own target directory, into which bugs are injected.
 pub(crate) struct TreeCopy(PathBuf);
@@ -43,22 +51,23 @@ struct Bug {
     run: String,
 }
 
-/// Injects the selected bugs of `folder`. `find` runs the bug's test in the copy and returns a
-/// description of the failure, if any. Returns true if every bug is detected and every test passes without a bug.
+/// Injects the selected bugs of these folders. Returns true if every bug is detected and every test passes without a bug.
 ///
 /// # Errors
 /// A patch does not apply or does not build.
-pub(crate) fn check_bugs(
-    folder: &str,
-    selection: &Selection,
-    find: impl Fn(&TreeCopy, &str) -> Result<Option<String>>,
-) -> Result<bool> {
-    let bugs = read(folder, selection)?;
-    if bugs.is_empty() {
-        println!("no bug of {folder} is selected");
-        // A name that matches nothing is a mistake.
-        return Ok(selection.changed && selection.only.is_empty());
+pub(crate) fn check_bugs(folders: &[(&str, Find<'_>)], selection: &Selection) -> Result<bool> {
+    let (mut selected, mut found) = (0, 0);
+    for (folder, find) in folders {
+        let bugs = read(folder, selection)?;
+        selected += bugs.len();
+        found += if bugs.is_empty() { 0 } else { count_found(&bugs, find)? };
     }
+    println!("{found} of {selected} injected bugs found");
+    // A name that matches nothing is a mistake.
+    Ok(found == selected && (selected > 0 || selection.only.is_empty()))
+}
+
+fn count_found(bugs: &[Bug], find: Find<'_>) -> Result<usize> {
     let copy = TreeCopy(run::target().join("planted"));
     fs::create_dir_all(&copy.0)?;
     let lock = fs::File::create(copy.0.join("lock"))?;
@@ -88,17 +97,17 @@ pub(crate) fn check_bugs(
             None => println!("--- {name}: MISSED by {run}"),
         }
     }
-    println!("{found} of {} injected bugs found", bugs.len());
-    Ok(found == bugs.len())
+    Ok(found)
 }
 
 /// Reads the selected bugs of a folder, sorted by name.
 fn read(folder: &str, Selection { only, changed }: &Selection) -> Result<Vec<Bug>> {
-    let mut bugs = Vec::new();
+    let (mut bugs, changed) = (Vec::new(), changed.then(released::changed_files).transpose()?);
     for patch in run::list(&run::root().join(folder))? {
         let Some(name) = patch.file_name().and_then(|name| name.to_str()?.strip_suffix(".patch")) else { continue };
         let text = fs::read_to_string(&patch)?;
-        if name.contains(only) && (!changed || has_changed(&patch, &text)?) {
+        let mut files = modified_files(&text).map(|file| run::root().join(file)).chain([patch.clone()]);
+        if name.contains(only) && changed.as_ref().is_none_or(|changed| files.any(|file| changed.contains(&file))) {
             let run = text.lines().find_map(|line| line.strip_prefix("run: "));
             let run = run.with_context(|| format!("{name}.patch has no `run:` line"))?.to_owned();
             bugs.push(Bug { name: name.to_owned(), patch: patch.clone(), run });
@@ -106,11 +115,6 @@ fn read(folder: &str, Selection { only, changed }: &Selection) -> Result<Vec<Bug
     }
     bugs.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(bugs)
-}
-
-/// Whether a patch, or a file that it modifies, has changed since the latest release.
-fn has_changed(patch: &Path, text: &str) -> Result<bool> {
-    modified_files(text).try_fold(released::has_changed(patch)?, |any, file| Ok(any || released::has_changed(file)?))
 }
 
 fn modified_files(patch: &str) -> impl Iterator<Item = &Path> {
@@ -131,6 +135,15 @@ impl TreeCopy {
         let mut cargo = run::cargo(arguments);
         cargo.current_dir(self.tree()).env("CARGO_TARGET_DIR", self.target()).env("RUST_BACKTRACE", "0");
         cargo
+    }
+
+    /// Links a folder of installed packages into the copy.
+    fn share(&self, folder: &str) -> Result<()> {
+        let link = self.tree().join(folder);
+        if !link.is_symlink() {
+            std::os::unix::fs::symlink(run::root().join(folder), link)?;
+        }
+        Ok(())
     }
 
     /// Copies `files`, one path per line, from `root`. Deletes earlier copies of files that `root` no longer has,
@@ -165,40 +178,13 @@ fn apply(tree: &Path, patch: &Path, more: &[&str]) -> Result<()> {
     run::check(command.args(more).arg("--input").arg(patch))
 }
 
-/// Runs a test of `node`, given by its path, or an end-to-end test, given as `SUITE.test.mjs NAME PATTERN`. Returns a
-/// description if it fails.
-fn fails(copy: &TreeCopy, test: &str) -> Result<Option<String>> {
-    let Some((suite, name)) = test.split_once(".test.mjs ") else { return unit_fails(copy, "node", test) };
-    run::check(&mut copy.cargo(&["build", "--quiet", "--locked", "-p", "node", "--bins", "--examples"]))?;
-    let mut node = run::command("node");
-    node.current_dir(install::tests()).args(["--test", "--test-reporter=spec", "--test-name-pattern", name]);
-    node.arg(format!("{suite}.test.mjs")).env("STARLING_BIN", copy.target().join("debug/starling"));
-    run_test(node, test, counts::node)
-}
-
-/// Runs a crate's unit test by its path. Returns a description if it fails.
-pub(crate) fn unit_fails(copy: &TreeCopy, package: &str, test: &str) -> Result<Option<String>> {
-    let unit = ["test", "--quiet", "--locked", "-p", package, "--lib", test, "--", "--exact"];
-    run::check(&mut copy.cargo(&[&unit[..6], &["--no-run"]].concat()))?;
-    run_test(copy.cargo(&unit), test, counts::libtest)
-}
-
-fn run_test(mut command: Command, test: &str, count: fn(&str) -> Result<counts::Count>) -> Result<Option<String>> {
-    let output = command.output().with_context(|| format!("cannot run {test}"))?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    match count(&text).with_context(|| text.clone())? {
-        counts::Count { passed: 0, failed: 0 } => bail!("no test is called {test}"),
-        counts::Count { failed: 0, .. } => Ok(None),
-        counts::Count { failed, .. } => Ok(Some(format!("{failed} failed: {test}"))),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Each folder of bugs, with the crate whose unit tests its `run:` lines name.
-    const FOLDERS: [(&str, &str); 3] = [("node/bugs", "node"), ("mesh/bugs", "mesh"), ("mesh/slot-bugs", "mesh")];
+    const FOLDERS: [(&str, &str); 4] =
+        [("worker/bugs", ""), ("node/bugs", "node"), ("mesh/bugs", "mesh"), ("mesh/slot-bugs", "mesh")];
 
     fn file_contains(path: &str, text: &str) -> bool {
         fs::read_to_string(run::root().join(path)).is_ok_and(|content| content.contains(text))
@@ -209,6 +195,9 @@ mod tests {
         if let Some((suite, name)) = run.split_once(".test.mjs ") {
             let source = fs::read_to_string(install::tests().join(format!("{suite}.test.mjs"))).unwrap_or_default();
             return source.lines().any(|line| line.trim_start().starts_with("test(") && line.contains(name));
+        }
+        if let Some((file, name)) = run.split_once(".py ") {
+            return file_contains(&format!("tests/{file}.py"), &format!("def {name}("));
         }
         let Some((module, name)) = run.rsplit_once("::") else {
             return file_contains("mesh/src/slot/tests/simulation/runs.rs", &format!("name: \"{run}\""));

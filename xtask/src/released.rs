@@ -5,6 +5,7 @@
 
 use crate::run;
 use anyhow::{Context, Result};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -46,7 +47,8 @@ fn build_programs(commit: &str, programs: &[(&str, &str)]) -> Result<PathBuf> {
     export(commit, &tree)?;
     let profile = tree.with_file_name("profile.toml");
     fs::write(&profile, development_profile()?)?;
-    let mut cargo = run::cargo(&["build", "--locked", "--config"]);
+    // The release checks run tests that have timeouts meanwhile.
+    let mut cargo = run::cargo_at_low_priority(&["build", "--locked", "--config"]);
     cargo.arg(profile).args(programs.iter().flat_map(|(package, name)| ["--package", package, "--bin", name]));
     run::check(cargo.current_dir(&tree).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0"))?;
     fs::create_dir_all(&folder)?;
@@ -64,11 +66,12 @@ fn development_profile() -> Result<String> {
     Ok(manifest[start..].to_owned())
 }
 
-/// Whether a file of the working tree differs from the latest release. A file that Git does not track does.
-pub(crate) fn has_changed(file: &Path) -> Result<bool> {
-    let differences = run::output(run::command("git").args(["diff", "--name-only", LATEST, "--"]).arg(file))
+/// The files of the working tree that differ from the latest release, including those that Git does not track.
+pub(crate) fn changed_files() -> Result<BTreeSet<PathBuf>> {
+    let tracked = run::output(run::command("git").args(["diff", "--name-only", LATEST]))
         .context("cannot compare with the latest release: fetch the full history")?;
-    Ok(!differences.is_empty() || run::output(run::command("git").args(["ls-files", "--"]).arg(file))?.is_empty())
+    let untracked = run::output(run::command("git").args(["ls-files", "--others", "--exclude-standard"]))?;
+    Ok(tracked.lines().chain(untracked.lines()).map(|name| run::root().join(name)).collect())
 }
 
 #[cfg(test)]

@@ -48,7 +48,21 @@ pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
 
 /// `cargo` with these arguments; the same toolchain that built this program.
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
-    let mut cargo = command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    prepare_cargo(command(cargo_program()), arguments)
+}
+
+/// The same, with a priority between those of a normal lane and a background lane.
+pub(crate) fn cargo_at_low_priority(arguments: &[&str]) -> Command {
+    let mut nice = command("nice");
+    nice.args(["-n", "10"]).arg(cargo_program());
+    prepare_cargo(nice, arguments)
+}
+
+fn cargo_program() -> std::ffi::OsString {
+    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
+}
+
+fn prepare_cargo(mut cargo: Command, arguments: &[&str]) -> Command {
     cargo.args(arguments).env("CARGO_TERM_PROGRESS_WHEN", "never");
     // Remove the package variables that cargo set for xtask. Build scripts that read them would see a change, and cargo
     // would rebuild half the workspace.

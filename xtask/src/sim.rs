@@ -85,7 +85,8 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         Kind::Slot(slot) => slot::command(slot),
         Kind::Workers(seeds) => seeds::explore("node", "app::simulation::explore", seeds),
         Kind::Members(members) if members.bugs => {
-            inject::check_bugs("mesh/bugs", &members.selection, |copy, test| run_scenarios(copy, test, members.seeds))
+            let find = |copy: &TreeCopy, test: &str| run_scenarios(copy, test, members.seeds);
+            inject::check_bugs(&[("mesh/bugs", &find)], &members.selection)
         }
         Kind::Members(members) => {
             let mut arguments =

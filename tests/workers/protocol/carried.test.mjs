@@ -67,8 +67,8 @@ class MeshNode extends MockNode {
 }
 
 /** `last` has properties for the last node. */
-async function meshCluster(t, size = 3, last = {}) {
-  const cluster = await mockCluster(t, size, (number, nodes) => Object.assign(new MeshNode(number, nodes), number === size - 1 && last));
+async function meshCluster(t, size = 3, last = {}, options = {}) {
+  const cluster = await mockCluster(t, size, (number, nodes) => Object.assign(new MeshNode(number, nodes), number === size - 1 && last), options);
   const { nodes } = cluster;
   const counts = (kind) => nodes.map((node) => node.received(kind).length);
   return { ...cluster, far: nodes.at(-1), counts, sockets: () => nodes.map(({ sockets }) => sockets.size) };
@@ -107,6 +107,31 @@ test("a socket with clients stays when the mesh returns", async (t) => {
   far.hasUdp = true;
   await advance(5000);
   assert.deepEqual([sockets(), counts(KIND.hello), io.sockets.sockets.size], [[1, 0, 1], [1, 1, 1], 1]);
+});
+
+test("a socket stays while it may bring a response", async (t) => {
+  const { io, far, sockets } = await meshCluster(t, 3, { hasUdp: false });
+  const [handle, unanswered] = [far.handle.bind(far), []];
+  far.handle = (link, body) => (body[0] === KIND.broadcastAck ? unanswered.push([link, body]) : handle(link, body));
+  const acks = fetchAcks(io);
+  far.hasUdp = true;
+  await advance(3000);
+  assert.deepEqual(sockets(), [1, 0, 1]);
+  handle(...unanswered[0]);
+  await advance(3000);
+  assert.deepEqual([sockets(), acks.value], [[1, 0, 0], [0, 1, 2]]);
+});
+
+test("a socket stays until its node has confirmed the events that the backlog has dropped", async (t) => {
+  const { io, far, counts, sockets } = await meshCluster(t, 3, { hasUdp: false }, { maxBufferSize: 1 << 20 });
+  far.hasUdp = true;
+  far.onDial = () => {
+    far.onDial = undefined;
+    for (let count = 0; count < 8; count++) io.emit("event", "x".repeat(100_000));
+  };
+  await advance(6000);
+  const lost = far.received(KIND.hello).map((fields) => fields.json().backlog.lost);
+  assert.deepEqual([sockets(), counts(KIND.broadcast), lost], [[1, 0, 0], [8, 8, 8], [0, 0]]);
 });
 
 test("each return that does not last doubles the wait for the next", async (t) => {

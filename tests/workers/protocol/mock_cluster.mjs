@@ -118,13 +118,13 @@ export class MockNode {
   }
 }
 
-export async function mockCluster(t, size, create = (number, nodes) => new MockNode(number, nodes)) {
+export async function mockCluster(t, size, create = (number, nodes) => new MockNode(number, nodes), options = {}) {
   const [nodes, io, warnings] = [[], new Server(), []];
   io.on("connection", () => {});
   while (nodes.length < size) nodes.push(create(nodes.length, nodes));
   for (const node of nodes) await node.start();
   const stopPings = every(250, () => nodes.forEach((node) => node.send(w.begin(17))));
-  const starling = await useStarling(io, { url: nodes[0].url, onWarning: ({ message }) => warnings.push(message) });
+  const starling = await useStarling(io, { ...options, url: nodes[0].url, onWarning: ({ message }) => warnings.push(message) });
   t.after(async () => {
     stopPings();
     for (const node of nodes) node.stop();

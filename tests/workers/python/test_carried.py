@@ -189,6 +189,16 @@ def test_a_socket_stays_while_it_may_bring_an_ack(mock):
     assert mock.run(ticks=2).transports() == ([1], [2, 3])
 
 
+def test_a_socket_stays_until_its_node_has_confirmed_the_events_that_the_backlog_has_dropped(mock):
+    mock.no_udp.add(3)
+    mock.run().no_udp.clear()
+    mock.run(ticks=4)  # The next tick would dial.
+    mock.server.emit("event", "x" * 3_000_000)
+    assert mock.run(ticks=20).transports() == ([1], [2, 3])
+    assert mock.kinds(3, HELLO, BROADCAST) == [HELLO, BROADCAST, HELLO]
+    assert [Reader(body[1:]).document()["backlog"]["lost"] for body in mock.received[3] if body[0] == HELLO] == [0, 0]
+
+
 def test_each_return_that_does_not_last_doubles_the_wait_for_the_next(mock):
     seconds = []
     for _ in range(4):

@@ -27,9 +27,8 @@ pub(crate) struct Runs {
 /// Runs the simulation. Returns true if every invariant held or, with `--bugs`, every bug was found.
 pub(crate) fn command(options: &Runs) -> Result<bool> {
     if options.bugs {
-        return inject::check_bugs("mesh/slot-bugs", &options.selection, |copy, run| {
-            explore(copy, run, options.seeds.count())
-        });
+        let find = |copy: &TreeCopy, run: &str| explore(copy, run, options.seeds.count());
+        return inject::check_bugs(&[("mesh/slot-bugs", &find)], &options.selection);
     }
     seeds::explore("mesh", EXPLORE, &options.seeds)
 }
