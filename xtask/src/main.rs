@@ -22,6 +22,7 @@ mod install;
 mod instructions;
 mod k8s;
 mod kube;
+mod lanes;
 mod local_install;
 mod macos;
 mod markdown;
@@ -104,7 +105,7 @@ enum Command {
     Model(model::Options),
     /// Simulate parts of the cluster in virtual time, with more nodes and faults than real processes allow.
     Sim(sim::Options),
-    /// Inject the bugs of node/bugs into a copy of the tree, one at a time; the test that each names must fail.
+    /// Inject the bugs of node/bugs and worker/bugs into a copy of the tree, one at a time; each one's test must fail.
     Plant(inject::Selection),
     /// Fuzz every decoder of untrusted input, one target after another; fails on a crash.
     Fuzz(fuzz::Options),

@@ -6,11 +6,12 @@
 pub(crate) mod plan;
 mod record;
 
-use crate::run;
+use crate::lanes::run_stage;
 use crate::timed::Xtask;
+use crate::{binaries, clock, install, run};
 use anyhow::Result;
 use clap::Args;
-use plan::{Extent, GROUPS};
+use plan::{Extent, GROUPS, STAGES};
 use record::Record;
 
 #[derive(Args)]
@@ -29,32 +30,79 @@ pub(crate) struct Options {
 /// Returns whether every check has passed.
 pub(crate) fn command(Options { groups, all, list }: &Options) -> Result<bool> {
     let extent = if *all { Extent::All } else { Extent::Selection(env!("CARGO_PKG_VERSION_MINOR").parse()?) };
-    let selected = GROUPS.into_iter().filter(|name| groups.is_empty() || groups.iter().any(|group| group == name));
-    let checks = selected.flat_map(|group| extent.commands(group).into_iter().map(move |line| (group, line)));
+    let commands = |group: &str| {
+        if groups.is_empty() || groups.iter().any(|it| it == group) { extent.commands(group) } else { Vec::new() }
+    };
     if *list {
-        checks.for_each(|(group, line)| println!("{group:<8} cargo xtask {line}"));
+        for group in GROUPS {
+            commands(group).iter().for_each(|line| println!("{group:<8} cargo xtask {line}"));
+        }
         return Ok(true);
     }
-    let folder = run::target().join("release-checks");
-    let (xtask, record) = (Xtask::copy_to(&folder)?, Record::open(&run::root(), &folder)?);
-    println!("The checks that pass are recorded in {}. Delete it to repeat them.", record.folder().display());
-    let (mut rows, mut failed) = (Vec::new(), 0);
-    for (_, line) in checks {
-        let (result, times) = match record.times_of(&line) {
-            Some(times) => ("ok earlier", times),
-            None => {
-                println!("\n=== cargo xtask {line}");
-                let (success, times) = xtask.run(0, |child| child.args(line.split(' ')))?;
-                let times = times.to_string();
-                if success && !record.add(&line, &times)? {
-                    println!("This result is not recorded, because the files have changed during the run.");
-                }
-                failed += usize::from(!success);
-                (if success { "ok" } else { "FAILED" }, times)
-            }
-        };
-        rows.push(format!("{result:<10} {times}  cargo xtask {line}"));
+    let (start, checks) = (clock::now(), Checks::new()?);
+    if groups.len() != 1 {
+        prepare_for_lanes()?;
     }
-    println!("\n{}\n{} passed, {failed} failed", rows.join("\n"), rows.len() - failed);
+    let mut rows = Vec::new();
+    for stage in STAGES {
+        let lanes = run_stage(stage, |lane, group| -> Vec<(bool, String)> {
+            commands(group).iter().map(|line| checks.row_of(line, lane.niceness())).collect()
+        });
+        rows.extend(lanes.into_iter().flatten());
+    }
+    let failed = rows.iter().filter(|(success, _)| !success).count();
+    println!("\n--- the elapsed time and the CPU time of each check; some ran at the same time");
+    rows.iter().for_each(|(_, row)| println!("{row}"));
+    println!("all checks took {:.0} s", start.elapsed().as_secs_f64());
+    println!("{} passed, {failed} failed", rows.len() - failed);
     Ok(failed == 0)
+}
+
+/// Installs and builds what the lanes need, because they would do that at the same time and delay each other's tests.
+fn prepare_for_lanes() -> Result<()> {
+    install::everything(true)?;
+    install::client()?;
+    install::worker_js()?;
+    binaries::build()?;
+    run::build_dist().map(drop)
+}
+
+/// Runs each check that has not passed yet as a child process.
+struct Checks {
+    xtask: Xtask,
+    record: Record,
+}
+
+impl Checks {
+    fn new() -> Result<Checks> {
+        let folder = run::target().join("release-checks");
+        let (xtask, record) = (Xtask::copy_to(&folder)?, Record::open(&run::root(), &folder)?);
+        println!("The output of running checks is in {}.", folder.display());
+        println!("The checks that pass are recorded in {}. Delete it to repeat them.", record.folder().display());
+        Ok(Checks { xtask, record })
+    }
+
+    /// Whether a check has passed, and its row in the table of results.
+    fn row_of(&self, line: &str, niceness: u8) -> (bool, String) {
+        let row = |result: &str, times: &str| format!("{result:<10} {times}  cargo xtask {line}");
+        if let Some(times) = self.record.times_of(line) {
+            return (true, row("ok earlier", &times));
+        }
+        let (success, times) = self.run(line, niceness).unwrap_or_else(|error| (false, format!("{error:#}")));
+        let row = row(if success { "ok" } else { "FAILED" }, &times);
+        println!("--- {row}");
+        (success, row)
+    }
+
+    fn run(&self, line: &str, niceness: u8) -> Result<(bool, String)> {
+        println!("--- cargo xtask {line} started");
+        let words: Vec<&str> = line.split(' ').collect();
+        let (success, times, output) = self.xtask.run(&words.join("_"), niceness, |child| child.args(&words))?;
+        println!("\n=== cargo xtask {line}\n{output}");
+        let times = times.to_string();
+        if success && !self.record.add(line, &times)? {
+            println!("This result is not recorded, because the files have changed during the run.");
+        }
+        Ok((success, times))
+    }
 }

@@ -45,19 +45,24 @@ impl Xtask {
         Ok(Xtask(program))
     }
 
-    /// Runs the copy with the arguments that `prepare` adds, and returns whether it succeeded.
+    /// Runs the copy with the arguments that `prepare` adds, and returns whether it succeeded, its times and its output.
+    /// The output goes to `NAME.log` in the copy's folder.
     pub(crate) fn run(
         &self,
+        name: &str,
         niceness: u8,
         prepare: impl FnOnce(&mut Command) -> &mut Command,
-    ) -> Result<(bool, Times)> {
+    ) -> Result<(bool, Times, String)> {
+        let path = self.0.with_file_name(format!("{name}.log"));
+        let log = fs::File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
         let (report, start) = (tempfile::NamedTempFile::new()?, clock::now());
         let mut child = run::command("nice");
         child.args(["-n", &niceness.to_string()]).arg(&self.0).arg("timed").arg(report.path()).arg(&self.0);
-        let status = prepare(&mut child).status().context("cannot start nice")?;
+        let status = prepare(&mut child).stderr(log.try_clone()?).stdout(log).status().context("cannot start nice")?;
         let cpu = cpu_of_children(&fs::read_to_string(report.path())?)
             .with_context(|| format!("the command ended with {status}, and without its CPU time"))?;
-        Ok((status.success(), Times { elapsed: start.elapsed(), cpu }))
+        let times = Times { elapsed: start.elapsed(), cpu };
+        Ok((status.success(), times, String::from_utf8_lossy(&fs::read(path)?).into_owned()))
     }
 }
 

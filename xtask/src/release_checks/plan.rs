@@ -4,14 +4,22 @@
 //! turns with the others.
 
 use crate::chaos::workers::RELEASES;
+use crate::lanes::{Lane, Stage};
 
 /// The names of the groups. The workflows run them on separate machines.
 pub(crate) const GROUPS: [&str; 6] = ["compat", "long", "stock", "upgrade", "model", "plant"];
 
+/// The order of the groups on one machine. The last two run alone: `long` has time limits, and `model` searches for a
+/// fixed time.
+pub(super) const STAGES: [Stage; 2] = [
+    &[Lane::Normal(&["stock"]), Lane::Normal(&["upgrade"]), Lane::Background(&["compat", "plant"])],
+    &[Lane::Normal(&["long", "model"])],
+];
+
 /// How much of the checks that grow with each release a run has.
 #[derive(Clone, Copy)]
 pub(crate) enum Extent {
-    /// Three releases, and the bugs in changed files. The number is this tree's minor version.
+    /// Three releases with fewer clients, and the bugs in changed files. The number is this tree's minor version.
     Selection(usize),
     All,
 }
@@ -29,7 +37,7 @@ impl Extent {
                 "trial apps --modes start,run,line",
                 "trial leave-redis",
             ]),
-            "upgrade" => [fixed(&["chaos upgrade", "trial rollback"]), self.worker_upgrades()].concat(),
+            "upgrade" => [fixed(&["chaos --debug upgrade", "trial rollback"]), self.worker_upgrades()].concat(),
             "plant" => {
                 let flag = if matches!(self, Extent::All) { "" } else { " --changed" };
                 ["plant", "sim slot --bugs", "sim members --bugs"].map(|line| format!("{line}{flag}")).into()
@@ -39,7 +47,10 @@ impl Extent {
     }
 
     fn worker_upgrades(self) -> Vec<String> {
-        let upgrade = |release, language| format!("chaos workers --upgrade --from {release} --language {language}");
+        // The old side is a development build, and other groups run beside this one.
+        let size = if matches!(self, Extent::All) { "" } else { " --clients 150 --in-flight 3000" };
+        let upgrade =
+            |release, language| format!("chaos workers --upgrade --from {release} --language {language}{size}");
         self.releases().into_iter().flat_map(|release| [upgrade(release, "js"), upgrade(release, "python")]).collect()
     }
 
@@ -65,6 +76,13 @@ mod tests {
             assert!(matches!(releases[..], [released::LATEST, _, "be47f4b"]), "{releases:?}");
         }
         assert_eq!(BTreeSet::from_iter(selections.concat()), BTreeSet::from_iter(Extent::All.releases()));
+    }
+
+    #[test]
+    fn each_group_has_one_place_in_the_stages() {
+        let mut placed: Vec<_> = STAGES.concat().iter().flat_map(|lane| lane.steps()).copied().collect();
+        placed.sort_by_key(|name| GROUPS.iter().position(|group| group == name));
+        assert_eq!(placed, GROUPS);
     }
 
     #[test]

@@ -1,18 +1,15 @@
-//! Runs the steps of `cargo xtask test` concurrently, so that compilers use the CPU while end-to-end tests wait.
-//!
-//! The steps of one lane run one after another, each as a child process. The lanes of one stage run at the same time.
+//! Runs the stages of `cargo xtask test`, with each step as a child process.
 //!
 //! Invariants: no stage starts after a build has failed, or without `--keep-going` after any step; the output of steps
 //! is not interleaved, and that of a failed step is printed after the last stage.
 
-use super::plan::{self, Lane, Part};
+use super::plan::{self, Part};
 use crate::counts::{self, Count};
+use crate::lanes::{Lane, run_stage};
 use crate::timed::{Times, Xtask};
 use crate::{binaries, run};
-use anyhow::{Context, Result};
-use std::fs::{self, File};
-use std::path::PathBuf;
-use std::{fmt, thread};
+use anyhow::Result;
+use std::fmt;
 
 /// Starts the last two lines of a run.
 pub(super) const TOTALS: &str = "\nall steps took";
@@ -51,15 +48,7 @@ pub(super) fn run_all(parts: &[Part], keep_going: bool, run_job: impl Fn(Job) ->
     for &part in parts {
         let mut is_after_build = false;
         for stage in part.stages() {
-            let run_lane = |lane: Lane| -> Vec<Outcome> {
-                lane.steps().iter().map(|step| run_job(Job { step, part, lane, is_after_build })).collect()
-            };
-            thread::scope(|scope| {
-                let lanes: Vec<_> = stage.iter().map(|lane| scope.spawn(|| run_lane(*lane))).collect();
-                for lane in lanes {
-                    outcomes.extend(lane.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-                }
-            });
+            outcomes.extend(run_stage(stage, |lane, step| run_job(Job { step, part, lane, is_after_build })));
             if outcomes.iter().any(|outcome| outcome.failure.is_some() && is_fatal(outcome.job.step)) {
                 return outcomes;
             }
@@ -71,7 +60,6 @@ pub(super) fn run_all(parts: &[Part], keep_going: bool, run_job: impl Fn(Job) ->
 
 /// Runs steps as `xtask test --PART --only STEP`, with their output in a file each.
 pub(super) struct Children {
-    folder: PathBuf,
     xtask: Xtask,
 }
 
@@ -81,7 +69,7 @@ impl Children {
         let folder = run::target().join("test-steps");
         let xtask = Xtask::copy_to(&folder)?;
         println!("the output of running steps is in {}", folder.display());
-        Ok(Children { folder, xtask })
+        Ok(Children { xtask })
     }
 
     /// Runs one step. A step that cannot start, or ends without its counts, is one failure.
@@ -100,14 +88,10 @@ impl Children {
     }
 
     fn output_of(&self, Job { step, part, lane, is_after_build }: Job) -> Result<(bool, Times, String)> {
-        let path = self.folder.join(format!("{}-{step}.log", part.name()));
-        let log = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
-        let (niceness, errors) = (if matches!(lane, Lane::Background(_)) { 19 } else { 0 }, log.try_clone()?);
-        let (success, times) = self.xtask.run(niceness, |child| {
-            child.args(["test", &format!("--{}", part.name()), "--only", step]).stdout(log).stderr(errors);
+        self.xtask.run(&format!("{}-{step}", part.name()), lane.niceness(), |child| {
+            child.args(["test", &format!("--{}", part.name()), "--only", step]);
             child.envs(is_after_build.then_some((binaries::BUILT, "1")))
-        })?;
-        Ok((success, times, String::from_utf8_lossy(&fs::read(path)?).into_owned()))
+        })
     }
 }
 

@@ -3,6 +3,8 @@
 //! Invariants: the quick part needs no root, and no system package beyond those in the README, and runs no linter; at
 //! most two lanes of tests run at a time, and nothing runs beside a test of a time limit.
 
+use crate::lanes::{Lane, Stage};
+
 /// A part of the tests. `cargo xtask test --all` runs all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
@@ -37,25 +39,6 @@ impl Part {
     /// The names of the part's steps, stage by stage.
     pub(super) fn steps(self) -> impl Iterator<Item = &'static str> {
         self.stages().iter().copied().flatten().flat_map(|lane| lane.steps().iter().copied())
-    }
-}
-
-/// Lanes that run at the same time. A stage starts when the previous one has passed.
-pub(super) type Stage = &'static [Lane];
-
-/// The names of steps that run one after another.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Lane {
-    Normal(&'static [&'static str]),
-    /// Steps that only compute. They run at the lowest priority, so that they do not delay tests that have timeouts.
-    Background(&'static [&'static str]),
-}
-
-impl Lane {
-    pub(super) fn steps(self) -> &'static [&'static str] {
-        match self {
-            Lane::Normal(steps) | Lane::Background(steps) => steps,
-        }
     }
 }
 
