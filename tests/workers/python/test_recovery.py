@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import secrets
+import socket
 import time
 
 import flask
@@ -10,6 +11,7 @@ import flask_socketio
 import pytest
 import socketio
 from harness import SERVERS, TIMEOUT, RecoveringClient, linked, run, until
+from starling_worker._events.releaser import Releaser
 
 OPTIONS = {"recover": True, "serve_clients": True}
 
@@ -90,6 +92,32 @@ async def test_deploy_loses_nothing_that_handlers_emit(cluster, urls, clients, r
         assert sorted(events[3:5]) == [("finished",), ("left",)]
         assert events[5:] == ([*greeting, ("left",), *greeting] if resume else greeting)
     assert client.connects == ["new", "recovered"] and auths.count({"user": room}) == 2 + resume
+
+
+async def test_connection_that_ends_while_its_worker_releases_it_keeps_its_last_session(
+    cluster, urls, clients, monkeypatch
+):
+    old, new, release = socketio.AsyncServer(), socketio.AsyncServer(), Releaser.release
+
+    def release_late(self, connection, *arguments):
+        """The node sees the end of the connection before the worker's last `SAVE`."""
+        if "user" in connection.sessions.get("/", {}):
+            connection.sessions["/"]["user"] = "after"
+            client.eio.ws.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
+            time.sleep(0.3)
+        return release(self, connection, *arguments)
+
+    monkeypatch.setattr(Releaser, "release", release_late)
+    async with linked(cluster, old, resume=True, **OPTIONS):
+        client = await recovering(clients).open(urls[1])
+        sid = client.id
+        await old.save_session(sid, {"user": "before"})
+        await old.emit("first", to=sid)
+        await client.received(1)
+    await until(lambda: client.eio.state == "disconnected")
+    async with linked(cluster, new, resume=True, **OPTIONS):
+        await client.open(urls[1])
+        assert (client.id, await new.get_session(sid)) == (sid, {"user": "after"})
 
 
 async def test_client_that_returns_before_its_old_transport_has_ended(cluster, urls, clients):

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { describe, test } from "node:test";
+import { Releaser } from "../../../worker/js/dist/session/release.js";
 import { starling as program } from "../../support/cluster.mjs";
 import * as harness from "../../support/workers/harness.mjs";
 
@@ -98,6 +99,26 @@ describe("a deploy with resume and recover", () => {
     await start(nodes, () => ++checks > 1, { recover: true });
     await Promise.all([next(client, "connect"), old.starling.close({ window: 0 })]);
     assert.ok(client.recovered);
+  });
+
+  test("recovers the last data of a session whose connection ends while its worker releases it", async () => {
+    const old = await start(nodes, undefined, { recover: true });
+    const client = await connect(nodes[0], { auth: { user: "before" }, reconnection: true, reconnectionDelay: 200 });
+    old.io.emit("first");
+    await next(client, "first");
+    const { data } = old.io.sockets.sockets.get(client.id);
+    const { release } = Releaser.prototype;
+    // The node sees the end of the connection before the worker's last `SAVE`.
+    Releaser.prototype.release = function (...parameters) {
+      Releaser.prototype.release = release;
+      data.user = "after";
+      client.io.engine.transport.ws.terminate();
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300);
+      return release.apply(this, parameters);
+    };
+    await start(nodes, undefined, { recover: true });
+    await Promise.all([next(client, "connect"), old.starling.close({ window: 0 })]);
+    assert.deepEqual([client.recovered, await client.emitWithAck("user")], [true, "after"]);
   });
 });
 

@@ -108,7 +108,7 @@ export class Worker implements Starling {
     const [recover, resume] = [(this.#recover = Boolean(options.recover)), Boolean(options.resume)];
     const { rules } = broadcaster;
     const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, recover, resume, rules, report }));
-    const releaser = (this.#releaser = resume ? new Releaser(engine, sessions.saver, flush) : undefined);
+    const releaser = (this.#releaser = resume ? new Releaser(engine, sessions.saver, sessions.held, flush) : undefined);
     this.#endings = new Endings(engine, sessions, recover);
     this.#history = new History(cluster, broadcaster, sessions, codec, report);
     this.#queries = new Queries(cluster);
@@ -359,6 +359,7 @@ export class Worker implements Starling {
     } else {
       const connection = this.#engine.find(link, frame.conn);
       if (connection?.mustWait("packet" in frame ? frame.packet : undefined)) return false;
+      if (frame.kind === "closed") this.#releaser?.departures.closed(link, frame.conn);
       if (connection) connection.inScope(() => this.#apply(connection, frame));
       else if (frame.kind === "closed") this.#keys.withdraw(link, frame.conn);
     }

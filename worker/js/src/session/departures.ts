@@ -1,7 +1,10 @@
 // The connections that this worker has released, until their node reports how each move has ended.
 //
-// Invariant: a session that ends between two workers gets one `disconnect` here with its real reason, because no other
-// worker has a socket for it.
+// Invariants:
+// - A session that ends between two workers gets one `disconnect` here with its real reason, because no other worker has
+//   a socket for it.
+// - A session whose connection ends before its node has read the release is parked, because that node has ignored the
+//   last `SAVE`.
 
 import type { Socket } from "socket.io";
 import type { Connection } from "../engine/connection.js";
@@ -21,6 +24,7 @@ interface Snapshot {
 interface Departure {
   readonly connection: Connection;
   readonly sockets: Snapshot[];
+  readonly parks: (() => void)[];
 }
 
 export class Departures {
@@ -36,13 +40,20 @@ export class Departures {
     return Boolean(this.#links.get(link)?.awaited.size);
   }
 
-  add(connection: Connection): void {
+  /** `deferPark` returns the function that parks a socket in its present state. */
+  add(connection: Connection, deferPark: (socket: Socket) => () => void): void {
     const { link, conn } = connection;
     if (link.revision < 3) return;
     const ofLink = this.#links.get(link) ?? { all: new Map<number, Departure>(), awaited: new Set<number>() };
     this.#links.set(link, ofLink);
-    ofLink.all.set(conn, { connection, sockets: connection.sockets.filter((it) => it.connected).map(snapshotOf) });
+    const connected = connection.sockets.filter((it) => it.connected);
+    ofLink.all.set(conn, { connection, sockets: connected.map(snapshotOf), parks: connected.map(deferPark) });
     ofLink.awaited.add(conn);
+  }
+
+  /** Handles a `CLOSED` that has crossed the release. `MOVED` follows. */
+  closed(link: Link, conn: number): void {
+    for (const park of this.#links.get(link)?.all.get(conn)?.parks.splice(0) ?? []) park();
   }
 
   moved(link: Link, { conn, pending, ended, reason }: Moved): void {

@@ -103,7 +103,18 @@ export class HeldSessions {
   /** Sends the nodes the last state of a socket that has disconnected. An empty one ends the session. */
   park(socket: Socket, state: string): void {
     const held = this.#sessions.get(socket);
-    if (!held) return;
+    if (held) this.#park(socket, held, state);
+  }
+
+  /** Returns a function that parks the socket as it is now, and still works after `forget`. */
+  deferPark(socket: Socket, encode: () => string): () => void {
+    const held = this.#sessions.get(socket);
+    if (!held) return () => {};
+    const state = encode();
+    return () => this.#park(socket, held, state);
+  }
+
+  #park(socket: Socket, held: Held, state: string): void {
     this.#reports.forget(held, true);
     const others = this.#cluster.preferred.filter((link) => link.revised && link !== connectionOf(socket).link);
     const staying = others.filter((link) => !link.draining);

@@ -10,6 +10,7 @@ import { until } from "../wait.js";
 import { frames } from "../wire/outbound.js";
 import { Departures } from "./departures.js";
 import { forwardCalls } from "./forwarding.js";
+import type { HeldSessions } from "./held.js";
 import type { Saver } from "./saver.js";
 
 /** How long a move waits for acks that the client owes, if no handler waits for them. */
@@ -21,15 +22,17 @@ export class Releaser {
   readonly departures: Departures;
   readonly #engine: Engine;
   readonly #saver: Saver;
+  readonly #held: HeldSessions;
   readonly #flush: () => Promise<void>;
   /** One flush serves all connections that are released in the same turn. */
   #sharedFlush: Promise<void> | undefined;
 
   /** `flush` resolves when this worker's operations have taken effect on all nodes. */
-  constructor(engine: Engine, saver: Saver, flush: () => Promise<void>) {
+  constructor(engine: Engine, saver: Saver, held: HeldSessions, flush: () => Promise<void>) {
     this.departures = new Departures(engine);
     this.#engine = engine;
     this.#saver = saver;
+    this.#held = held;
     this.#flush = flush;
   }
 
@@ -44,7 +47,7 @@ export class Releaser {
     const canMove = () => finished && connection.sockets.every((socket) => this.#saver.encode(socket) !== "");
     if (optional && !canMove()) return link.send(frames.released(conn, true));
     const release = work.begin("release");
-    this.departures.add(connection);
+    this.departures.add(connection, (socket) => this.#held.deferPark(socket, () => this.#saver.encode(socket)));
     this.abandon(connection);
     // Otherwise what they store could overwrite what the next worker's `connection` handlers store.
     await work.idle({ handler: HANDLER_MS }, DISCONNECT_HANDLERS_MS);

@@ -107,8 +107,11 @@ class Dispatcher:
             self._sockets.apply(connection, frame)
         elif isinstance(frame, Moved) and frame.pending:
             connection.unplaced = True
-        # `CLOSED` can cross a release. `MOVED` then reports whether the sessions have ended.
-        elif not (isinstance(frame, Closed) and connection.snapshot):
+        elif isinstance(frame, Closed) and connection.snapshot:
+            # It has crossed the release, so the node has ignored the last `SAVE`. `MOVED` follows.
+            for park in connection.snapshot.parks:
+                park()
+        else:
             return self._enqueue(connection, frame)
         return []
 

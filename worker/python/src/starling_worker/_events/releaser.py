@@ -103,4 +103,5 @@ class Releaser:
         }
         get_rooms = self._server.manager.get_rooms
         sockets = {name: (socket.sid, get_rooms(socket.sid, name)) for name, socket in connection.sockets.items()}
-        return Snapshot(environ, sessions, sockets)
+        parks = [self._sockets.recovery.defer_park(socket) for socket in connection.sockets.values()]
+        return Snapshot(environ, sessions, sockets, parks)

@@ -2,7 +2,7 @@
 
 import threading
 from collections import deque
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -71,6 +71,8 @@ class Snapshot(NamedTuple):
     sessions: dict[str, Any]
     sockets: dict[str, tuple[str, list[Hashable]]]
     """The id and the rooms, by namespace."""
+    parks: list[Callable[[], None]]
+    """Each parks a socket. They run if the connection ends before its node has read the release."""
 
 
 class Scope:

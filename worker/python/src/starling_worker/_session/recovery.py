@@ -9,6 +9,9 @@ have received, and copies them to another node when the socket disconnects.
 
 import bisect
 import random
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
 
 from .._base.notices import Notices
 from .._link.links import Links
@@ -104,17 +107,15 @@ class Recovery:
         if session is None or session.parked or socket.connection.released:
             return
         if socket.admission is not Admission.PENDING:
-            others = [link for link in self._links.responsive() if link.recovers and link is not socket.connection.link]
-            if state and others:
-                backup = random.choice([link for link in others if not link.draining] or others)
-                for position, previous, packet in session.unconfirmed:
-                    backup.send(outgoing.position(position) + outgoing.emit(0, socket.sid, previous, packet))
-            report = session.claim, session.last, session.changes, state
-            self._links.send_park(outgoing.park(socket.namespace, socket.sid, *report))
-            # After a graceful close the node keeps the socket until this frame.
-            socket.connection.link.changes += 1
+            self._send_park(socket, session, state)
         session.parked = True
         self.forget(socket)
+
+    def defer_park(self, socket: Socket) -> Callable[[], None]:
+        """Returns a function that parks the socket as it was last saved, and still works after `forget`."""
+        if (session := socket.recoverable) is None or socket.admission is Admission.PENDING:
+            return lambda: None
+        return partial(self._send_park, socket, replace(session, unconfirmed=[*session.unconfirmed]), socket.state)
 
     def discard(self, frame: Restore) -> None:
         """Ends a session that this worker cannot restore, so that its client gets a new one."""
@@ -125,6 +126,17 @@ class Recovery:
             self._drop(session, len(session.unconfirmed))
             self._open.discard(session)
             self._reports.forget(socket, session.parked)
+
+    def _send_park(self, socket: Socket, session: Recoverable, state: bytes) -> None:
+        others = [link for link in self._links.responsive() if link.recovers and link is not socket.connection.link]
+        if state and others:
+            backup = random.choice([link for link in others if not link.draining] or others)
+            for position, previous, packet in session.unconfirmed:
+                backup.send(outgoing.position(position) + outgoing.emit(0, socket.sid, previous, packet))
+        report = session.claim, session.last, session.changes, state
+        self._links.send_park(outgoing.park(socket.namespace, socket.sid, *report))
+        # After a graceful close the node keeps the socket until this frame.
+        socket.connection.link.changes += 1
 
     def _delay(self, connection: Connection, session: Recoverable, packet: Packet, has_ack: bool) -> None:
         if session.size <= _EARLY_BYTES:
