@@ -71,5 +71,10 @@ fn entry_of(command: &Command) -> Option<(&str, Entry)> {
         }
         _ => return None,
     };
-    Some((&target.namespace, Entry { local: target.local, ..Entry::new(&target.rooms, &target.except, effect) }))
+    // An event that a worker has selected by its name may never be stored in its room.
+    let is_marker = matches!(command, Command::Publish(Publish { is_for_replay: false, .. }));
+    Some((
+        &target.namespace,
+        Entry { local: target.local, is_marker, ..Entry::new(&target.rooms, &target.except, effect) },
+    ))
 }

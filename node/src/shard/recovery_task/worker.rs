@@ -87,7 +87,11 @@ impl Target for Worker<'_> {
             .await?;
         self.with(|restorer| restorer.catch_up(socket, positions)).await.map_err(|_| CANCELLED)?;
         let taken = Taken { id: claim.id().clone(), session: claimed, remote };
-        self.with(|restorer| restorer.take_over(socket, taken, &entries, claim.offset()))
+        let record = self.with(|restorer| restorer.take_over(socket, taken, &entries, claim.offset()))?;
+        while self.with(|restorer| restorer.awaits_commit(socket)) {
+            sleep(RETRY).await;
+        }
+        Ok(record)
     }
 
     fn conclude(&self, result: Result<()>) {

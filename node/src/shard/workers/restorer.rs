@@ -21,6 +21,7 @@ use super::{
     host::Host,
     membership::Membership,
     recovery::{Admitted, Attempt, Failure, Refusal, Taken, Waiter},
+    sequencer,
     state::Workers,
     tracker::Tracker,
 };
@@ -166,6 +167,13 @@ impl<'a, G: Host> Restorer<'a, G> {
         let record = taken.session.to_record(Kind::Live);
         self.gateway.workers_mut().sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.take(taken);
         Ok(record)
+    }
+
+    /// Whether the replay has a message whose commit is still expected. Its marker has passed this shard without
+    /// waiting, because the room had no members here.
+    pub(crate) fn awaits_commit(&self, socket: &SocketRef) -> bool {
+        let uncommitted_us = self.attempt(socket).and_then(|it| self.replay(it)).ok().and_then(|it| it.uncommitted_us);
+        uncommitted_us.is_some_and(|at| clock::wall_us() < at + clock::micros(sequencer::TIMEOUT))
     }
 
     /// Passes the CONNECT to the worker, with the session if it can be recovered.

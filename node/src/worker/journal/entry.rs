@@ -33,6 +33,9 @@ pub(crate) struct Entry {
     pub(crate) except: Vec<String>,
     /// Only the source's own sockets are selected.
     pub(crate) local: bool,
+    /// It is the marker of a message to a history room. Only the node that has received it knows that.
+    #[serde(skip)]
+    pub(crate) is_marker: bool,
     pub(crate) effect: Effect,
 }
 
@@ -77,7 +80,8 @@ impl Entry {
     /// An unnumbered operation that has just arrived. Without `rooms` it selects the whole namespace.
     pub(crate) fn new(rooms: &[ByteString], except: &[ByteString], effect: Effect) -> Entry {
         let (rooms, time_us) = (if rooms.is_empty() { vec![String::new()] } else { names(rooms) }, clock::wall_us());
-        Entry { source: UNNUMBERED, position: time_us, time_us, rooms, except: names(except), local: false, effect }
+        let except = names(except);
+        Entry { source: UNNUMBERED, position: time_us, time_us, rooms, except, local: false, is_marker: false, effect }
     }
 
     /// An estimate of the memory that the entry takes.

@@ -43,6 +43,8 @@ pub(crate) struct Replay {
     pub(crate) trail: Trail,
     /// The client's positions before the events.
     pub(crate) token: Positions,
+    /// When the node received the newest event for a history room whose place in that room's order is unknown.
+    pub(crate) uncommitted_us: Option<u64>,
 }
 
 impl Replay {
@@ -62,6 +64,7 @@ impl Replay {
             visited: visited.map(|name| (name.clone(), claimed.joined_us(name))).collect(),
             trail: claimed.trail.clone(),
             token: claimed.token.clone(),
+            uncommitted_us: None,
         };
         let edited = rooms.iter().flatten().filter(|frame| frame.revision() > 0);
         let edited = edited.filter_map(|frame| Some((publisher_of(frame)?, &frame.payload))).collect();
@@ -121,6 +124,10 @@ impl Run<'_> {
             Effect::Broadcast(_) if entry.source == UNNUMBERED => return Err(RecoveryResult::NotRetained),
             Effect::Broadcast(_) if frame.is_none_or(|it| self.has_passed(it)) && self.came_unordered(entry) => {}
             Effect::Broadcast(frames) => {
+                // A message to a socket id is not stored.
+                if entry.is_marker && frame.is_none() && !entry.rooms.contains(&self.claimed.query.socket) {
+                    self.replay.uncommitted_us = self.replay.uncommitted_us.max(Some(entry.time_us));
+                }
                 let edited = self.edited.get(&(entry.source, entry.position)).copied();
                 self.send(edited.unwrap_or(frames), frame, source);
             }
