@@ -9,6 +9,8 @@ use crate::lanes::{Lane, Stage};
 /// The names of the groups. The workflows run them on separate machines.
 pub(crate) const GROUPS: [&str; 6] = ["compat", "long", "stock", "upgrade", "model", "plant"];
 
+const LANGUAGES: [&str; 2] = ["js", "python"];
+
 /// The order of the groups on one machine. The last two run alone: `long` has time limits, and `model` searches for a
 /// fixed time.
 pub(super) const STAGES: [Stage; 2] = [
@@ -19,7 +21,8 @@ pub(super) const STAGES: [Stage; 2] = [
 /// How much of the checks that grow with each release a run has.
 #[derive(Clone, Copy)]
 pub(crate) enum Extent {
-    /// Three releases with fewer clients, and the bugs in changed files. The number is this tree's minor version.
+    /// Three releases with less load, fewer programs, and the bugs in changed files. The number is this tree's minor
+    /// version.
     Selection(usize),
     All,
 }
@@ -32,7 +35,7 @@ impl Extent {
             "long" => fixed(&["test --long --keep-going", "chaos workers --machines"]),
             "stock" => fixed(&[
                 "trial stock",
-                "trial programs",
+                if matches!(self, Extent::All) { "trial programs" } else { "trial programs --programs 300" },
                 "trial sequences",
                 "trial apps --modes start,run,line",
                 "trial leave-redis",
@@ -47,11 +50,18 @@ impl Extent {
     }
 
     fn worker_upgrades(self) -> Vec<String> {
+        let upgrade = |release, language| format!("chaos workers --upgrade --from {release} --language {language}");
+        let Extent::Selection(minor) = self else {
+            return RELEASES.into_iter().flat_map(|release| LANGUAGES.map(|it| upgrade(release, it))).collect();
+        };
+        let mut trials = LANGUAGES.map(|language| format!("{} --setup start", upgrade(RELEASES[0], language))).to_vec();
+        for (turn, release) in (minor..).zip(self.releases()) {
+            let orders = ["nodes-first", "workers-first"].into_iter().cycle().skip(turn % 2);
+            let pairs = LANGUAGES.into_iter().zip(orders);
+            trials.extend(pairs.map(|(language, order)| format!("{} --order {order}", upgrade(release, language))));
+        }
         // The old side is a development build, and other groups run beside this one.
-        let size = if matches!(self, Extent::All) { "" } else { " --clients 150 --in-flight 3000" };
-        let upgrade =
-            |release, language| format!("chaos workers --upgrade --from {release} --language {language}{size}");
-        self.releases().into_iter().flat_map(|release| [upgrade(release, "js"), upgrade(release, "python")]).collect()
+        trials.into_iter().map(|trial| format!("{trial} --clients 150 --tick 250 --in-flight 3000")).collect()
     }
 
     fn releases(self) -> Vec<&'static str> {
@@ -76,6 +86,16 @@ mod tests {
             assert!(matches!(releases[..], [released::LATEST, _, "be47f4b"]), "{releases:?}");
         }
         assert_eq!(BTreeSet::from_iter(selections.concat()), BTreeSet::from_iter(Extent::All.releases()));
+    }
+
+    #[test]
+    fn the_selection_upgrades_from_each_release_in_both_languages_and_both_orders() {
+        let trials = Extent::Selection(7).worker_upgrades();
+        for release in Extent::Selection(7).releases() {
+            for word in ["js", "python", "nodes-first", "workers-first"] {
+                assert!(trials.iter().any(|it| it.contains(release) && it.contains(word)), "{release} {word}");
+            }
+        }
     }
 
     #[test]
