@@ -45,7 +45,7 @@ use crate::{
     trace::Actor,
     worker::{
         batch::{JointReply, Share, Shared},
-        command::{Action, Broadcast, Bulk, BulkAction, Change, Publish},
+        command::{Action, Broadcast, Bulk, BulkAction, Publish},
         link::Link,
         packet::{Kind, Packet},
         publish_id,
@@ -299,10 +299,8 @@ impl<G: Host> Executor<'_, G> {
                 connections.belongs_to(key, self.link.id()) && connections.is_at_worker(key, &target.namespace);
             match action {
                 BulkAction::Membership(change) => {
-                    match change {
-                        _ if is_own => {}
-                        Change::Join(rooms) => connections.notify_joined(&socket, rooms),
-                        Change::Leave(rooms) => connections.notify_left(&socket, rooms),
+                    if !is_own {
+                        Membership::new(self.gateway, self.now).notify_worker(&socket, change);
                     }
                     replayer::explain_bulk(self.gateway, &socket, change);
                     Membership::new(self.gateway, self.now).apply(&socket, change);

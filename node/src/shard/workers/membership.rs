@@ -80,6 +80,25 @@ impl<'a, G: Host> Membership<'a, G> {
         }
     }
 
+    /// Reports a change of another sender to the socket's worker, before it is applied.
+    ///
+    /// A room that the change does not affect is left out. The worker may be sending the opposite change, which this
+    /// node applies later, so the report would leave the two with different rooms.
+    pub(super) fn notify_worker(&self, socket: &SocketRef, change: &Change) {
+        let (rooms, joins) = (self.gateway.rooms(), matches!(change, Change::Join(_)));
+        let is_in = |name: &str| {
+            let room = rooms.find(&room_key(&socket.namespace, name)).and_then(|id| rooms.get(id));
+            room.is_some_and(|room| room.contains(&socket.key))
+        };
+        let is_affected = |name: &&ByteString| **name == socket.socket || is_in(name) != joins;
+        let affected: Vec<ByteString> = change.rooms().iter().filter(is_affected).cloned().collect();
+        match change {
+            _ if affected.is_empty() => {}
+            Change::Join(_) => self.gateway.workers().connections.notify_joined(socket, &affected),
+            Change::Leave(_) => self.gateway.workers().connections.notify_left(socket, &affected),
+        }
+    }
+
     /// Puts a new socket into its namespace and into the room of its id.
     pub(super) fn enter_namespace(&mut self, socket: &SocketRef) {
         self.mark_own_room(socket, true);
