@@ -19,7 +19,11 @@ describe("a recovery on a node without members of a history room", () => {
     const isToFirst = (socket) => socket.remotePort === Number(new URL(nodes[0].admin).port);
     const submitting = connects.mock.calls.map((call) => call.this).filter(isToFirst);
     const client = await connect(nodes[1]);
-    await Promise.all([next(client, "said"), delayed.io.to("chat:late").emit("said", "first")]);
+    // A worker chooses at random through which node it submits, and keeps that one.
+    const random = t.mock.method(Math, "random", () => 0);
+    delayed.io.to("chat:late").emit("said", "first");
+    random.mock.restore();
+    await next(client, "said");
     client.io.engine.close();
     await eventually(() => prompt.io.sockets.sockets.size === 0);
 

@@ -113,7 +113,7 @@ class Recovery:
 
     def defer_park(self, socket: Socket) -> Callable[[], None]:
         """Returns a function that parks the socket as it was last saved, and still works after `forget`."""
-        if (session := socket.recoverable) is None or socket.admission is Admission.PENDING:
+        if (session := socket.recoverable) is None or socket.state is None or socket.admission is Admission.PENDING:
             return lambda: None
         return partial(self._send_park, socket, replace(session, unconfirmed=[*session.unconfirmed]), socket.state)
 
