@@ -64,7 +64,7 @@ pub(crate) fn check_bugs(folders: &[(&str, Find<'_>)], selection: &Selection) ->
     }
     println!("{found} of {selected} injected bugs found");
     // A name that matches nothing is a mistake.
-    Ok(found == selected && (selected > 0 || selection.only.is_empty()))
+    Ok(found == selected && (selected > 0 || (selection.changed && selection.only.is_empty())))
 }
 
 fn count_found(bugs: &[Bug], find: Find<'_>) -> Result<usize> {
