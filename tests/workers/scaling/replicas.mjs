@@ -2,6 +2,7 @@
 
 import { fileURLToPath } from "node:url";
 import { io } from "socket.io-client";
+import { hasWebSocket } from "../../support/load/crowd.mjs";
 import { OPEN_ADMIN_PORT, script, Service, WAIT_MS } from "../../support/service/service.mjs";
 import { until } from "../../support/wait.mjs";
 
@@ -58,7 +59,7 @@ export class User {
   }
 
   get hasUpgraded() {
-    return this.socket.connected && this.replica !== undefined && this.socket.io.engine.transport.name === "websocket";
+    return hasWebSocket(this.socket) && this.replica !== undefined;
   }
 
   /** The time of its last ack, or the age of its oldest event without one. It is infinite without a connection. */
