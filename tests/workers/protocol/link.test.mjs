@@ -15,6 +15,8 @@ const [HELLO, ACCEPT, REFUSE, ADMIT, PUBLISH, READ] = [65, 66, 67, 69, 78, 80];
 const w = new Writer();
 const OPEN = w.begin(3).u64(1).json({ method: "GET", url: "/", headers: [], transport: "websocket" }).finish();
 const text = (packet) => ({ text: packet, attachments: [] });
+const enter = (namespace) => w.begin(4).u64(1).str(namespace).str(`id${namespace}`).packet(text(`0${namespace},`)).finish();
+const data = (packet) => w.begin(5).u64(1).packet(text(packet)).finish();
 
 test("a malformed frame ends the link with a reason, and the worker links again", async (t) => {
   const { links, warnings } = await scripted(t);
@@ -28,8 +30,7 @@ test("events that arrive in one chunk with the close are handled before the disc
   const { io, links } = await scripted(t, (kind, _reader, socket) => {
     if (kind === ACCEPT) socket.write(w.begin(4).u64(1).str("/").str("id").packet(text("0")).finish());
     if (kind !== ADMIT) return;
-    const data = ['2["n",1]', "30[2]", '2["n",3]'].map((packet) => w.begin(5).u64(1).packet(text(packet)).finish());
-    socket.write(Buffer.concat([...data, w.begin(8).u64(1).str("ping timeout").finish()]));
+    socket.write(Buffer.concat([...['2["n",1]', "30[2]", '2["n",3]'].map(data), w.begin(8).u64(1).str("ping timeout").finish()]));
   });
   const seen = [];
   const record = (value) => seen.push(value);
@@ -38,6 +39,27 @@ test("events that arrive in one chunk with the close are handled before the disc
   await eventually(() => seen.includes("ping timeout"));
   assert.deepEqual(seen, [1, 2, 3, "ping timeout"]);
 });
+
+for (const [name, chunk, expected] of [
+  ["a CONNECT", [enter("/b"), enter("/a")], "/b connection"],
+  ["a CONNECT that is repeated", [enter("/b"), enter("/b")], "/b connection"],
+  ["an event", [data('2/a,["n"]'), data('2/b,["n"]')], "/a event"],
+  ["a DISCONNECT", [data("1/a,"), data("1/b,")], "/a client namespace disconnect"],
+]) {
+  test(`${name} is handled although the next packet of its chunk is out of place`, async (t) => {
+    const { io, links } = await scripted(t, (kind, _reader, socket) => kind === ACCEPT && socket.write(enter("/a")));
+    const seen = [];
+    for (const namespace of ["/a", "/b"]) {
+      const record = (what) => seen.push(`${namespace} ${what}`);
+      io.of(namespace).on("connection", (socket) => record("connection", socket.on("n", () => record("event")).on("disconnect", record)));
+    }
+    links[0].write(OPEN);
+    await eventually(() => seen.length === 1);
+    links[0].write(Buffer.concat(chunk));
+    await eventually(() => seen.length > 1);
+    assert.equal(seen[1], expected);
+  });
+}
 
 test("an async handler that waits for no I/O finishes before the next client's starts", async (t) => {
   const conns = Array.from({ length: 600 }, (_, at) => at + 1);

@@ -220,10 +220,13 @@ export class Connection extends CompactEmitter {
   /**
    * Whether a frame must wait for the next turn. socket.io handles events, acks and disconnects after different numbers
    * of ticks, so within one turn a disconnect would overtake the client's last event. Packets of one type keep their
-   * order.
+   * order, except that socket.io closes the connection at once for a packet that is out of place.
    */
   mustWait(packet: packets.Packet | undefined): boolean {
-    return this.#lastTurn === this.link.turn && (!packet || packets.typeOf(packet.text) !== this.#lastType);
+    if (this.#lastTurn !== this.link.turn) return false;
+    if (!packet || packets.typeOf(packet.text) !== this.#lastType) return true;
+    const isMember = this.entry(packets.namespaceOf(packet.text))?.admitted ?? false;
+    return this.#lastType === PacketType.CONNECT ? isMember : !isMember;
   }
 
   enter(namespace: string, id: string, packet: packets.Packet, from?: Restoration): void {
