@@ -6,13 +6,14 @@
 pub(crate) mod plan;
 mod record;
 
-use crate::lanes::run_stage;
+use crate::lanes::{Stage, run_stage};
 use crate::timed::Xtask;
-use crate::{binaries, clock, install, run};
+use crate::{binaries, clock, install, released, run};
 use anyhow::Result;
 use clap::Args;
-use plan::{Extent, GROUPS, STAGES};
+use plan::{BACKGROUND, Extent, GROUPS, STAGES};
 use record::Record;
+use std::{panic, thread};
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -39,17 +40,25 @@ pub(crate) fn command(Options { groups, all, list }: &Options) -> Result<bool> {
         }
         return Ok(true);
     }
-    let (start, checks) = (clock::now(), Checks::new()?);
-    if groups.len() != 1 {
-        prepare_for_lanes()?;
-    }
-    let mut rows = Vec::new();
-    for stage in STAGES {
+    let has_lanes = groups.len() != 1;
+    let (start, checks) = (clock::now(), Checks::new(has_lanes)?);
+    let rows_of = |stage: Stage| {
         let lanes = run_stage(stage, |lane, group| -> Vec<(bool, String)> {
             commands(group).iter().map(|line| checks.row_of(line, lane.niceness())).collect()
         });
-        rows.extend(lanes.into_iter().flatten());
-    }
+        lanes.concat()
+    };
+    let rows = thread::scope(|scope| {
+        let background = scope.spawn(|| {
+            if has_lanes && !commands("upgrade").is_empty() {
+                // The check that needs a server builds it again after a failure, and reports that.
+                extent.earlier_servers().into_iter().for_each(|commit| _ = released::build(commit));
+            }
+            rows_of(BACKGROUND)
+        });
+        let rows = STAGES.map(rows_of).concat();
+        [rows, background.join().unwrap_or_else(|cause| panic::resume_unwind(cause))].concat()
+    });
     let failed = rows.iter().filter(|(success, _)| !success).count();
     println!("\n--- the elapsed time and the CPU time of each check; some ran at the same time");
     rows.iter().for_each(|(_, row)| println!("{row}"));
@@ -71,15 +80,19 @@ fn prepare_for_lanes() -> Result<()> {
 struct Checks {
     xtask: Xtask,
     record: Record,
+    is_prepared: bool,
 }
 
 impl Checks {
-    fn new() -> Result<Checks> {
+    fn new(has_lanes: bool) -> Result<Checks> {
         let folder = run::target().join("release-checks");
         let (xtask, record) = (Xtask::copy_to(&folder)?, Record::open(&run::root(), &folder)?);
         println!("The output of running checks is in {}.", folder.display());
         println!("The checks that pass are recorded in {}. Delete it to repeat them.", record.folder().display());
-        Ok(Checks { xtask, record })
+        if has_lanes {
+            prepare_for_lanes()?;
+        }
+        Ok(Checks { xtask, record, is_prepared: has_lanes })
     }
 
     /// Whether a check has passed, and its row in the table of results.
@@ -97,7 +110,9 @@ impl Checks {
     fn run(&self, line: &str, niceness: u8) -> Result<(bool, String)> {
         println!("--- cargo xtask {line} started");
         let words: Vec<&str> = line.split(' ').collect();
-        let (success, times, output) = self.xtask.run(&words.join("_"), niceness, |child| child.args(&words))?;
+        let (success, times, output) = self.xtask.run(&words.join("_"), niceness, |child| {
+            child.args(&words).envs(self.is_prepared.then_some((binaries::BUILT, "1")))
+        })?;
         println!("\n=== cargo xtask {line}\n{output}");
         let times = times.to_string();
         if success && !self.record.add(line, &times)? {

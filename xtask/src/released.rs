@@ -41,14 +41,23 @@ pub(crate) fn build_tools(commit: &str) -> Result<PathBuf> {
 fn build_programs(commit: &str, programs: &[(&str, &str)]) -> Result<PathBuf> {
     let (tree, target) = (tree(commit), run::target().join("released"));
     let folder = tree.with_file_name("programs");
-    if programs.iter().all(|(_, name)| folder.join(name).is_file()) {
+    let are_built = || programs.iter().all(|(_, name)| folder.join(name).is_file());
+    if are_built() {
         return Ok(folder);
     }
+    // Another process may be building a release, whose programs have the same paths until they are moved.
+    fs::create_dir_all(&target)?;
+    let lock = fs::File::create(target.join("lock"))?;
+    lock.lock()?;
+    if are_built() {
+        return Ok(folder);
+    }
+    println!("building the release {commit} (once, some minutes)");
     export(commit, &tree)?;
     let profile = tree.with_file_name("profile.toml");
     fs::write(&profile, development_profile()?)?;
     // The release checks run tests that have timeouts meanwhile.
-    let mut cargo = run::cargo_at_low_priority(&["build", "--locked", "--config"]);
+    let mut cargo = run::cargo_at_low_priority(&["build", "--quiet", "--locked", "--config"]);
     cargo.arg(profile).args(programs.iter().flat_map(|(package, name)| ["--package", package, "--bin", name]));
     run::check(cargo.current_dir(&tree).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0"))?;
     fs::create_dir_all(&folder)?;

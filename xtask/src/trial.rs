@@ -20,6 +20,8 @@ use crate::{apps, bench, install};
 use anyhow::Result;
 use clap::Subcommand;
 
+pub(crate) use rollback::RELEASE as ROLLBACK_RELEASE;
+
 #[derive(Subcommand)]
 pub(crate) enum Trial {
     /// Reload a chat twenty times under 1,000 clients, in Chromium and behind Caddy; checks that nothing is lost.

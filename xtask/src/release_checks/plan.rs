@@ -5,24 +5,26 @@
 
 use crate::chaos::workers::RELEASES;
 use crate::lanes::{Lane, Stage};
+use crate::{chaos, trial};
 
 /// The names of the groups. The workflows run them on separate machines.
 pub(crate) const GROUPS: [&str; 6] = ["compat", "long", "stock", "upgrade", "model", "plant"];
 
 const LANGUAGES: [&str; 2] = ["js", "python"];
 
-/// The order of the groups on one machine. The last two run alone: `long` has time limits, and `model` searches for a
-/// fixed time.
-pub(super) const STAGES: [Stage; 2] = [
-    &[Lane::Normal(&["stock"]), Lane::Normal(&["upgrade"]), Lane::Background(&["compat", "plant"])],
-    &[Lane::Normal(&["long", "model"])],
-];
+/// The order of the groups on one machine. `long` has time limits, and `model` searches for a fixed time, so neither
+/// runs beside another of these. `long` mostly waits, and the releases for `upgrade` are built meanwhile.
+pub(super) const STAGES: [Stage; 3] =
+    [&[Lane::Normal(&["long"])], &[Lane::Normal(&["stock"]), Lane::Normal(&["upgrade"])], &[Lane::Normal(&["model"])]];
+
+/// The groups that mostly compile. They use the CPU time that the stages leave.
+pub(super) const BACKGROUND: Stage = &[Lane::Background(&["compat", "plant"])];
 
 /// How much of the checks that grow with each release a run has.
 #[derive(Clone, Copy)]
 pub(crate) enum Extent {
-    /// Three releases with less load, fewer programs, and the bugs in changed files. The number is this tree's minor
-    /// version.
+    /// Three releases with less load, fewer programs, and the bugs and the model if their files have changed. The number
+    /// is this tree's minor version.
     Selection(usize),
     All,
 }
@@ -31,6 +33,7 @@ impl Extent {
     /// The commands of xtask that a group runs.
     pub(crate) fn commands(self, group: &str) -> Vec<String> {
         let fixed = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect();
+        let changed = if matches!(self, Extent::All) { "" } else { " --changed" };
         match group {
             "long" => fixed(&["test --long --keep-going", "chaos workers --machines"]),
             "stock" => fixed(&[
@@ -41,12 +44,15 @@ impl Extent {
                 "trial leave-redis",
             ]),
             "upgrade" => [fixed(&["chaos --debug upgrade", "trial rollback"]), self.worker_upgrades()].concat(),
-            "plant" => {
-                let flag = if matches!(self, Extent::All) { "" } else { " --changed" };
-                ["plant", "sim slot --bugs", "sim members --bugs"].map(|line| format!("{line}{flag}")).into()
-            }
+            "plant" => ["plant", "sim slot --bugs", "sim members --bugs"].map(|line| format!("{line}{changed}")).into(),
+            "model" => vec![format!("model{changed}")],
             command => fixed(&[command]),
         }
+    }
+
+    /// The commits whose servers the group `upgrade` runs.
+    pub(crate) fn earlier_servers(self) -> Vec<&'static str> {
+        [vec![chaos::RELEASED, trial::ROLLBACK_RELEASE], self.releases()].concat()
     }
 
     fn worker_upgrades(self) -> Vec<String> {
@@ -100,7 +106,8 @@ mod tests {
 
     #[test]
     fn each_group_has_one_place_in_the_stages() {
-        let mut placed: Vec<_> = STAGES.concat().iter().flat_map(|lane| lane.steps()).copied().collect();
+        let mut placed: Vec<_> =
+            STAGES.concat().iter().chain(BACKGROUND).flat_map(|lane| lane.steps()).copied().collect();
         placed.sort_by_key(|name| GROUPS.iter().position(|group| group == name));
         assert_eq!(placed, GROUPS);
     }

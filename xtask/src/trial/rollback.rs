@@ -6,7 +6,7 @@ use crate::{binaries, install, released, run};
 use anyhow::Result;
 
 /// The last release that knows only plain socket ids.
-const RELEASE: &str = "2c923f3";
+pub(crate) const RELEASE: &str = "2c923f3";
 
 pub(crate) fn command() -> Result<bool> {
     install::npm()?;
