@@ -50,6 +50,7 @@ fuzz_target!(|data: &[u8]| {
 /// Leaves out what only the trace uses, because a client can forge that.
 fn believed(remote: RemoteAddr, headers: &HeaderMap, trusted: &Networks) -> ClientInfo {
     let mut client = ClientInfo::of(remote, headers, trusted);
+    assert_ne!(client.other_visitor(), Some(client.address));
     client.forwarded_for = None;
     client
 }

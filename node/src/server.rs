@@ -13,6 +13,7 @@
 //! - Request headers are limited in size, number and time.
 
 mod acceptor;
+mod admission;
 pub mod assets;
 mod compression;
 mod connection;

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use super::{
     RETRY_AFTER,
+    admission::admit,
     compression::{self, Offer},
     cors::{self, grants::Grants},
     delegation::Delegation,
@@ -242,7 +243,7 @@ async fn open_polling(
     first: Option<FirstRequest>,
     callback: Option<&str>,
 ) -> Response<Body> {
-    let mut new_session = match client.admit(shard.context(), request) {
+    let mut new_session = match admit(shard.context(), client, request) {
         Ok(new_session) => new_session,
         Err(why) => return refusal_response(shard, refusals::subject(client), why),
     };
@@ -316,7 +317,7 @@ async fn upgrade(
                 Err(reply) => return finish(shard, reply.into_plain_text()),
             },
         },
-        None => match client.admit(shard.context(), request) {
+        None => match admit(shard.context(), client, request) {
             Ok(new_session) => UpgradeTarget::Local(LocalSession::New(new_session)),
             Err(why) => return refusal_response(shard, refusals::subject(client), why),
         },

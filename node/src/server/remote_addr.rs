@@ -8,16 +8,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::{HeaderMap, HeaderName, Request, header};
+use http::{HeaderMap, HeaderName, header};
 
-use crate::{
-    config::Networks,
-    runtime::clock,
-    state::{
-        NodeState,
-        admission::{AdmissionError, NewSession},
-    },
-};
+use crate::config::Networks;
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -88,12 +81,6 @@ impl ClientInfo {
             caller: remote.address,
             ends: None,
         }
-    }
-
-    /// Admits a new session of this client.
-    pub(super) fn admit<B>(&self, node: &NodeState, request: &Request<B>) -> Result<NewSession, AdmissionError> {
-        let new_session = node.admit(self.address, request, clock::now())?;
-        Ok(NewSession { forwarded_for: self.other_visitor(), ..new_session })
     }
 
     /// The visitor according to the headers, if that is not the client's address.

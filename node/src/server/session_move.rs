@@ -24,6 +24,7 @@ use tokio::{sync::oneshot, time::timeout};
 
 use self::first_request::FirstRequest;
 use super::{
+    admission::admit,
     cors,
     delegation::Delegation,
     forward::{PATIENCE, edge},
@@ -107,7 +108,7 @@ async fn reopen(shard: &Rc<Shard>, first: &FirstRequest) -> Result<Sid, RelayCau
         return Err(RelayCause::Identity);
     }
     forwarding_headers::rewrite(request.headers_mut(), &client, config);
-    let mut new_session = client.admit(context, &request).map_err(|_| RelayCause::Unavailable)?;
+    let mut new_session = admit(context, &client, &request).map_err(|_| RelayCause::Unavailable)?;
     new_session.is_moved = true;
     let (_offer, acceptance) = if config.workers.enabled {
         Some(worker_handshake::repeat(shard, &client, delegation, &request, &mut new_session).await?).unzip()

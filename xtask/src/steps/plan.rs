@@ -58,7 +58,7 @@ const REST: &[Stage] = &[
     &[Lane::Normal(&["fmt", "tidy", "test-files", "install", PACKAGES, "ruff", "deny"]), Lane::Normal(&[BUILD])],
     // The system tests mostly wait, so the compilers use the cores meanwhile. Only one lane can hold cargo's lock.
     &[
-        Lane::Background(&["eslint", "mypy", "clippy", "build-tests", "simulation", "doctest"]),
+        Lane::Background(&["eslint", "mypy", "clippy", "fuzz-check", "build-tests", "simulation", "doctest"]),
         Lane::Normal(&["e2e-js", "installs", "examples", "worker-py"]),
         Lane::Normal(&["e2e-python", "worker-js"]),
     ],
@@ -73,7 +73,7 @@ const LONG: &[Stage] = &[
     &[
         Lane::Normal(&["e2e-js", "worker-py"]),
         Lane::Normal(&["worker-js", "worker-newest"]),
-        Lane::Background(&["fuzz-check", "instructions"]),
+        Lane::Background(&["instructions"]),
     ],
     &[Lane::Normal(&["worker-chaos", "chaos"])],
 ];
