@@ -8,14 +8,17 @@ use crate::lanes::{Lane, Stage};
 use crate::{chaos, trial};
 
 /// The names of the groups. The workflows run them on separate machines.
-pub(crate) const GROUPS: [&str; 6] = ["compat", "long", "stock", "upgrade", "model", "plant"];
+pub(crate) const GROUPS: [&str; 7] = ["compat", "long", "machines", "stock", "upgrade", "model", "plant"];
 
 const LANGUAGES: [&str; 2] = ["js", "python"];
 
-/// The order of the groups on one machine. `long` has time limits, and `model` searches for a fixed time, so neither
-/// runs beside another of these. `long` mostly waits, and the releases for `upgrade` are built meanwhile.
-pub(super) const STAGES: [Stage; 3] =
-    [&[Lane::Normal(&["long"])], &[Lane::Normal(&["stock"]), Lane::Normal(&["upgrade"])], &[Lane::Normal(&["model"])]];
+/// The order of the groups on one machine. The first two have time limits and mostly wait, so the releases for `upgrade`
+/// are built meanwhile. `model` searches for a fixed time.
+pub(super) const STAGES: [Stage; 3] = [
+    &[Lane::Normal(&["long"]), Lane::Normal(&["machines"])],
+    &[Lane::Normal(&["stock"]), Lane::Normal(&["upgrade"])],
+    &[Lane::Normal(&["model"])],
+];
 
 /// The groups that mostly compile. They use the CPU time that the stages leave.
 pub(super) const BACKGROUND: Stage = &[Lane::Background(&["compat", "plant"])];
@@ -35,7 +38,8 @@ impl Extent {
         let fixed = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect();
         let changed = if matches!(self, Extent::All) { "" } else { " --changed" };
         match group {
-            "long" => fixed(&["test --long --keep-going", "chaos workers --machines"]),
+            "long" => fixed(&["test --long --keep-going"]),
+            "machines" => fixed(&["chaos workers --machines"]),
             "stock" => fixed(&[
                 "trial stock",
                 if matches!(self, Extent::All) { "trial programs" } else { "trial programs --programs 300" },
