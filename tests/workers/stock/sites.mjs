@@ -103,6 +103,9 @@ export class Site {
     return this.#host.listens(this.port);
   }
 
+  /** Waits until an exit of the application is a crash, and no longer a failed start. */
+  established() {}
+
   replaced() {
     return this.started();
   }
@@ -208,6 +211,11 @@ class StartSite extends Site {
   async deploy(...words) {
     await this.run([starling(), ...words, "--timeout", START_MS / 1000]);
     await this.started();
+  }
+
+  /** The first client can come and go before the supervisor's next look at the process. */
+  established() {
+    return until(() => this.output.includes("the application serves"), START_MS, () => "the supervisor's report");
   }
 
   /** An application that falls back to its own engine would pass every comparison. */

@@ -34,6 +34,7 @@ export const STOPS = {
 
 /** The application ends by itself at the event `end`. */
 export const ownEnd = withClient(async (site, socket) => {
+  await site.established();
   socket.emit("end");
   await site.replaced();
   return servesAgain(site);
