@@ -2,6 +2,7 @@
 
 import contextvars
 import threading
+import time
 from functools import partial
 
 import flask
@@ -199,6 +200,29 @@ def test_entry_that_an_event_handler_puts_in_the_environ_is_reported(caplog):
     rig.sio.get_environ("id").update({"user": "ann", "werkzeug.request": None})
     rig.worker.tick()
     assert "environ['user'] will not move" in caplog.text and caplog.text.count("environ[") == 1
+
+
+@pytest.mark.parametrize("async_handlers", [True, False])
+def test_session_is_saved_when_a_handler_that_has_joined_a_room_ends(async_handlers):
+    rig, saves = serving(), []
+    rig.sio.async_handlers = async_handlers
+
+    @rig.sio.event
+    def enter(sid, room):
+        rig.sio.enter_room(sid, room)
+        rig.sio.save_session(sid, {"room": room})
+
+    rig.connect()
+    rig.first.take_output()
+    rig.receive(frame(5, u64(1), packet(Packet('2["enter","lobby"]'))))
+    deadline = time.monotonic() + TIMEOUT
+    while not saves and time.monotonic() < deadline:
+        time.sleep(0.01)
+        with rig.worker.lock:
+            saves = [fields for _, fields in sent(rig.first, SAVE)]
+    assert [(each.u64(), each.text(), _state.decode(each.blob())["socketio"]) for each in saves] == [
+        (1, "/", {"room": "lobby"})
+    ]
 
 
 def test_server_side_session_keeps_the_changes_of_both_sides():

@@ -109,6 +109,18 @@ describe("resume", () => {
     await eventually(async () => (await held()) === 0);
   });
 
+  test("a crash directly after a join keeps the data that its handler has set", async () => {
+    const old = await harness.startProcess(nodes, "old", { resume: true });
+    const ann = await connect(nodes[0]);
+    await ann.emitWithAck("keep", "news", { room: "news" });
+    // The first ack was sent before its handler had ended.
+    await ann.emitWithAck("worker");
+    old.kill("SIGKILL");
+    await eventually(async () => (await held()) === 1);
+    await serve((socket) => socket.on("data", (ack) => ack(socket.data)));
+    assert.deepEqual(await ann.emitWithAck("data"), { room: "news" });
+  });
+
   test("a late ack for the old worker does not reach the new one", async () => {
     const [answers, callbacks] = [[], []];
     const handler = (socket) => socket.emit("question", (answer) => answers.push(answer));

@@ -289,6 +289,7 @@ export class StarlingAdapter extends Adapter {
     if (connection && !sessions.mayEndAnyTime(socket)) {
       connection.link.sendChange(frames[change](connection.conn, this.nsp.name, namesOf(rooms)));
       sessions.held.countChange(socket);
+      sessions.saver.saveAfterHandlers(socket);
     } else if (sessions.held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
       // Unlike JOIN and LEAVE, these change the rooms of the session if its node no longer has the socket.
       const bulk = change === "join" ? frames.bulkJoin : frames.bulkLeave;

@@ -6,7 +6,7 @@ import { admittedConnection, connectionOf } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { privateIdOf } from "../hosts/socket_io.js";
 import type { Identities } from "../presence/identities.js";
-import { clearInterval, setInterval } from "../timers.js";
+import { clearInterval, performance, setInterval, soon } from "../timers.js";
 import { frames } from "../wire/outbound.js";
 import type { HeldSessions } from "./held.js";
 import type { Properties } from "./properties.js";
@@ -15,6 +15,7 @@ import { decodeState, encodeState, isSameData } from "./state.js";
 /** A round over all sockets takes this many steps, so that none blocks the event loop for long. */
 const STEPS = 9;
 const STEP_MS = 100;
+const ROUND_MS = STEPS * STEP_MS;
 
 interface Saved {
   readonly socket: Socket;
@@ -30,6 +31,7 @@ export class Saver {
   readonly #properties: Properties | undefined;
   readonly #report: Report;
   readonly #saved = new Map<Socket, Saved>();
+  readonly #awaitingHandlers = new Set<Socket>();
   readonly #reported = new Set<string>();
   #round = this.#saved.values();
   #timer: NodeJS.Timeout | undefined;
@@ -64,6 +66,21 @@ export class Saver {
   /** Saves a socket at once, if it is one of those that are saved. */
   saveChange(socket: Socket): void {
     if (this.#saved.has(socket)) this.save(socket);
+  }
+
+  /**
+   * Saves a socket that has joined or left a room when its running handlers end. They often record the room in
+   * `socket.data`, and after a crash the socket would otherwise have the room without that record.
+   */
+  saveAfterHandlers(socket: Socket): void {
+    if (!this.#saved.has(socket) || this.#awaitingHandlers.has(socket)) return;
+    this.#awaitingHandlers.add(socket);
+    // The calling handler counts as work only when it has returned its promise.
+    soon(async () => {
+      await connectionOf(socket).work.idle({ handler: ROUND_MS }, ROUND_MS, performance.now());
+      this.#awaitingHandlers.delete(socket);
+      this.saveChange(socket);
+    });
   }
 
   /** Notes a change of the state outside `socket.data`. */

@@ -192,6 +192,7 @@ class Dispatcher:
         while True:
             with self._lock:
                 self._sockets.sessions.touch(connection)
+                self._sockets.sessions.save_after_handlers(connection)
                 # A release comes after all input, which includes the acks that arrive while it waits.
                 frame = connection.inbox.popleft() if connection.inbox else None
                 if frame is None and (connection.release is None or connection.closing):

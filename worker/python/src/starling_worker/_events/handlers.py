@@ -77,6 +77,7 @@ class Handlers:
         with self._sockets.lock:
             end_handler(connection, start)
             connection.handlers -= 1
+            self._sockets.sessions.save_after_handlers(connection)
             self._endings.check(connection)
 
     def _count(self, connection: Connection) -> None:

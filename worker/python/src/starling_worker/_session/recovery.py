@@ -70,6 +70,7 @@ class Recovery:
 
     def count_change(self, socket: Socket) -> None:
         """Records that a join or a leave was sent to the socket's node."""
+        socket.connection.has_changed_rooms = True
         socket.connection.link.changes += 1
         if socket.recoverable:
             socket.recoverable.changes += 1

@@ -69,6 +69,12 @@ class Sessions:
                     connection.link.send(outgoing.save(connection.conn, socket.namespace, state))
                     self._reports.note_saved(socket)
 
+    def save_after_handlers(self, connection: Connection) -> None:
+        """A handler often records a room in the session. After a crash, the socket should have both or neither."""
+        if connection.has_changed_rooms and not connection.handlers:
+            connection.has_changed_rooms = False
+            self.save(connection)
+
     def encode(self, socket: Socket) -> bytes:
         """The state has no private id, because the nodes write it to disk. It is empty if it cannot be saved."""
         connection = socket.connection
