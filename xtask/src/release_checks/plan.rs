@@ -45,9 +45,11 @@ impl Extent {
                 if matches!(self, Extent::All) { "trial programs" } else { "trial programs --programs 300" },
                 "trial sequences",
                 "trial apps --modes start,run,line",
-                "trial leave-redis",
             ]),
-            "upgrade" => [fixed(&["chaos --debug upgrade", "trial rollback"]), self.worker_upgrades()].concat(),
+            "upgrade" => {
+                [fixed(&["chaos --debug upgrade", "trial rollback", "trial leave-redis"]), self.worker_upgrades()]
+                    .concat()
+            }
             "plant" => ["plant", "sim slot --bugs", "sim members --bugs"].map(|line| format!("{line}{changed}")).into(),
             "model" => vec![format!("model{changed}")],
             command => fixed(&[command]),
