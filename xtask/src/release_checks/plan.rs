@@ -46,8 +46,9 @@ impl Extent {
                 "trial sequences",
                 "trial apps --modes start,run,line",
             ]),
+            // The worker trials have time limits, so they should end before the applications of `stock` load the machine.
             "upgrade" => {
-                [fixed(&["chaos --debug upgrade", "trial rollback", "trial leave-redis"]), self.worker_upgrades()]
+                [self.worker_upgrades(), fixed(&["chaos --debug upgrade", "trial rollback", "trial leave-redis"])]
                     .concat()
             }
             "plant" => ["plant", "sim slot --bugs", "sim members --bugs"].map(|line| format!("{line}{changed}")).into(),
