@@ -4,24 +4,31 @@ use std::time::{Duration, Instant};
 
 use mesh::slot::Slots;
 
-use crate::{metrics::Evicted, runtime::memory_budget::Shares, shard::context::Context};
+use crate::{
+    metrics::Evicted,
+    runtime::{clock, memory_budget::Shares},
+    shard::context::Context,
+};
 
-/// The least time between two checks, each of which visits every room. Only a turn fills a cache, so no timer is set.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after a check, as a multiple of its duration. A check visits every room, but the caches of a few rooms can
+/// grow by a small container's free memory within the longest pause. Only a turn fills a cache, so no timer is set.
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct Caches {
-    checked_at: Option<Instant>,
+    next_check: Option<Instant>,
     /// The sizes at the last check. What had no limit then counts as 0.
     held: Shares,
 }
 
 impl Caches {
     pub(super) fn check(&mut self, slots: &mut Slots, context: &Context, now: Instant) {
-        if self.checked_at.is_some_and(|at| now < at + CHECK_INTERVAL) {
+        if self.next_check.is_some_and(|at| now < at) {
             return;
         }
-        self.checked_at = Some(now);
+        let began = clock::now();
         let (pressure, evicted) = (&context.pressure, &context.metrics.memory_evicted_bytes);
         let mut held = Shares::default();
         if let Some(bytes) = pressure.record_bytes_max() {
@@ -35,5 +42,6 @@ impl Caches {
             held.caches = after as u64;
         }
         pressure.replace_held(std::mem::replace(&mut self.held, held), held);
+        self.next_check = Some(now + ((clock::now() - began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }
