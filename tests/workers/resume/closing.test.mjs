@@ -158,3 +158,24 @@ async function stateOf(node, id) {
   const { nodes } = await (await fetch(`${node.admin}/api/workers`)).json();
   return nodes[0].workers.find((worker) => worker.id === id)?.state;
 }
+
+describe("a malformed packet", () => {
+  const nodes = harness.sharedNodes(1);
+
+  for (const [layer, malformed] of Object.entries({ "Engine.IO": "x", "Socket.IO": "4x" })) {
+    test(`of ${layer} discards no earlier packet that waits for the worker`, async () => {
+      const reasons = [];
+      await startWorker(nodes, (io) => {
+        io.use((_socket, proceed) => setTimeout(proceed, 200));
+        io.on("connection", (socket) => socket.on("disconnect", (reason) => reasons.push(reason)));
+      });
+      const url = `${nodes[0].url}/socket.io/?EIO=4&transport=polling`;
+      const { sid } = JSON.parse((await (await fetch(url)).text()).slice(1));
+      // The DISCONNECT waits for the middleware.
+      for (const body of ["40", "41", malformed]) await fetch(`${url}&sid=${sid}`, { method: "POST", body });
+      await fetch(`${url}&sid=${sid}`);
+      await eventually(() => reasons.length > 0);
+      assert.deepEqual(reasons, ["client namespace disconnect"]);
+    });
+  }
+});

@@ -196,9 +196,9 @@ pub(crate) fn end(mut connection: Connection, reason: CloseReason, env: &Env, ro
     }
 }
 
-/// Whether a session's queued input is still processed after it has ended for this reason: the client or its network
-/// ended it, or the node did so gracefully.
+/// Whether a session's queued input is still processed after it has ended for this reason: the client, its network or
+/// a later malformed packet ended it, or the node did so gracefully.
 pub(crate) fn keeps_input(reason: CloseReason) -> bool {
-    use CloseReason::{ClientClose, Draining, PingTimeout, Rebalanced, TransportClose, TransportError};
-    matches!(reason, ClientClose | TransportClose | TransportError | PingTimeout | Draining | Rebalanced)
+    use CloseReason::{ClientClose, Draining, ParseError, PingTimeout, Rebalanced, TransportClose, TransportError};
+    matches!(reason, ClientClose | TransportClose | TransportError | PingTimeout | ParseError | Draining | Rebalanced)
 }

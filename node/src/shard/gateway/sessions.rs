@@ -300,7 +300,7 @@ impl Gateway {
                 if let Some(&why) = self.tally.rejected.get(rejected) {
                     self.explain_close(key, why.into());
                 }
-                return self.close(key, reason, now);
+                return self.close_after_input(key, reason, now);
             }
         };
         let (connections, many_reads) = (&self.workers.connections, self.pending.has_many_reads(key));

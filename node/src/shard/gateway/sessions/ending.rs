@@ -42,13 +42,23 @@ impl Gateway {
         if let Some(first_reason) = first_reason.or_else(|| self.workers.connections.parks_after(key)) {
             return self.remove_connection(key, first_reason, now);
         }
+        input_limits::end_backlog(connection, &mut self.tally);
+        self.close_session(key, reason, now);
+    }
+
+    /// Ends a session whose latest message was rejected. Earlier ones may still wait, which a stock server has handled.
+    pub(super) fn close_after_input(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        if lifecycle::keeps_input(reason) { self.close_session(key, reason, now) } else { self.close(key, reason, now) }
+    }
+
+    fn close_session(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        let Some(connection) = self.clients.get_mut(key) else { return };
         self.workers.connections.abort_graceful_close(key);
         // A closed polling session remains until its last poll, so clear its deadlines: an expired one would fire
         // repeatedly until then.
         connection.auth_deadline = None;
         connection.limiter.end_assembly();
         connection.session.close(reason, now);
-        input_limits::end_backlog(connection, &mut self.tally);
         self.drive(key, now);
     }
 
