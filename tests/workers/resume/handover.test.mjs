@@ -2,7 +2,9 @@
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
+import { Socket } from "node:net";
 import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Releaser } from "../../../worker/js/dist/session/release.js";
 import { starling as program } from "../../support/cluster.mjs";
 import * as harness from "../../support/workers/harness.mjs";
@@ -119,6 +121,36 @@ describe("a deploy with resume and recover", () => {
     await start(nodes, undefined, { recover: true });
     await Promise.all([next(client, "connect"), old.starling.close({ window: 0 })]);
     assert.deepEqual([client.recovered, await client.emitWithAck("user")], [true, "after"]);
+  });
+});
+
+describe("a node that drains during a move", () => {
+  const nodes = harness.sharedNodes(2);
+
+  test("keeps a session recoverable while the new worker's handler joins a room", async (t) => {
+    const old = await start(nodes, undefined, { recover: true });
+    const client = await connect(nodes[1], { auth: { user: 1 } });
+    old.io.emit("first");
+    await next(client, "first");
+    const connects = t.mock.method(Socket.prototype, "connect");
+    const { io } = await start(nodes, undefined, { recover: true });
+    const links = connects.mock.calls.map((call) => call.this);
+    const joinLate = async (socket) => {
+      await sleep(100);
+      // The `JOIN` crosses the end of the connection.
+      for (const link of links) link.cork();
+      socket.join("late");
+      const disconnected = next(socket, "disconnect");
+      nodes[1].child.kill("SIGTERM");
+      await disconnected;
+      for (const link of links) link.uncork();
+    };
+    let handlers = 0;
+    io.on("connection", (socket) => (++handlers === 1 ? joinLate(socket) : undefined));
+    await Promise.all([next(client, "disconnect"), old.starling.close({ window: 0 })]);
+    client.io.uri = nodes[0].url;
+    await next(client.connect(), "connect");
+    assert.deepEqual([client.recovered, io.sockets.adapter.rooms.get("late")], [true, new Set([client.id])]);
   });
 });
 

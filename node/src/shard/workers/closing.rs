@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use protocol::engine::session::CloseReason;
 
-use super::{cancellation::cancel_all, connections::Ending, host::Host, replayer};
+use super::{cancellation::cancel_all, connections::Ending, host::Host, replayer, resume::Phase};
 use crate::{formats::conn_key::ConnKey, shard::disconnect::DisconnectReason};
 
 /// How long a worker may take to park a session. It first lets the handlers of the client's last events finish.
@@ -48,7 +48,7 @@ pub(crate) fn close_gracefully(gateway: &mut impl Host, key: ConnKey, reason: Cl
 pub(crate) fn await_park(gateway: &mut impl Host, key: ConnKey, reason: CloseReason, now: Instant) -> bool {
     let connections = &gateway.workers().connections;
     let waits = connections.get(key).is_some_and(|it| it.ending == Some(Ending::Reading) && !it.link.has_ended())
-        && !connections.is_moving(key)
+        && has_worker(gateway, key)
         && has_sessions(gateway, key);
     if waits {
         cancel_all(gateway, key, now);
@@ -66,6 +66,13 @@ pub(super) fn handle_parked(gateway: &mut impl Host, key: ConnKey, namespace: &s
             close(gateway, key, reason, now);
         }
     }
+}
+
+/// Whether a worker has the connection's sockets and keeps them. In a move, the new worker has them from its `ADMIT` on.
+fn has_worker(gateway: &impl Host, key: ConnKey) -> bool {
+    let connections = &gateway.workers().connections;
+    connections.moves().phase(key) != Some(Phase::Releasing)
+        && gateway.clients().sockets_of(key).iter().all(|socket| connections.is_at_worker(key, &socket.namespace))
 }
 
 fn has_sessions(gateway: &impl Host, key: ConnKey) -> bool {

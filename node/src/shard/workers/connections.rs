@@ -388,6 +388,7 @@ impl Connections {
     /// Reports the end of a connection to its worker, whose frames for it still apply until `deadline`.
     pub(super) fn await_park(&mut self, key: ConnKey, reason: CloseReason, deadline: Instant) {
         self.notify_closed(key, reason);
+        self.moves.end(key);
         self.get_mut(key).into_iter().for_each(|owned| owned.ending = Some(Ending::Parking(reason)));
         self.parking.push_back((deadline, key));
     }
