@@ -20,7 +20,7 @@ function scene() {
   const first = { at: 100, joinedAt: 100, id: "id", node: "gw-0", fresh: true, recovered: false, received: [], sent: [] };
   const client = { name: "c0", group: 0, refusals: [], connections: [first] };
   const steps = [{ from: 0 }, { from: 10_000 }];
-  const lists = { faults: [], additions: [], newcomers: [], lags: [], failures: [], journal: [] };
+  const lists = { starts: [], faults: [], additions: [], newcomers: [], lags: [], failures: [], journal: [] };
   const record = { resume: true, recovery: true, inFlight: 500, start: 0, end: 60_000, steps, ...lists, clients: [client] };
   const write = (type, at, fields) => record.journal.push({ type, source: "w0", at, n: at, client: "c0", id: "id", ...fields });
   const fault = (kind, target, from) => record.faults.push({ kind, target, from, to: from + 10 });
@@ -92,6 +92,16 @@ function diverge(s) {
 }
 finds("divergence", "two orders of a history room", diverge);
 allows("two orders during a failover", diverge, (s) => s.fault("freeze", "gw-2", 1900));
+const divergeAtRecovery = (at) => (s) => {
+  recover(s);
+  const events = [s.emit(at, "history"), s.emit(at + 1, "HTTP API to history")];
+  s.receive(...events);
+  s.record.clients.push({ name: "c1", group: 0, refusals: [], connections: [{ ...s.first, endedAt: undefined, received: events.toReversed() }] });
+};
+const runs = (target, ...releases) => (s) => s.record.starts.push(...releases.map((release, from) => ({ target, from, release })));
+allows("a pending message that a node of 0.6.0 replays", divergeAtRecovery(14_900), runs("gw-1", "2cfbe22"));
+finds("divergence", "an older message that a node of 0.6.0 replays", divergeAtRecovery(12_000), runs("gw-1", "2cfbe22"));
+finds("divergence", "a pending message that an upgraded node replays", divergeAtRecovery(14_900), runs("gw-1", "2cfbe22", undefined), runs("gw-0", "2cfbe22"));
 
 allows("a disconnect by the client's node", (s) => s.reconnect(true, ["kill", "gw-0"]));
 finds("disconnected", "a disconnect by another node", (s) => s.reconnect(true, ["kill", "gw-2"]));

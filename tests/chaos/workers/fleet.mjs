@@ -89,7 +89,8 @@ export class Fleet {
     return [...this.#nodes];
   }
 
-  async startNode(node, { binary } = this.#options.current) {
+  async startNode(node, { binary, release } = this.#options.current) {
+    this.#record.starts.push({ target: node.name, from: now(), release });
     node.binary = binary;
     const ready = node.start();
     const log = (text) => appendFileSync(this.path(`${node.name}.log`), text);

@@ -40,7 +40,7 @@ export class InstanceFleet extends Fleet {
   async startNode(node, version = this.options.current) {
     if (!this.#programs.has(version)) this.#programs.set(version, installed({ program: version.binary, tree: dirname(version.packages) }));
     this.#versions.set(node, version);
-    await Promise.all([super.startNode(node, { binary: this.#programs.get(version) }), this.#linkNext(node)]);
+    await Promise.all([super.startNode(node, { ...version, binary: this.#programs.get(version) }), this.#linkNext(node)]);
   }
 
   /** Waits for the next process that an instance starts. @param {Node} node */

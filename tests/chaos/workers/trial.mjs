@@ -33,7 +33,8 @@ export class Trial {
   constructor(options) {
     const { language, resume, recovery, routeBy, inFlight } = (this.#options = options);
     const setup = { resume, recovery, releasedRecovery: recovery && language === "js", routed: Boolean(routeBy), inFlight };
-    this.#record = { ...setup, start: now(), startedOn: Date.now(), steps: [], faults: [], additions: [], newcomers: [], lags: [], failures: [] };
+    const lists = { steps: [], starts: [], faults: [], additions: [], newcomers: [], lags: [], failures: [] };
+    this.#record = { ...setup, start: now(), startedOn: Date.now(), ...lists };
     this.#fleet = new (options.separate ? SeparateFleet : InstanceFleet)(options, this.#record);
     this.#shuffle = shuffler(`targets ${options.seed}`);
     this.#presence = options.presence && new Presence(options);

@@ -81,6 +81,16 @@ function* losses(record, { session, room, removal, targets, seen, latest }) {
   }
 }
 
+/** The nodes of these releases replay a message whose commit is pending by its time, and not in its room's order. */
+const REPLAY_BY_TIME = ["be47f4b", "9366ae7", "bae7c4d", "2c923f3", "ec53480", "2cfbe22"];
+
+/** The events of a connection, without those whose commit may have been pending when it recovered on such a node. */
+function withPromisedOrder(record, { received, recovered, node, at }) {
+  const { release } = record.starts.findLast(({ target, from }) => target === node && from <= at) ?? {};
+  const emits = received.map(record.emitOf);
+  return recovered && REPLAY_BY_TIME.includes(release) ? emits.filter((emit) => emit?.at > at || emit?.at < at - record.inFlight) : emits;
+}
+
 /**
  * Checks that all sessions received the events of a history room in one order. Steps in which a node fails, or a worker loses
  * all links, are exempt, because a node delivers an event without the owner's order when it has waited 3 s for it.
@@ -93,7 +103,7 @@ export function* historyOrder(record) {
   const followers = new Map();
   for (const client of record.clients) {
     for (const session of sessionsOf(client)) {
-      const emits = [...new Set(session.flatMap(({ received }) => received.map(record.emitOf)))].filter((emit) => ordered.has(emit));
+      const emits = [...new Set(session.flatMap((connection) => withPromisedOrder(record, connection)))].filter((emit) => ordered.has(emit));
       for (const [index, emit] of emits.slice(1).entries()) {
         const previous = emits[index];
         const other = followers.get(emit)?.get(previous);

@@ -4,6 +4,7 @@
 // routed     whether the nodes have `route_by`; a client's group is then its key
 // inFlight   how long an event may be on its way; a fault may destroy what was sent this long before it
 // steps      {name, from, double, mixed, released}; a step lasts until the next one starts
+// starts     {target, from, release}: a node starts, with the version of this tree unless it has a release
 // faults     {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client; unlink or isolate of a
 //            worker, which loses one link or all
 // additions  {target, from}: a worker begins to link
