@@ -10,6 +10,7 @@
 //! | `transport` | Reads and writes a link's frames, on the thread of a shard |
 //! | `dispatch` | Handles each command, or routes it to the shards |
 //! | `batches` | Collects the commands for each shard that they concern |
+//! | `barrier` | Decides when a link waits for the shards to apply its bulk operations |
 //! | `unapplied` | The batches that a shard has not applied yet, and their rooms |
 //! | `budget` | Bounds what a link has in progress |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
@@ -29,6 +30,7 @@
 //! | `exporting` | Passes a link's commands to the Redis bridge |
 
 pub(crate) mod absence;
+mod barrier;
 mod batches;
 mod budget;
 mod carrier;

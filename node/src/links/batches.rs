@@ -9,8 +9,9 @@ use bytestring::ByteString;
 use mesh::room::RoomKey;
 use smallvec::SmallVec;
 
-use super::{budget::Budget, unapplied::Unapplied};
+use super::{barrier::Barrier, budget::Budget, unapplied::Unapplied};
 use crate::{
+    runtime::clock,
     shard::{context::Context, message::Message},
     worker::{
         batch::{Batch, Input, Lease, Share, Shared, WorkerMessage},
@@ -46,6 +47,7 @@ pub(super) struct Batches<'a> {
     filled: Vec<usize>,
     bytes: usize,
     unapplied: Unapplied,
+    barrier: Barrier,
     turn: Budget,
     deferred: Budget,
     sender: Sender<'a>,
@@ -55,8 +57,11 @@ impl<'a> Batches<'a> {
     pub(super) fn new(context: &'a Context, link: Arc<Link>, sender: Sender<'a>) -> Batches<'a> {
         let collected = context.shards.iter().map(|_| Collected::default()).collect();
         let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
+        // A process applies its own bulk operations to its own sockets, and other links have no causal order.
+        let has_siblings = context.settings().config.launch.as_ref().is_some_and(|launch| launch.processes > 1);
+        let barrier = Barrier::new(sender.is_stamped() || (link.hello().is_own && has_siblings));
         let unapplied = Unapplied::new();
-        Batches { context, link, collected, filled: Vec::new(), bytes: 0, unapplied, turn, deferred, sender }
+        Batches { context, link, collected, filled: Vec::new(), bytes: 0, unapplied, barrier, turn, deferred, sender }
     }
 
     pub(super) fn sender(&mut self) -> &mut Sender<'a> {
@@ -86,6 +91,16 @@ impl<'a> Batches<'a> {
         let at_least = buckets.iter().fold(at_least, |shards, bucket| shards | self.unapplied.shards_of(*bucket));
         let shards = self.route(position, &buckets, at_least, || Input::Shared(shared.clone()));
         buckets.into_iter().for_each(|bucket| self.unapplied.insert(bucket, shards));
+        if matches!(shared, Shared::Bulk(_)) && shards != ShardSet::NONE && !self.barrier.note_bulk(clock::now()) {
+            self.context.metrics.worker_causes_skipped.inc();
+        }
+    }
+
+    /// Completes when a command may be added that can trigger a handler: after the earlier bulk operations.
+    pub(super) async fn await_bulk_operations(&mut self) {
+        if self.barrier.is_due() {
+            self.flush().await;
+        }
     }
 
     /// Adds a worker's last report on a socket, for the shard that may still have that socket.
@@ -133,7 +148,7 @@ impl<'a> Batches<'a> {
 
     /// As [`Batches::flush`] for a link that has ended, which need not wait for its budgets.
     pub(super) async fn finish(mut self) {
-        self.bytes = 0;
+        (self.bytes, self.barrier) = (0, Barrier::new(false));
         self.flush().await;
     }
 
@@ -143,6 +158,12 @@ impl<'a> Batches<'a> {
         self.sender.begin_flush();
         if !self.filled.is_empty() {
             self.send(bytes).await;
+        }
+        if self.barrier.take_due() {
+            let began = clock::now();
+            // The whole budget is free when every shard has ended the turn in which it received its batch.
+            self.turn.take(TURN_BYTES).await;
+            self.barrier.charge(began, clock::now());
         }
         self.sender.end_flush();
     }

@@ -126,6 +126,9 @@ impl<'a> Dispatcher<'a> {
             self.await_causes(stamp).await;
             return Ok(());
         }
+        if !matches!(command, Command::Bulk(_) | Command::Position(_) | Command::Resent(_)) {
+            self.batches.await_bulk_operations().await;
+        }
         let is_for_all = command.is_shared() || matches!(command, Command::BroadcastAck { .. });
         let (position, is_resent) = (std::mem::take(&mut self.position), std::mem::take(&mut self.is_resent));
         let is_visible = command.target().is_some();

@@ -33,8 +33,18 @@ function chain(join, leave) {
   return { users: [at(2, "a", STORED), at(0, "a"), at(1, "a")], steps: [{ step: "chain", instance: 2, fault: "pause", turns }] };
 }
 
+/** A call changes the rooms of users that the previous call has disconnected. They may be on any shard. */
+function changeAfterDisconnect(disconnect, change) {
+  const turns = [[emit("a")], disconnect, change].map((operations) => ({ by: "act", operations }));
+  return { users: [at(0, "a", "b"), at(1), at(2, "a", "b"), at(0, "a", "b")], steps: [{ step: "chain", instance: 2, fault: "pause", turns }] };
+}
+
 const REGRESSIONS = {
   node: {
+    "a process learns of a disconnect before its effects": changeAfterDisconnect(
+      [{ op: "disconnectSockets", to: ["a"], close: true }],
+      [{ op: "socketsLeave", to: ["b"], rooms: ["a"] }],
+    ),
     "a stalled instance applies causes before their effects": chain(
       { op: "socketsJoin", to: [id(0)], rooms: ["b"] },
       { op: "socketsLeave", to: [id(0)], rooms: ["b"] },
@@ -65,6 +75,10 @@ const REGRESSIONS = {
     ),
   },
   python: {
+    "a process learns of a disconnect before its effects": changeAfterDisconnect(
+      [0, 3].map((user) => ({ op: "disconnect", sid: id(user) })),
+      [0, 3].map((user) => ({ op: "enter_room", sid: id(user), room: "c" })),
+    ),
     "a stalled instance applies causes before their effects": chain({ op: "enter_room", sid: id(0), room: "b" }, { op: "leave_room", sid: id(0), room: "b" }),
     "a string is not the room of a number": {
       users: [at(0, 7), at(0, "python:7"), at(1, 7), at(1)],

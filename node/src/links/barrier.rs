@@ -1,0 +1,100 @@
+//! Decides when a link waits for the shards to apply its bulk operations.
+//!
+//! Each shard reports the joins, leaves and disconnects of a bulk operation to the workers of its sockets. Without a wait,
+//! another shard could deliver the link's next event first. A handler that this event triggers would then see a socket in
+//! rooms that it has left.
+//!
+//! Invariant: the waits take a bounded share of a link's time, so busy shards do not limit it to one operation per turn.
+
+use std::time::{Duration, Instant};
+
+use crate::runtime::{
+    clock,
+    rate::{Bucket, Rate},
+};
+
+/// The microseconds that a link may wait in each second, and in a burst.
+const MICROS_PER_SECOND: u64 = 250_000;
+const BURST_MICROS: u64 = 1_000_000;
+/// The least that one wait counts. Even a short one ends a batch, which would make a long loop of joins and emits five
+/// times slower.
+const CHARGE_MIN: Duration = Duration::from_millis(1);
+/// The most that one wait counts, so that a pause of this node does not use up the allowance.
+const CHARGE_MAX: Duration = Duration::from_millis(50);
+
+/// The barrier of one link.
+pub(super) struct Barrier {
+    /// `None` for a link that never waits.
+    rate: Option<Rate>,
+    allowance: Bucket,
+    /// The next flush has a bulk operation.
+    is_due: bool,
+}
+
+impl Barrier {
+    pub(super) fn new(is_needed: bool) -> Barrier {
+        let rate = Rate::per_second(MICROS_PER_SECOND, BURST_MICROS).filter(|_| is_needed);
+        Barrier { rate, allowance: Bucket::default(), is_due: false }
+    }
+
+    /// Records that a shard is to receive a bulk operation. Returns false if the link would have to wait, but may not.
+    pub(super) fn note_bulk(&mut self, now: Instant) -> bool {
+        let Some(rate) = self.rate else { return true };
+        self.is_due |= self.allowance.wait(rate, 1, now).is_zero();
+        self.is_due
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    /// Returns whether the present flush has to wait. [`Barrier::charge`] follows that wait.
+    pub(super) fn take_due(&mut self) -> bool {
+        std::mem::take(&mut self.is_due)
+    }
+
+    pub(super) fn charge(&mut self, began: Instant, now: Instant) {
+        if let Some(rate) = self.rate {
+            self.allowance.charge(rate, clock::micros((now - began).clamp(CHARGE_MIN, CHARGE_MAX)), now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_with_endless_bulk_operations_waits_for_about_a_quarter_of_the_time() {
+        let (mut barrier, start) = (Barrier::new(true), clock::now());
+        let (mut now, mut waited, turn) = (start, Duration::ZERO, Duration::from_millis(5));
+        while now < start + Duration::from_secs(100) {
+            assert_eq!(barrier.note_bulk(now), barrier.is_due());
+            if barrier.take_due() {
+                barrier.charge(now, now + turn);
+                waited += turn;
+            }
+            now += turn;
+        }
+        assert!((25..=26).contains(&waited.as_secs()), "{waited:?}");
+    }
+
+    #[test]
+    fn a_burst_ends_after_a_thousand_short_waits() {
+        let (mut barrier, now, mut waits) = (Barrier::new(true), clock::now(), 0);
+        for _ in 0..2_000 {
+            barrier.note_bulk(now);
+            if barrier.take_due() {
+                barrier.charge(now, now);
+                waits += 1;
+            }
+        }
+        assert_eq!(waits, 1_000);
+    }
+
+    #[test]
+    fn a_link_that_needs_no_barrier_never_waits() {
+        let mut barrier = Barrier::new(false);
+        assert!(barrier.note_bulk(clock::now()) && !barrier.is_due());
+    }
+}
