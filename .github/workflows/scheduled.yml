@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        group: [compat, long, machines, stock, upgrade, model, plant]
+        group: [compat, long, machines, stock, upgrade, apps, model, plant]
     uses: ./.github/workflows/ci.yml
     with:
       release-checks: ${{ matrix.group }}

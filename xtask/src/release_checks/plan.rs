@@ -8,16 +8,17 @@ use crate::lanes::{Lane, Stage};
 use crate::{chaos, trial};
 
 /// The names of the groups. The workflows run them on separate machines.
-pub(crate) const GROUPS: [&str; 7] = ["compat", "long", "machines", "stock", "upgrade", "model", "plant"];
+pub(crate) const GROUPS: [&str; 8] = ["compat", "long", "machines", "stock", "upgrade", "apps", "model", "plant"];
 
 const LANGUAGES: [&str; 2] = ["js", "python"];
 
 /// The order of the groups on one machine. The first two have time limits and mostly wait, so the releases for `upgrade`
-/// are built meanwhile. `model` searches for a fixed time.
+/// are built meanwhile. `upgrade` has time limits too, which `apps` would break by overloading the machine. `model`
+/// searches for a fixed time.
 pub(super) const STAGES: [Stage; 3] = [
     &[Lane::Normal(&["long"]), Lane::Normal(&["machines"])],
     &[Lane::Normal(&["stock"]), Lane::Normal(&["upgrade"])],
-    &[Lane::Normal(&["model"])],
+    &[Lane::Normal(&["apps", "model"])],
 ];
 
 /// The groups that mostly compile. They use the CPU time that the stages leave.
@@ -44,9 +45,8 @@ impl Extent {
                 "trial stock",
                 if matches!(self, Extent::All) { "trial programs" } else { "trial programs --programs 300" },
                 "trial sequences",
-                "trial apps --modes start,run,line",
             ]),
-            // The worker trials have time limits, so they should end before the applications of `stock` load the machine.
+            "apps" => fixed(&["trial apps --modes start,run,line"]),
             "upgrade" => {
                 [self.worker_upgrades(), fixed(&["chaos --debug upgrade", "trial rollback", "trial leave-redis"])]
                     .concat()
