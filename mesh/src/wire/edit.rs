@@ -139,4 +139,14 @@ mod tests {
         let removed = frame.to_edit(None, (7, 16), 1).edited_message().unwrap();
         assert_eq!(removed.except, ["\0effffffffffffffff.0.0", "\0r1.2.3.4"]);
     }
+
+    #[test]
+    fn a_publishers_entry_that_begins_like_a_tag_is_not_one() {
+        let header = [&b"\x20\x01\0\0\0\0\0\0\0\x02\0\0"[..], &[0; 19], &[9], &[0; 32]].concat();
+        let rest = b"\0\x03/\0a\0\x09\0rQaABTjT\0\x09\0e0123abctext";
+        let frame = Frame::decode([&header[..], rest].concat().into()).unwrap();
+        assert_eq!((frame.is_restored(), frame.revision()), (false, 0));
+        let edited = frame.to_edit(Some("new".into()), (7, 16), 1).edited_message().unwrap();
+        assert!(edited.exceptions().eq(["\0rQaABTjT", "\0e0123abc"]));
+    }
 }

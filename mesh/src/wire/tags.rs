@@ -24,7 +24,7 @@ impl Frame {
     }
 
     pub(super) fn set_tag(&mut self, name: &str, numbers: &[u64]) {
-        self.except.retain(|entry| !entry.starts_with(name));
+        self.except.retain(|entry| !(is_tag(entry) && entry.starts_with(name)));
         if self.except.len() >= usize::from(u8::MAX) {
             // The last entry may hold a removal.
             self.except.remove(self.except.len() - 2);
@@ -44,7 +44,7 @@ impl Frame {
     /// The entries of `except` that the publisher has set: those that hold neither a tag nor a removal.
     pub fn exceptions(&self) -> impl Iterator<Item = &str> {
         let entries = self.except.iter().take(self.except.len() - usize::from(self.removes().is_some()));
-        entries.map(|entry| &**entry).filter(|entry| !(is_tag(entry) && entry.contains('.')))
+        entries.map(|entry| &**entry).filter(|entry| !is_tag(entry))
     }
 
     /// Whether the message came from a backup.
@@ -60,6 +60,7 @@ impl Frame {
     }
 }
 
+/// A publisher's entry may begin like a tag, but then has no dot.
 fn is_tag(entry: &str) -> bool {
-    entry.starts_with('\0')
+    entry.starts_with('\0') && entry.contains('.')
 }

@@ -28,11 +28,7 @@ impl<'a> Overlap<'a> {
     /// Prepares the exclusions for a broadcast to `rooms`. `exceptions` is the number of names that every copy excludes
     /// anyway.
     pub(crate) fn new(rooms: &'a [ByteString], exceptions: usize) -> Overlap<'a> {
-        let digest = (rooms.len() + exceptions > NAMES_MAX).then(|| {
-            let hashes: String = rooms.iter().map(|room| hash(room)).collect();
-            format!("{DIGEST_PREFIX}{hashes}").into()
-        });
-        Overlap { rooms, digest }
+        Overlap { rooms, digest: (rooms.len() + exceptions > NAMES_MAX).then(|| digest(rooms)) }
     }
 
     /// Whether the exclusions are digests, which only nodes of this cluster understand.
@@ -43,7 +39,10 @@ impl<'a> Overlap<'a> {
     /// The names that exclude the members of the first `count` rooms.
     pub(crate) fn excluding(&self, count: usize) -> Vec<ByteString> {
         match &self.digest {
-            Some(digest) if count > 0 => vec![digest.slice_ref(&digest[..DIGEST_PREFIX.len() + count * HASH_CHARS])],
+            Some(digest) if count > 0 => {
+                let omitted = (self.rooms.len() - count) * HASH_CHARS;
+                vec![digest.slice_ref(&digest[..digest.len() - omitted])]
+            }
             Some(_) | None => self.rooms[..count].to_vec(),
         }
     }
@@ -69,8 +68,8 @@ impl<'a> Digests<'a> {
     }
 }
 
-/// The one name that excludes all of these rooms. Its first hash is a filler, because the mesh would take a digest that
-/// begins with certain letters for one of its tags, and replace it.
+/// The one name that excludes all of these rooms. Its first hash is a filler, because nodes up to 0.6.0 take a digest
+/// that begins with certain letters for a tag of the mesh.
 pub(crate) fn digest(rooms: &[ByteString]) -> ByteString {
     let hashes: String = rooms.iter().map(|room| hash(room)).collect();
     format!("{DIGEST_PREFIX}{}{hashes}", "0".repeat(HASH_CHARS)).into()
@@ -99,6 +98,14 @@ mod tests {
         let digests = Digests::among(&except);
         let named = |room: &ByteString| digests.contains(room);
         assert!(except.len() == 1 && rooms[..299].iter().all(named) && !named(&rooms[299]));
+    }
+
+    #[test]
+    fn no_digest_begins_with_a_letter() {
+        let rooms: Vec<ByteString> = (0..300).map(|n| format!("room-{n}").into()).collect();
+        for first in 0..100 {
+            assert!(Overlap::new(&rooms[first..], 0).excluding(1)[0].starts_with("\x000"), "{first}");
+        }
     }
 
     /// The first six bytes of the XXH3 test vector for empty input, 0x2D06800538D394C2.
