@@ -175,7 +175,8 @@ fn a_second_process_of_a_running_node_stops_without_disturbing_the_cluster() {
         eprintln!("{end}");
     }
     // The duplicate stops at the first refusal from either seed.
-    assert!(nodes[..2].iter().map(|node| node.refused(RefusalReason::Twin)).sum::<u64>() >= 3);
+    let refusals = || nodes[..2].iter().map(|node| node.refused(RefusalReason::Twin)).sum::<u64>();
+    eventually("three refusals to be counted", || refusals() >= 3);
     assert_eq!(nodes.iter().map(Node::links).collect::<Vec<_>>(), before);
     assert!(nodes.iter().all(|node| node.members() == [0, 1, 2]));
 }
@@ -197,8 +198,10 @@ fn a_node_with_another_cluster_key_is_refused() {
     let stranger = Node::start(Config { keys: key.into(), ..config(1, 1, &[first.addr]) });
     eventually("a failed dial", || stranger.mesh.stats().dials_failed > 0);
     eventually("a failed accept", || first.mesh.stats().accepts_failed > 0);
+    eventually("a refusal on each side", || {
+        [&first, &stranger].iter().all(|node| node.refused(RefusalReason::Key) > 0)
+    });
     assert!(first.links().is_empty() && stranger.links().is_empty());
-    assert!(first.refused(RefusalReason::Key) > 0 && stranger.refused(RefusalReason::Key) > 0, "both sides count it");
     assert_eq!((first.members(), stranger.members()), (vec![0], vec![1]));
 }
 
