@@ -182,6 +182,10 @@ impl Retention for RoomRetention {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{
+        config::{NodeConfig, Sources},
+        state::settings::Settings,
+    };
 
     fn fact(room: &str, until: u64) -> Tombstone {
         ("/".to_owned(), room.to_owned(), until)
@@ -198,6 +202,15 @@ mod tests {
         forgotten.add(&[fact("a", 9)]);
         assert_eq!((forgotten.deleted_before(&a), forgotten.deleted_before(&b)), (9, 0));
         assert!(mark != 0 && forgotten.epoch_mask(&a) != mark && forgotten.epoch_mask(&b) == 0);
+    }
+
+    #[test]
+    fn a_tombstone_limits_what_is_shown_and_what_is_kept() {
+        let settings = Settings::new(NodeConfig::load(&Sources::of_text(Some("workers.enabled = true")), "").unwrap());
+        let retention = RoomRetention { live: Arc::new(ArcSwap::from_pointee(settings)), tombstones: Arc::default() };
+        retention.tombstones.add(&[fact("a", 7)]);
+        let since = |room: RoomKey| (retention.show(&room).since_ms, retention.keep(&room).since_ms);
+        assert_eq!([since(RoomKey::new("/", "a")), since(RoomKey::new("/", "b"))], [(7, 7), (0, 0)]);
     }
 
     #[test]
