@@ -48,6 +48,7 @@ mod output;
 mod placement;
 mod ports;
 mod preload;
+mod private_port;
 mod privileges;
 mod replacement;
 mod reservation;

@@ -48,6 +48,21 @@ async def test_site_that_calls_use_starling_restarts(clients: Clients, tmp_path:
         assert "as a stock server" not in site.log()
 
 
+# Requests the private port, which the kernel could assign to any socket while it is free, and runs its arguments.
+TAKER = """import contextlib, os, socket, sys
+taker = socket.socket()
+taker.set_inheritable(True)
+with contextlib.suppress(OSError):
+    taker.bind(("127.0.0.1", int(os.environ["STARLING_HTTP_PORT"])))
+os.execvp(sys.argv[1], sys.argv[1:])"""
+
+
+@pytest.mark.parametrize("server", ["uvicorn", "gunicorn-preload"])
+async def test_other_socket_cannot_take_the_private_port_during_a_start(tmp_path: Path, server: str) -> None:
+    with instance(tmp_path, f"python -c '{TAKER}' {COMMANDS[server]}", SITE_UNEDITED="1") as site:
+        await site.links()
+
+
 async def test_use_starling_after_the_link_returns_the_worker(tmp_path: Path) -> None:
     with instance(tmp_path, "python -m service late-call") as service:
         await service.prints("counted 0")

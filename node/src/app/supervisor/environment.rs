@@ -7,7 +7,7 @@ use std::{
     env,
     ffi::{OsStr, OsString},
     io::{self, IsTerminal},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::{
         Mutex, MutexGuard, PoisonError,
@@ -18,7 +18,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use tokio::process::Command;
 
-use super::{directory, facts, preload};
+use super::{directory, facts, preload, private_port::PrivatePort};
 use crate::{
     config::{AdapterMode, KeyRole, KeyRow, Launch, NodeConfig, SECRET_VARIABLES, read_api_key},
     state::reloads::{Folders, Update},
@@ -115,8 +115,13 @@ impl Environment {
         Path::new(&self.launch.program)
     }
 
-    /// The command for the process of one runner. `control` is the value of `STARLING_RUN`.
-    pub(super) fn command(&self, config: &NodeConfig, control: &str, runner: u16) -> anyhow::Result<Command> {
+    /// The command for the process of one runner, and its port. `control` is the value of `STARLING_RUN`.
+    pub(super) fn command(
+        &self,
+        config: &NodeConfig,
+        control: &str,
+        runner: u16,
+    ) -> anyhow::Result<(Command, Option<PrivatePort>)> {
         let (launch, admin) = (&self.launch, admin_address(config));
         let mut command = Command::new(&launch.program);
         let Source { folders: Folders { followed, .. }, mut variables } = self.source().clone();
@@ -140,8 +145,9 @@ impl Environment {
         command.env("STARLING_URL", format!("http://{admin}")).env("STARLING_KEY", worker_key(config)?);
         command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
         add_settings(&mut command, config, launch);
-        if config.workers.serve_http {
-            add_ports(&mut command, config, variable("GUNICORN_CMD_ARGS"))?;
+        let port = config.workers.serve_http.then(|| private_port(config)).transpose().context("no port is free")?;
+        if let Some(port) = &port {
+            add_ports(&mut command, config, port.address(), variable("GUNICORN_CMD_ARGS"));
         }
         // The output is a pipe, which would otherwise be buffered and lose its colours.
         let has_colour = io::stdout().is_terminal() && variable("NO_COLOR").is_none();
@@ -153,7 +159,7 @@ impl Environment {
         if launch.is_start() {
             preload::add_python(&mut command, variable("PYTHONPATH"));
         }
-        Ok(command)
+        Ok((command, port))
     }
 
     /// `npx` and a virtual environment put a folder of the first release into `PATH`.
@@ -183,16 +189,19 @@ fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
     command.env("STARLING_RUN_ADAPTER", launch.adapter.map_or("auto", AdapterMode::as_str));
 }
 
-/// Assigns the process a private port. `gunicorn` are the operator's options for that server.
-fn add_ports(command: &mut Command, config: &NodeConfig, gunicorn: Option<OsString>) -> anyhow::Result<()> {
-    let host = match &config.cluster.key_file {
-        _ if config.is_start() => Ipv4Addr::LOCALHOST.into(),
+/// Under `run` the application binds the port itself, perhaps without `SO_REUSEADDR`, so it cannot be reserved.
+fn private_port(config: &NodeConfig) -> io::Result<PrivatePort> {
+    match &config.cluster.key_file {
+        _ if config.is_start() => PrivatePort::reserved(Ipv4Addr::LOCALHOST.into()),
         // Other nodes connect to the address from which the worker has linked to them.
-        Some(_) => wildcard(config.cluster.mesh_listen),
-        None => admin_address(config).ip(),
-    };
-    let address = TcpListener::bind((host, 0)).and_then(|free| free.local_addr()).context("no port is free")?;
-    let (host, port) = (host.to_string(), address.port().to_string());
+        Some(_) => PrivatePort::free(wildcard(config.cluster.mesh_listen)),
+        None => PrivatePort::free(admin_address(config).ip()),
+    }
+}
+
+/// Passes the process its private `address`. `gunicorn` are the operator's options for that server.
+fn add_ports(command: &mut Command, config: &NodeConfig, address: SocketAddr, gunicorn: Option<OsString>) {
+    let (host, port) = (address.ip().to_string(), address.port().to_string());
     command.env("STARLING_HTTP_HOST", &host).env("STARLING_HTTP_PORT", &port);
     if config.has_public_client_port() {
         command.env("STARLING_RUN_NODE_PORT", config.server.listen.port().to_string());
@@ -202,7 +211,6 @@ fn add_ports(command: &mut Command, config: &NodeConfig, gunicorn: Option<OsStri
         command.envs(["UVICORN_HOST", "FLASK_RUN_HOST"].map(|name| (name, &host)));
         command.env("GUNICORN_CMD_ARGS", gunicorn_options(address, gunicorn));
     }
-    Ok(())
 }
 
 fn is_of_manager(name: &OsStr) -> bool {

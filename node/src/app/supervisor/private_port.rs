@@ -1,0 +1,38 @@
+//! The port that the supervisor assigns to an execution, and to which the node forwards pages.
+//!
+//! The application listens there only after its start, which can take minutes. The kernel could meanwhile assign a
+//! free port to another socket, and a Python application would then take that for a worker of its own.
+
+use std::{
+    io,
+    net::{IpAddr, SocketAddr, TcpListener},
+};
+
+use socket2::Socket;
+
+use crate::platform;
+
+pub(super) struct PrivatePort {
+    address: SocketAddr,
+    /// Is bound but does not listen, so Linux lets a socket with `SO_REUSEADDR` listen beside it.
+    _reservation: Option<Socket>,
+}
+
+impl PrivatePort {
+    /// A port that is free now.
+    pub(super) fn free(host: IpAddr) -> io::Result<PrivatePort> {
+        Ok(PrivatePort { address: TcpListener::bind((host, 0))?.local_addr()?, _reservation: None })
+    }
+
+    /// A port that the kernel assigns to no other socket until this value is dropped. Only a server with
+    /// `SO_REUSEADDR` can listen there. On a system that would refuse that server too, the port is merely free.
+    pub(super) fn reserved(host: IpAddr) -> io::Result<PrivatePort> {
+        let socket = platform::bound_socket((host, 0).into(), |_| Ok(()))?;
+        let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        Ok(PrivatePort { address, _reservation: TcpListener::bind(address).is_ok().then_some(socket) })
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
