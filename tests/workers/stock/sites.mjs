@@ -222,7 +222,8 @@ class StartSite extends Site {
   async confirm() {
     if (this.scenario.pagesOnly) return;
     await until(() => /adapter mode|serves as a stock server/.test(this.output), START_MS, () => "the report of what was found");
-    if (this.output.includes("serves as a stock server")) throw new Error("the application is not a worker");
+    const [report] = /.*serves as a stock server.*/.exec(this.output) ?? [];
+    if (report) throw new Error(`the application is not a worker: ${report}`);
   }
 }
 

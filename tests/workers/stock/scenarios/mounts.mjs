@@ -53,7 +53,13 @@ const npm = (start) => ({ command: "npm start", files: { "package.json": JSON.st
 export default [
   program("a port for the constructor", "serve(new Server(PORT));"),
   program("a port for listen", "serve(new Server()).listen(PORT);"),
-  program("attach after listen", "const server = http.createServer(pages).listen(PORT, HOST, () => setTimeout(() => serve(new Server().attach(server)), 500));"),
+  program("attach after listen", "const server = http.createServer(pages).listen(PORT, HOST, () => setTimeout(() => serve(new Server().attach(server)), 500));", {
+    // The manual states that the port can refuse a connection while it passes to the node.
+    visit: async (site) => {
+      await site.established();
+      return ordinary(site);
+    },
+  }),
   program("a fixed port", "serve(new Server(http.createServer(pages).listen({ port: Number(process.env.OWN_PORT), host: HOST })));"),
   program("Express", 'serve(require("socket.io")(require("express")().use(pages).listen(PORT, HOST)));'),
   program("an engine that is bound", `const server = http.createServer(pages).listen(PORT, HOST);
