@@ -25,7 +25,8 @@ export const tarballs = Object.fromEntries(
 /** A folder that has both Rust and Node.js, such as `/usr/bin`, must stay. */
 const isRustFolder = (folder) => existsSync(join(folder, "cargo")) && !existsSync(join(folder, "node"));
 const PATH = process.env.PATH.split(delimiter).filter((folder) => !isRustFolder(folder)).join(delimiter);
-const npm = { npm_config_audit: "false", npm_config_update_notifier: "false", npm_config_prefer_offline: "true" };
+/** npm caches two forms of a package's list of versions. A stale one can lack the version that the other has put in a lockfile. */
+const npm = { npm_config_audit: "false", npm_config_update_notifier: "false", npm_config_prefer_online: "true" };
 const env = { ...process.env, ...npm, PACKAGES, PATH };
 
 export class Project extends Application {

@@ -48,7 +48,7 @@ describe("the installed package", () => {
       mkdirSync(project(version));
       writeFileSync(join(project(version), "package.json"), "{}");
       for (const name of ["app.cts", "app.mts"]) writeFileSync(join(project(version), name), IMPORTS + APPLICATION);
-      const flags = ["--prefer-offline", "--no-audit", "--no-fund"];
+      const flags = ["--no-audit", "--no-fund"];
       const env = { NODE_EXTRA_CA_CERTS: process.env.REGISTRY_CA, ...process.env };
       await run("npm", ["install", ...flags, archive, `socket.io@${version}`], { cwd: project(version), env });
     };
