@@ -125,7 +125,7 @@ impl<'a> Launcher<'a> {
     /// Starts the process of the runner with this number. Its predecessor has requested `port`.
     pub(super) fn start(&self, runner: u16, port: Option<u16>) -> anyhow::Result<Execution<'a>> {
         let ((control, members), (output, stdout, stderr)) = (self.control.register()?, Output::open()?);
-        let (mut command, _port) = self.environment.command(&self.node.settings().config, &control, runner)?;
+        let (mut command, _private_port) = self.environment.command(&self.node.settings().config, &control, runner)?;
         command.envs(claims::variables(self.node, port)).envs(self.control.expected_listener());
         self.env_files.check(self.environment, &[self.environment.arguments()]);
         command.stdin(self.input.connect()?).stdout(stdout).stderr(stderr);
@@ -142,7 +142,18 @@ impl<'a> Launcher<'a> {
             async move { env_files.watch(environment, processes, watched).await },
         );
         let detection = Mutex::new(detection.map(drop).boxed().fuse());
-        Ok(Execution { node, pid, started: Instant::now(), group, _port, output, workers, detection, control, signals })
+        Ok(Execution {
+            node,
+            pid,
+            started: Instant::now(),
+            group,
+            _private_port,
+            output,
+            workers,
+            detection,
+            control,
+            signals,
+        })
     }
 }
 
@@ -153,7 +164,7 @@ pub(super) struct Execution<'a> {
     started: Instant,
     group: Group,
     /// Stays reserved while the execution runs, because a reloader closes it and listens again.
-    _port: Option<PrivatePort>,
+    _private_port: Option<PrivatePort>,
     output: Output,
     workers: Workers<'a>,
     /// Runs while the execution is watched for its exit. The mutex only makes the execution `Sync`.
