@@ -31,5 +31,9 @@ _ports = _reserved_ports()
 
 
 def free_ports(count: int) -> list[int]:
-    """Free ports that no other test receives."""
-    return [next(_ports) for _ in range(count)]
+    """Consecutive free ports that no other test receives. A node derives some of its ports from the one before."""
+    ports: list[int] = []
+    while len(ports) < count:
+        port = next(_ports)
+        ports = [*ports, port] if ports and port == ports[-1] + 1 else [port]
+    return ports
