@@ -22,7 +22,7 @@ pub(crate) struct Options {
     /// Use debug builds.
     #[arg(long)]
     debug: bool,
-    /// The directory for data, logs and records [default: `chaos` in the target directory].
+    /// The directory for data, logs and records [default: under `chaos` in the target directory].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// `form`, `kill`, `stop`, `cut`, `loss`, `scale`, `roll`, `sessions`, `operations`, `upgrade` or `workers`, and
@@ -50,7 +50,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     }
     let built = run::target().join(if options.debug { "debug" } else { "dist" });
     let binary = options.binary.clone().unwrap_or_else(|| built.join("starling"));
-    let dir = options.dir.clone().unwrap_or_else(|| run::target().join("chaos"));
+    let dir = options.dir.clone().unwrap_or_else(|| folder_of(&options.chaos[0]));
     let mut chaos = run::command(built.join("chaos"));
     chaos.args(&options.chaos).arg("--binary").arg(binary.canonicalize()?).arg("--dir").arg(dir);
     if needs_released(&options.chaos) {
@@ -61,6 +61,11 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         std::process::exit(run::EXIT_SKIPPED);
     }
     Ok(ended.success())
+}
+
+/// A scenario empties its folder, so each has its own. The records of other failed trials must stay.
+fn folder_of(scenario: &str) -> PathBuf {
+    run::target().join("chaos").join(scenario)
 }
 
 /// Builds only the `chaos` program, and returns its path.
@@ -97,7 +102,7 @@ pub(crate) fn short(scenarios: &[(&str, &str)]) -> Result<Count> {
     for (kind, arguments) in scenarios {
         let mut chaos = run::command(binaries::folder().join("chaos"));
         chaos.arg(kind).args(arguments.split(' ')).arg("--binary").arg(binaries::folder().join("starling"));
-        chaos.arg("--dir").arg(run::target().join("chaos").join(kind)).env("STARLING_E2E", install::tests());
+        chaos.arg("--dir").arg(folder_of(kind)).env("STARLING_E2E", install::tests());
         sum += count_rounds(&mut chaos, kind)?;
     }
     Ok(sum)
