@@ -102,6 +102,15 @@ const runs = (target, ...releases) => (s) => s.record.starts.push(...releases.ma
 allows("a pending message that a node of 0.6.0 replays", divergeAtRecovery(14_900), runs("gw-1", "2cfbe22"));
 finds("divergence", "an older message that a node of 0.6.0 replays", divergeAtRecovery(12_000), runs("gw-1", "2cfbe22"));
 finds("divergence", "a pending message that an upgraded node replays", divergeAtRecovery(14_900), runs("gw-1", "2cfbe22", undefined), runs("gw-0", "2cfbe22"));
+const drains = (node, worker, from = 1995) => (s) => {
+  runs("gw-2", node)(s);
+  s.record.additions.push({ target: "w0", from: 0, release: worker });
+  s.fault("stop", "gw-2", from);
+};
+allows("two orders while a node of 0.2.0 drains beside a worker of 0.2.0", diverge, drains("9366ae7", "9366ae7"));
+finds("divergence", "two orders after that drain", diverge, drains("9366ae7", "9366ae7", 1900));
+finds("divergence", "two orders while it drains beside an upgraded worker", diverge, drains("9366ae7", undefined));
+finds("divergence", "two orders while an upgraded node drains", diverge, drains(undefined, "9366ae7"));
 
 allows("a disconnect by the client's node", (s) => s.reconnect(true, ["kill", "gw-0"]));
 finds("disconnected", "a disconnect by another node", (s) => s.reconnect(true, ["kill", "gw-2"]));

@@ -23,6 +23,7 @@ import { Workers } from "./workers.mjs";
  * @property {number} pid
  * @property {Promise<{code?: number, signal?: string}>} exited without a status if the process is not a child of the trial
  * @property {Member} [node] the node that supervises a worker
+ * @property {string} [release] of a worker's package, unless it is the version of this tree
  */
 
 /** A node's report on its peers can be this old. */
@@ -103,7 +104,7 @@ export class Fleet {
 
   /** Links a worker: a separate one to the node at `target.url`, and a supervised one to its own node. */
   async link(worker, target = {}) {
-    this.#record.additions.push({ target: worker.name, from: now() });
+    this.#record.additions.push({ target: worker.name, from: now(), release: worker.release });
     await worker.command({ command: "link", ...target });
     this.#healthy.add(worker);
     return worker;

@@ -18,9 +18,9 @@ const entriesOf = (journal) => readFileSync(journal, "utf8").split("\n").slice(0
 class Worker {
   #socket;
 
-  /** @param {string} name @param {Arrival} arrival */
-  constructor(name, { pid, socket }) {
-    [this.name, this.pid, this.#socket] = [name, pid, socket];
+  /** @param {string} name @param {Arrival} arrival @param {string} [release] */
+  constructor(name, { pid, socket }, release) {
+    [this.name, this.pid, this.release, this.#socket] = [name, pid, release, socket];
     /** @type {Promise<object>} */
     this.exited = new Promise((resolve) => socket.once("close", () => resolve({})));
   }
@@ -82,7 +82,7 @@ export class Workers {
    */
   async configure(tag, { packages, release, broken = false }) {
     await until(() => this.#arrivals.has(tag), WAIT_MS, () => `the application to start: see ${tag}.log`);
-    const worker = new Worker(`w${this.#all.length}`, this.#arrivals.get(tag));
+    const worker = new Worker(`w${this.#all.length}`, this.#arrivals.get(tag), release);
     this.#arrivals.delete(tag);
     this.#all.push(worker);
     const [{ groups, tick, closeWindow, signIn, routeBy, presence, ballast, dir }, journal] = [this.#options, this.#journalOf(worker)];

@@ -86,9 +86,18 @@ const REPLAY_BY_TIME = ["be47f4b", "9366ae7", "bae7c4d", "2c923f3", "ec53480", "
 
 /** The events of a connection, without those whose commit may have been pending when it recovered on such a node. */
 function withPromisedOrder(record, { received, recovered, node, at }) {
-  const { release } = record.starts.findLast(({ target, from }) => target === node && from <= at) ?? {};
   const emits = received.map(record.emitOf);
-  return recovered && REPLAY_BY_TIME.includes(release) ? emits.filter((emit) => emit?.at > at || emit?.at < at - record.inFlight) : emits;
+  const isByTime = recovered && REPLAY_BY_TIME.includes(record.releaseOf(node, at));
+  return isByTime ? emits.filter((emit) => emit?.at > at || emit?.at < at - record.inFlight) : emits;
+}
+
+/** A draining node of these releases refuses to store a worker's message, and their workers do not submit it to another node. */
+const REFUSE_IN_DRAIN = ["be47f4b", "9366ae7"];
+
+/** Whether such a worker sent this message while such a node drained. A message that is not stored has no order. */
+function mayBeRefused(record, { source, at, api }) {
+  const isOld = (name) => REFUSE_IN_DRAIN.includes(record.releaseOf(name, at));
+  return !api && isOld(source) && record.starts.some(({ target }) => isOld(target) && record.isHit(target, ["stop"], at));
 }
 
 /**
@@ -99,7 +108,7 @@ export function* historyOrder(record) {
   const failures = record.faults.filter(({ kind, target }) => kind === "isolate" || (kind !== "stop" && target.startsWith("gw-")));
   const failovers = new Set(failures.map(({ from }) => record.stepAt(from)));
   const isExempt = ({ at }) => failovers.has(record.stepAt(at)) || failovers.has(record.stepAt(at + record.inFlight));
-  const ordered = new Set(record.entries("emit").filter((emit) => isHistory(emit) && !isExempt(emit)));
+  const ordered = new Set(record.entries("emit").filter((emit) => isHistory(emit) && !isExempt(emit) && !mayBeRefused(record, emit)));
   const followers = new Map();
   for (const client of record.clients) {
     for (const session of sessionsOf(client)) {

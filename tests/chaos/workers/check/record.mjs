@@ -7,7 +7,7 @@
 // starts     {target, from, release}: a node starts, with the version of this tree unless it has a release
 // faults     {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client; unlink or isolate of a
 //            worker, which loses one link or all
-// additions  {target, from}: a worker begins to link
+// additions  {target, from, release}: a worker begins to link
 // newcomers  {at, nodes, workers, total, refused}: new clients that arrived while one of the workers was broken
 // lags       {from, to}: the clients' process did not run
 // documents  {savedAt, edits}: the saved edits of each key at the end
@@ -46,6 +46,7 @@ export function indexed(record) {
   const faultsOf = indexBy(record.faults, ({ target }) => target);
   const emits = new Map(entries("emit").map((emit) => [labelOf(emit), emit]));
   const stepAt = (at) => record.steps.findLast(({ from }) => from <= at) ?? record.steps[0];
+  const launches = [...record.starts, ...record.additions];
   const admissionsOf = indexBy(entries("connection"), ({ client }) => client);
   /** Whether a fault of one of these kinds hit the process while something sent at this time was on its way. */
   const isHit = (target, kinds, at) => faultsOf(target).some(({ kind, from, to }) => kinds.includes(kind) && at >= from - record.inFlight && at <= to);
@@ -76,6 +77,8 @@ export function indexed(record) {
     stepAt,
     admissionsOf,
     isHit,
+    /** The release that a node or a worker ran at this time, unless that was the version of this tree. */
+    releaseOf: (name, at) => launches.findLast(({ target, from }) => target === name && from <= at)?.release,
     endedGracefully,
     causeOfEnd: (client, connection) => causesOfEnd(client, connection)[0],
     emitOf: (event) => emits.get(labelOf(event)),
