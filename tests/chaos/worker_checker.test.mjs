@@ -4,8 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { check, coverage } from "./workers/check.mjs";
 import { Options } from "./workers/options.mjs";
-import { workerOptions } from "./workers/setup.mjs";
-import { STEPS, named, randomPlan, upgradePlan } from "./workers/steps.mjs";
+import { STEPS, named, randomPlan, rolloutPlan } from "./workers/steps.mjs";
 
 const SOURCES = {
   broadcast: { source: "w0", to: "room:0" },
@@ -20,7 +19,7 @@ function scene() {
   const first = { at: 100, joinedAt: 100, id: "id", node: "gw-0", fresh: true, recovered: false, received: [], sent: [] };
   const client = { name: "c0", group: 0, refusals: [], connections: [first] };
   const steps = [{ from: 0 }, { from: 10_000 }];
-  const lists = { starts: [], faults: [], additions: [], newcomers: [], lags: [], failures: [], journal: [] };
+  const lists = { faults: [], additions: [], newcomers: [], lags: [], failures: [], journal: [] };
   const record = { resume: true, recovery: true, inFlight: 500, start: 0, end: 60_000, steps, ...lists, clients: [client] };
   const write = (type, at, fields) => record.journal.push({ type, source: "w0", at, n: at, client: "c0", id: "id", ...fields });
   const fault = (kind, target, from) => record.faults.push({ kind, target, from, to: from + 10 });
@@ -62,8 +61,6 @@ const startAgain = (s) => s.reconnect(false);
 const killWorker = (s) => s.fault("kill", "w0", 11_000);
 const stopWorker = (s) => s.fault("stop", "w0", 11_000);
 const double = (s) => (s.record.steps[1].double = true);
-const mixed = (s) => (s.record.steps[1].mixed = true);
-const released = (s) => s.record.steps.forEach((step) => (step.released = true));
 const withoutResume = (s) => (s.record.resume = false);
 const routed = (s) => (s.record.routed = true);
 const recoverAfter = (...cause) => (s) => s.reconnect(true, cause);
@@ -92,25 +89,13 @@ function diverge(s) {
 }
 finds("divergence", "two orders of a history room", diverge);
 allows("two orders during a failover", diverge, (s) => s.fault("freeze", "gw-2", 1900));
-const divergeAtRecovery = (at) => (s) => {
+const divergeAtRecovery = (s) => {
   recover(s);
-  const events = [s.emit(at, "history"), s.emit(at + 1, "HTTP API to history")];
+  const events = [s.emit(14_900, "history"), s.emit(14_901, "HTTP API to history")];
   s.receive(...events);
   s.record.clients.push({ name: "c1", group: 0, refusals: [], connections: [{ ...s.first, endedAt: undefined, received: events.toReversed() }] });
 };
-const runs = (target, ...releases) => (s) => s.record.starts.push(...releases.map((release, from) => ({ target, from, release })));
-allows("a pending message that a node of 0.6.0 replays", divergeAtRecovery(14_900), runs("gw-1", "2cfbe22"));
-finds("divergence", "an older message that a node of 0.6.0 replays", divergeAtRecovery(12_000), runs("gw-1", "2cfbe22"));
-finds("divergence", "a pending message that an upgraded node replays", divergeAtRecovery(14_900), runs("gw-1", "2cfbe22", undefined), runs("gw-0", "2cfbe22"));
-const drains = (node, worker, from = 1995) => (s) => {
-  runs("gw-2", node)(s);
-  s.record.additions.push({ target: "w0", from: 0, release: worker });
-  s.fault("stop", "gw-2", from);
-};
-allows("two orders while a node of 0.2.0 drains beside a worker of 0.2.0", diverge, drains("9366ae7", "9366ae7"));
-finds("divergence", "two orders after that drain", diverge, drains("9366ae7", "9366ae7", 1900));
-finds("divergence", "two orders while it drains beside an upgraded worker", diverge, drains("9366ae7", undefined));
-finds("divergence", "two orders while an upgraded node drains", diverge, drains(undefined, "9366ae7"));
+finds("divergence", "a pending message that a recovery replays out of order", divergeAtRecovery);
 
 allows("a disconnect by the client's node", (s) => s.reconnect(true, ["kill", "gw-0"]));
 finds("disconnected", "a disconnect by another node", (s) => s.reconnect(true, ["kill", "gw-2"]));
@@ -167,7 +152,6 @@ finds("lost-at-close", "a request after a short or earlier lag", lastRequest, la
 allows("a pending ack at a close", (s) => s.request(10_950, undefined, 11_050), ...closeByWorker);
 allows("a request written before a crash without resume", lastRequest, withoutResume, recoverAfter("kill", "w0"));
 allows("a request written before a close and a crash", lastRequest, ...closeByWorker, (s) => s.fault("kill", "gw-0", 11_100));
-allows("a request written before a released worker's close", lastRequest, released, ...closeByWorker);
 finds("not-handled", "a buffered request lost after a reconnect", recover, (s) => s.client.connections[1].sent.push({ n: 1, at: 15_000, buffered: true }));
 finds("handled-twice", "a request repeated after a crash", killWorker, handleTwice);
 finds("handled-out-of-order", "swapped requests", (s) => s.request(200, 200, 400), (s) => s.request(300, 300, 301));
@@ -190,7 +174,6 @@ finds("unavailable", "503 while another node restarts", (s) => s.fault("stop", "
 allows("503 after a long wait", stopWorker, unavailable(6000));
 allows("503 of a node that restarts", (s) => s.fault("stop", "gw-0", 10_500), unavailable(10));
 finds("unavailable", "503 for a handshake that a killed worker had", killWorker, unavailable(10));
-allows("503 of a released node", released, stopWorker, unavailable(10));
 
 const refusing = (refused) => (s) => s.record.newcomers.push({ at: 11_000, nodes: 3, workers: 4, total: 36, refused });
 allows("a broken worker gets its share", refusing(9));
@@ -214,10 +197,6 @@ allows("a document handed over", ...usedByFirst, open("w1", 11_001, 6));
 allows("two documents in two workers", open("w0", 100, 5), open("w1", 200, 1, 1));
 allows("a document opened again by its worker", ...usedByFirst, open("w0", 11_001, 5));
 allows("a killed worker's document", open("w0", 100, 5), killWorker, open("w1", 11_005, 6));
-allows("a document in two released workers", released, open("w0", 100), open("w1", 200));
-const releasedAtFirst = (s) => (s.record.steps[0].released = true);
-allows("the document of a released worker that has exited", releasedAtFirst, open("w0", 100), stopWorker, open("w1", 12_000, 6));
-finds("open-twice", "the document of a released worker that still runs", releasedAtFirst, open("w0", 100), stopWorker, open("w1", 11_005, 6));
 finds("open-twice", "a document opened before it is saved", ...usedByFirst, open("w1", 10_999, 6));
 finds("open-twice", "a stopped worker's document that is never closed", open("w0", 100, 5), stopWorker, open("w1", 12_000, 6));
 finds("stale-handover", "a handover with the same number", ...usedByFirst, open("w1", 11_001, 5));
@@ -240,27 +219,15 @@ finds("call-hung", "a call never returns", (s) => s.call("history"));
 allows("history waits for a failover", freezeNode, (s) => s.call("history", 5000));
 allows("a killed worker's call", killWorker, (s) => s.call("fetchSockets"));
 
-allows("a disconnect while an old worker is replaced", mixed, (s) => s.reconnect(false, ["stop", "w0"]));
-finds("handled-twice", "a repeat while an old worker is replaced", mixed, handleTwice);
-finds("lost", "a loss between replacements", mixed, (s) => s.emit(2000));
-finds("exit", "a crash during an upgrade", mixed, (s) => s.record.failures.push({ kind: "exit", at: 11_000 }));
-
-finds("not-recovered", "a released worker's session lost in an upgrade", released, (s) => (s.record.releasedRecovery = true), startAgain);
-allows("a new session where the released worker had no recovery", released, startAgain);
-const fromOldest = (s) => (s.record.releasedRecovery = s.record.steps[0].mixed = true);
-allows("a new session for a client of the oldest workers that has no offset", released, fromOldest, startAgain);
-finds("not-recovered", "a session of the oldest workers lost despite an offset", released, fromOldest, (s) => s.receive(s.emit(2000)), startAgain);
-
-test("coverage requires edits, refusals and upgraded sessions where the trial is about them", () => {
+test("coverage requires edits and refusals where the trial is about them", () => {
   const s = scene();
-  const extra = () => ["saved edits", "refusals by a broken worker", "recoveries of released sessions"].map((name) => coverage(s.record)[name]);
-  assert.deepEqual(extra(), [undefined, undefined, undefined]);
+  const extra = () => ["saved edits", "refusals by a broken worker"].map((name) => coverage(s.record)[name]);
+  assert.deepEqual(extra(), [undefined, undefined]);
   [routed, refusing(0)].forEach((change) => change(s));
-  s.record.releasedRecovery = s.record.steps[0].released = true;
-  assert.deepEqual(extra(), [0, 0, 0]);
-  [editAndSave("c0#200"), recover].forEach((change) => change(s));
+  assert.deepEqual(extra(), [0, 0]);
+  editAndSave("c0#200")(s);
   s.write("refused", 11_000);
-  assert.deepEqual(extra(), [1, 1, 1]);
+  assert.deepEqual(extra(), [1, 1]);
 });
 
 test("coverage counts only what arrived", () => {
@@ -331,23 +298,18 @@ test("a plan depends only on its seed, and has every kind of step", () => {
   assert.deepEqual(names(1), names(1));
   assert.notDeepEqual(names(1), names(2));
   assert.deepEqual(names(1).sort(), Object.keys(STEPS).sort());
-  assert.deepEqual(["nodes-first", "workers-first"].map((order) => upgradePlan(order, "be47f4b")[0].name), ["upgrade-node", "upgrade-worker"]);
 });
 
-test("an upgrade exempts replacements only from a release that cannot resume, and ends with every check", () => {
-  const mixedSteps = (release) => upgradePlan("nodes-first", release).filter((step) => step.mixed).length;
-  assert.deepEqual(["be47f4b", "9366ae7"].map(mixedSteps), [6, 0]);
-  assert.equal(upgradePlan("nodes-first", "9366ae7").at(-1).released, false);
-  const setup = new Options([]).setup();
-  assert.deepEqual(workerOptions(setup, "9366ae7"), { resume: true, recover: false, ownRecovery: true });
-  assert.deepEqual(workerOptions(setup), { resume: true, recover: true, ownRecovery: false });
+test("a rollout replaces all processes of one part before the next, with traffic after each", () => {
+  const thrice = (name) => Array(3).fill([name, "traffic"]).flat();
+  assert.deepEqual(rolloutPlan("upgrade", ["worker", "node"], {}).map(({ name }) => name), [...thrice("upgrade-worker"), ...thrice("upgrade-node")]);
 });
 
 test("options expand into one trial for each level and order, and refuse what cannot work", () => {
   const trials = (words) => new Options(words).expand()?.flatMap(trials) ?? [new Options(words)];
-  const found = trials(["--upgrade", "--level", "default,both"]).map((options) => `${options.get("level")} ${options.get("order")}`);
+  const found = trials(["--upgrade", "--setup", "separate", "--level", "default,both"]).map((options) => `${options.get("level")} ${options.get("order")}`);
   assert.deepEqual(found, ["default nodes-first", "default workers-first", "both nodes-first", "both workers-first"]);
-  assert.deepEqual(trials(["--upgrade", "--from", "ec53480"]).map((options) => options.setup().separate), [false, true, true]);
+  assert.deepEqual(trials(["--upgrade"]).map((options) => options.setup().separate), [false, true, true]);
   assert.throws(() => named(["break-link"], new Options([]).setup()), /needs --setup separate/);
   assert.throws(() => new Options(["--sign-in", "event"]).setup(), /does not resume/);
   assert.throws(() => new Options(["--own-recovery", "--language", "python"]).setup(), /needs Node.js/);

@@ -28,7 +28,7 @@ test("steady growth is found under noise and peaks, which alone are flat", () =>
 
 const emptyRecord = () => ({
   ...{ resume: true, recovery: true, inFlight: 500, start: 0, steps: [{ from: 0 }] },
-  ...{ starts: [], faults: [], additions: [], newcomers: [], lags: [], failures: [], journal: [], clients: [] },
+  ...{ faults: [], additions: [], newcomers: [], lags: [], failures: [], journal: [], clients: [] },
 });
 
 test("history must have each confirmed message once, unless its worker was killed", () => {

@@ -1,6 +1,6 @@
 //! `cargo xtask chaos`: builds and runs the `chaos` crate, which injects faults into real node processes.
 //!
-//! Invariant: `dist` binaries are the default, because the pauses of a debug build are not representative. An earlier
+//! Invariant: `dist` binaries are the default, because the pauses of a debug build are not representative. The latest
 //! release is always a development build.
 
 pub(crate) mod workers;
@@ -10,9 +10,6 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use std::path::PathBuf;
 use std::process::Command;
-
-/// The git commit of the released version, from which `upgrade` starts unless `--from` names a binary.
-pub(crate) const RELEASED: &str = "439ba1d";
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -54,7 +51,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let mut chaos = run::command(built.join("chaos"));
     chaos.args(&options.chaos).arg("--binary").arg(binary.canonicalize()?).arg("--dir").arg(dir);
     if needs_released(&options.chaos) {
-        chaos.arg("--from").arg(build_released()?);
+        chaos.arg("--from").arg(released::server()?);
     }
     let ended = chaos.env("STARLING_E2E", install::tests()).status().context("cannot start chaos")?;
     if ended.code() == Some(run::EXIT_SKIPPED) {
@@ -87,11 +84,6 @@ fn needs_released(arguments: &[String]) -> bool {
 /// Whether this word is among the arguments, also on one side of an `=`.
 fn has(arguments: &[String], word: &str) -> bool {
     arguments.iter().any(|argument| argument.split('=').any(|part| part == word))
-}
-
-/// Builds the released version from the git history in a directory of its own; returns its binary.
-pub(crate) fn build_released() -> Result<PathBuf> {
-    released::build(RELEASED).context("cannot build the released version: name its binary instead")
 }
 
 /// Runs scenarios of `cargo xtask test`, each with its arguments. Each round counts as one test.

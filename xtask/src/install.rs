@@ -10,8 +10,6 @@ use std::process::{Command, Stdio};
 
 /// The version of cargo-nextest that is installed if it is missing.
 const NEXTEST: &str = "0.9.143";
-/// The version of cargo-semver-checks that is installed if it is missing. It must read the toolchain's rustdoc format.
-const SEMVER_CHECKS: &str = "0.47.0";
 /// The conda-forge package with `kubectl`, which includes kustomize.
 const KUBECTL_PACKAGE: &str = "kubernetes-client>=1.30";
 /// The newest releases of the workers' runtimes, as conda-forge packages. Raise them when another one appears,
@@ -67,26 +65,13 @@ pub(crate) fn everything(with_long_part: bool) -> Result<()> {
 
 /// Installs cargo-nextest from source if it is missing.
 pub(crate) fn nextest() -> Result<()> {
-    subcommand("nextest", NEXTEST, &[])
-}
-
-/// Installs cargo-semver-checks from source if it is missing. Optimising it would take longer than many runs.
-pub(crate) fn semver_checks() -> Result<()> {
-    subcommand(
-        "semver-checks",
-        SEMVER_CHECKS,
-        &["--debug", "--config=profile.dev.debug=false", "--config=profile.dev.package.\"*\".opt-level=0"],
-    )
-}
-
-fn subcommand(name: &str, wanted: &str, options: &[&str]) -> Result<()> {
     // Check through cargo, which also finds subcommands in its own `bin` folder when that is not on the search path.
-    let version = run::cargo(&[name, "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    let version = run::cargo(&["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
     if version.is_ok_and(|version| version.success()) {
         return Ok(());
     }
-    println!("installing cargo-{name} {wanted} (once, some minutes)");
-    run::check(run::cargo(&["install", "--locked", &format!("cargo-{name}"), "--version", wanted]).args(options))
+    println!("installing cargo-nextest {NEXTEST} (once, some minutes)");
+    run::check(&mut run::cargo(&["install", "--locked", "cargo-nextest", "--version", NEXTEST]))
 }
 
 /// Installs the npm packages of `tests` and `bench`.

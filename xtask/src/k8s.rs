@@ -6,7 +6,7 @@
 mod application;
 mod own;
 
-use crate::{bundle, chaos, image, install, kube, run};
+use crate::{bundle, chaos, image, install, kube, released, run};
 use anyhow::{Context as _, Result, ensure};
 use application::Application;
 use clap::{Args, Subcommand, ValueEnum};
@@ -156,7 +156,7 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
         "trials": trials,
         "folder": folder().join("results"),
         "helm": install::helm()?,
-        "releasedCommit": chaos::RELEASED,
+        "releasedCommit": released::LATEST,
     });
     let mut program = if let Some(kubeconfig) = &existing.kubeconfig {
         ensure!(kubeconfig.is_file(), "cannot find {}", kubeconfig.display());
@@ -204,7 +204,7 @@ fn add_images(own: &OwnCluster, server: &Path, trials: &Trials, selected: &str) 
     own.add_image(server, packages.path(), &[image::NAME, NEXT_IMAGE])?;
     if selected.contains("upgrade") {
         let given = trials.released_binary.as_deref().map(existing_file);
-        let released = given.unwrap_or_else(chaos::build_released)?;
+        let released = given.unwrap_or_else(released::server)?;
         own.add_image(&released, packages.path(), &[RELEASED_IMAGE])?;
     }
     let applications: BTreeSet<Application> = selected.lines().filter_map(Application::of_trial).collect();

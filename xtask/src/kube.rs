@@ -36,8 +36,6 @@ const TWINS: [(&str, &str); 4] = [
          --set autoscaling.enabled=true,tls.secretName=starling-tls,monitoring.enabled=true",
     ),
 ];
-/// The kustomizations that running installations were applied from.
-const RELEASED: [&str; 5] = ["base", "overlays/local", "overlays/production", "overlays/complete", "overlays/workers"];
 /// The installations that are rendered for one namespace.
 const NEIGHBOURS: [&str; 7] =
     ["unrenamed", "prefix", "suffix", "c-workers", "d-workers", "release blue", "release with workers"];
@@ -70,7 +68,7 @@ pub(crate) fn run() -> Result<Count> {
     let mut report = Report { checks: 1 + VERSIONS.len(), findings: Vec::new() };
 
     let files = pod::Files::create(&folder.join("pod"))?;
-    let policy = schema::violations(schema::POLICY, installations.values())?;
+    let policy = schema::violations(installations.values())?;
     for ((name, objects), violations) in installations.iter().zip(policy) {
         report.add(name, 1, violations);
         report.add(name, relations::RULES.len(), relations::check(objects));
@@ -82,8 +80,6 @@ pub(crate) fn run() -> Result<Count> {
         let settings = [files.settings(kustomized)?, files.settings(chart)?];
         report.add(&format!("{name} and the chart"), 1, compare::differences([kustomized, chart], &settings));
     }
-    let released = schema::violations(schema::RELEASED, RELEASED.map(|name| &installations[name]))?;
-    RELEASED.into_iter().zip(released).for_each(|(name, violations)| report.add(name, 1, violations));
     let neighbours = NEIGHBOURS.map(|name| installations[name].as_slice());
     report.add("one namespace", 1, isolation::crossed_selectors(&neighbours));
     mistakes::check(&installations, &mut report)?;

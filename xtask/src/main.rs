@@ -73,7 +73,7 @@ enum Command {
     Tidy,
     /// Build the manual as a web site with search and diagrams, in target/site.
     Docs(docs::Options),
-    /// Check that nothing of the latest release is gone: routes, keys, flags, metrics, chart values, exports, Rust items.
+    /// Check that nothing of the latest release is gone: routes, keys, flags, metrics, chart values, exports, Rust examples.
     Compat(compat::Options),
     /// Check the Rust, npm and Python dependencies for security advisories; fails if a database is unavailable.
     Advisories(advisories::Options),
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn each_check_of_a_release_is_a_command() {
         use release_checks::plan::{Extent, GROUPS};
-        let commands = |group| [Extent::All.commands(group), Extent::Selection(0).commands(group)].concat();
+        let commands = |group| [Extent::All.commands(group), Extent::Selection.commands(group)].concat();
         for line in GROUPS.into_iter().flat_map(commands) {
             assert!(command_line().try_get_matches_from(format!("xtask {line}").split(' ')).is_ok(), "{line}");
         }

@@ -20,7 +20,7 @@ pub(crate) struct Options {
     /// Run only these groups.
     #[arg(value_name = "GROUP", value_parser = GROUPS)]
     groups: Vec<String>,
-    /// Upgrade from every release and inject every bug, instead of a selection.
+    /// Use the full load and inject every bug, instead of a selection.
     #[arg(long)]
     all: bool,
     /// Print the commands of the groups, and stop.
@@ -30,7 +30,7 @@ pub(crate) struct Options {
 
 /// Returns whether every check has passed.
 pub(crate) fn command(Options { groups, all, list }: &Options) -> Result<bool> {
-    let extent = if *all { Extent::All } else { Extent::Selection(env!("CARGO_PKG_VERSION_MINOR").parse()?) };
+    let extent = if *all { Extent::All } else { Extent::Selection };
     let commands = |group: &str| {
         if groups.is_empty() || groups.iter().any(|it| it == group) { extent.commands(group) } else { Vec::new() }
     };
@@ -51,8 +51,8 @@ pub(crate) fn command(Options { groups, all, list }: &Options) -> Result<bool> {
     let rows = thread::scope(|scope| {
         let background = scope.spawn(|| {
             if has_lanes && !commands("upgrade").is_empty() {
-                // The check that needs a server builds it again after a failure, and reports that.
-                extent.earlier_servers().into_iter().for_each(|commit| _ = released::build(commit));
+                // The check that needs the release builds it again after a failure, and reports that.
+                _ = released::programs();
             }
             rows_of(BACKGROUND)
         });

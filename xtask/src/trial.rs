@@ -9,7 +9,6 @@ mod leave_redis;
 mod load;
 mod programs;
 mod reloads;
-mod rollback;
 mod scripts;
 mod sequences;
 mod soak;
@@ -19,8 +18,6 @@ mod store;
 use crate::{apps, bench, install};
 use anyhow::Result;
 use clap::Subcommand;
-
-pub(crate) use rollback::RELEASE as ROLLBACK_RELEASE;
 
 #[derive(Subcommand)]
 pub(crate) enum Trial {
@@ -43,8 +40,6 @@ pub(crate) enum Trial {
     DefaultClients(scripts::DefaultClients),
     /// Take three stock instances and a job from Redis to a cluster by rolling deploys; checks that nothing is lost.
     LeaveRedis(leave_redis::Options),
-    /// Roll one node back to 0.4.0; checks that sockets with newer ids stay reachable and keep their sessions.
-    Rollback,
     /// Run five nodes and three workers for an hour of random operations; checks that nothing is lost or grows.
     Soak(soak::Options),
     /// Connect 45,000 clients in small rooms to three nodes and kill one; checks that all recover and nothing is lost.
@@ -114,7 +109,6 @@ pub(crate) fn command(trial: &Trial) -> Result<bool> {
         Trial::Instances(options) => instances::command(options),
         Trial::DefaultClients(options) => scripts::default_clients(options),
         Trial::LeaveRedis(options) => leave_redis::command(options),
-        Trial::Rollback => rollback::command(),
         Trial::Soak(options) => soak::command(options),
         Trial::Crowd(options) => bench::crowd::command(options),
         Trial::Joins(options) => load::command("joins", &load::JOINS, options),

@@ -33,7 +33,7 @@ async def remind() -> None:
 
 
 async def start() -> None:
-    if SETUP != "start":
+    if SETUP == "separate":
         from starling_worker import use_starling
 
         await use_starling(sio)

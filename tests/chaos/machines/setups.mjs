@@ -1,4 +1,4 @@
-// The three ways to run a node and one process of the application on a machine, each with the Redis bridge.
+// The two ways to run a node and one process of the application on a machine, each with the Redis bridge.
 
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -12,7 +12,7 @@ import { ADMIN_PORT, adminUrl } from "./admin.mjs";
 /** @typedef {import("../../support/service/instance.mjs").Instance} Instance @typedef {import("../../support/machines.mjs").Machine} Machine */
 
 /** A separate worker has no `starling` before its command. */
-const MODES = { start: "mesh", run: "run", separate: "stock" };
+const MODES = { start: "mesh", separate: "stock" };
 export const SETUPS = Object.keys(MODES);
 const FOLDER = fileURLToPath(new URL(".", import.meta.url));
 const MESH_PORT = 3002;
@@ -24,7 +24,7 @@ export function applicationOf({ program }) {
 }
 
 export class Setup {
-  /** Outside `start`, a node takes its number from the end of its name. */
+  /** A separate node takes its number from the end of its name. */
   #machines = 0;
   #language;
   #recover;
@@ -34,7 +34,7 @@ export class Setup {
     this.name = name;
     this.#language = language;
     this.#recover = recover;
-    const env = { SETUP: name, REDIS_URL: undefined, ...(name !== "start" && { PYTHONPATH }) };
+    const env = { SETUP: name, REDIS_URL: undefined, ...(name === "separate" && { PYTHONPATH }) };
     this.service = new Service({ mode: MODES[name], command: script(language, "server"), cwd: FOLDER, env }, { logs });
   }
 
@@ -59,7 +59,7 @@ export class Setup {
   #start(machine) {
     const { service } = this;
     const config = ["--config", saved(this.#configuration(machine))];
-    if (this.name !== "separate") return service.start(machine, { flags: this.#recover ? [...config, "--recover"] : config });
+    if (this.name === "start") return service.start(machine, { flags: this.#recover ? [...config, "--recover"] : config });
     service.launch(machine, [programOf(service.release), "serve", ...config]);
     return service.start(machine, { env: { ...this.#link(machine), STARLING_RECOVER: this.#recover ? "1" : "0" } });
   }

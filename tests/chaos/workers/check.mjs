@@ -10,10 +10,6 @@ import { hasLagged, requests } from "./check/requests.mjs";
 import { admissions, connections } from "./check/sessions.mjs";
 import { users } from "./check/users.mjs";
 
-/** What even a released version that cannot resume must not do while it is replaced. */
-const NEVER = ["exit", "stuck", "foreign", "handled-twice", "handled-out-of-order", "wrong-ack", "other-user"];
-/** What the releases before 0.3.0 do not guarantee. */
-const NEW = ["unavailable", "open-twice", "stale-handover", "edit-lost"];
 const MISSING = ["lost", "not-handled", "no-ack"];
 
 export function check(raw) {
@@ -24,9 +20,7 @@ export function check(raw) {
       for (const violation of find(record, client)) found.push({ client, ...violation });
     }
   }
-  const isMixed = (at) => record.stepAt(at).mixed || record.stepAt(at + record.inFlight).mixed;
-  const applies = ({ kind, at }) => NEVER.includes(kind) || !(isMixed(at) || (NEW.includes(kind) && record.stepAt(at).released));
-  return found.filter(applies).sort((a, b) => a.at - b.at);
+  return found.sort((a, b) => a.at - b.at);
 }
 
 /** Whether an event or ack of the last step has not arrived yet. */
@@ -43,15 +37,7 @@ export function coverage(raw) {
   if (record.routed) counts["saved edits"] = record.documents?.edits.flat().length ?? 0;
   if (record.presence) counts["offline events"] = record.presence.events.filter(({ online }) => !online).length;
   if (record.newcomers.length > 0) counts["refusals by a broken worker"] = count("refused");
-  if (record.releasedRecovery && record.steps[0].released && !record.steps[0].mixed) counts["recoveries of released sessions"] = upgraded(record);
   return { ...counts, requests: count("handled"), "client acks": count("ack"), calls: count("returned") };
-}
-
-/** How often a session that began before an upgrade was recovered after it. */
-function upgraded(record) {
-  const connections = record.clients.flatMap((client) => client.connections);
-  const old = new Set(connections.filter(({ at }) => record.stepAt(at) === record.steps[0]).map(({ id }) => id));
-  return connections.filter(({ id, at, recovered }) => recovered && old.has(id) && !record.stepAt(at).released).length;
 }
 
 /** How often the situations arose that only some plans, and some timings, produce. */

@@ -23,7 +23,6 @@ import { Workers } from "./workers.mjs";
  * @property {number} pid
  * @property {Promise<{code?: number, signal?: string}>} exited without a status if the process is not a child of the trial
  * @property {Member} [node] the node that supervises a worker
- * @property {string} [release] of a worker's package, unless it is the version of this tree
  */
 
 /** A node's report on its peers can be this old. */
@@ -90,8 +89,7 @@ export class Fleet {
     return [...this.#nodes];
   }
 
-  async startNode(node, { binary, release } = this.#options.current) {
-    this.#record.starts.push({ target: node.name, from: now(), release });
+  async startNode(node, { binary } = this.#options.current) {
     node.binary = binary;
     const ready = node.start();
     const log = (text) => appendFileSync(this.path(`${node.name}.log`), text);
@@ -104,7 +102,7 @@ export class Fleet {
 
   /** Links a worker: a separate one to the node at `target.url`, and a supervised one to its own node. */
   async link(worker, target = {}) {
-    this.#record.additions.push({ target: worker.name, from: now(), release: worker.release });
+    this.#record.additions.push({ target: worker.name, from: now() });
     await worker.command({ command: "link", ...target });
     this.#healthy.add(worker);
     return worker;

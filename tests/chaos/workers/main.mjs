@@ -9,8 +9,7 @@ import { fileURLToPath } from "node:url";
 import { starling } from "../../support/cluster.mjs";
 import { ORDERS, Options, USAGE } from "./options.mjs";
 import { report } from "./report.mjs";
-import { RELEASES } from "./setup.mjs";
-import { named, randomPlan, rolloutPlan, upgradePlan } from "./steps.mjs";
+import { named, randomPlan, rolloutPlan } from "./steps.mjs";
 import { Trial } from "./trial.mjs";
 
 const AFTER_UPGRADE = "drop,deploy,kill-worker,restart-node";
@@ -21,8 +20,8 @@ const options = new Options(process.argv.slice(2));
 
 function released() {
   const { RELEASED_BIN, RELEASED_WORKERS } = process.env;
-  if (!RELEASED_BIN || !RELEASED_WORKERS || !options.get("from")) throw new Error("--upgrade needs RELEASED_BIN, RELEASED_WORKERS and --from");
-  return { binary: resolve(RELEASED_BIN), packages: resolve(RELEASED_WORKERS), release: options.choice("from", Object.keys(RELEASES)) };
+  if (!RELEASED_BIN || !RELEASED_WORKERS) throw new Error("--upgrade needs RELEASED_BIN and RELEASED_WORKERS");
+  return { binary: resolve(RELEASED_BIN), packages: resolve(RELEASED_WORKERS) };
 }
 
 async function runTrial() {
@@ -33,8 +32,11 @@ async function runTrial() {
   const first = upgrade ? released() : current;
   const kinds = options.get("kinds") ?? (upgrade && !options.get("steps") ? AFTER_UPGRADE : undefined);
   const plan = kinds ? named(kinds.split(","), setup) : randomPlan(seed, options.number("steps"), setup);
-  if (upgrade) plan.unshift(...(setup.separate ? upgradePlan(options.choice("order", ORDERS), first.release) : rolloutPlan("upgrade-instance", current)));
-  if (upgrade && !setup.separate) plan.push(...rolloutPlan("roll-back-instance", first));
+  if (upgrade) {
+    const parts = setup.separate ? ORDERS[options.choice("order", Object.keys(ORDERS))] : ["instance"];
+    plan.unshift(...rolloutPlan("upgrade", parts, current));
+    plan.push(...rolloutPlan("roll-back", parts.toReversed(), first));
+  }
   const parent = resolve(options.get("dir") ?? tmpdir());
   mkdirSync(parent, { recursive: true });
   const dir = mkdtempSync(join(parent, "starling-workers-"));

@@ -1,7 +1,7 @@
 // The command line of the trial, and the trials into which one command expands.
 
 import { parseArgs } from "node:util";
-import { LEVELS, RELEASES } from "./setup.mjs";
+import { LEVELS } from "./setup.mjs";
 import { STEPS } from "./steps.mjs";
 
 export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BIN=FILE node tests/chaos/workers/main.mjs [OPTIONS]
@@ -13,7 +13,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --sign-in event       Users sign in by an event, and the application keeps that in a closure. Needs a level without resume
   --route-by KIND       Each group of clients edits one document, whose key is in the query or is the namespace
   --round-trip MS       The delay of the clients' networks (0)
-  --presence WHEN       Compare the list of online users after each step, or only the last; off for releases without it (each)
+  --presence WHEN       Compare the list of online users after each step, or only the last: each, last or off (each)
   --seed N              The order of the steps, and their targets (1)
   --clients N           (1000)
   --steps N             The number of steps (each kind once)
@@ -22,8 +22,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --in-flight MS        How long an event may be on its way (1000). Raise it on a busy machine
   --tick MS             The time between two rounds of traffic (100). Raise it on a busy machine
   --upgrade             First replace the nodes of RELEASED_BIN and the workers of RELEASED_WORKERS, a built worker/ folder.
-                        Instances also roll back at the end. Without --setup, each setup that the release has is a trial
-  --from COMMIT         The release that those are: ${Object.keys(RELEASES).join(" or ")}. Without it, cargo xtask builds and runs each
+                        At the end, roll back to them. Without --setup, each setup is a trial
   --order ORDER         Upgrade separate processes only nodes-first, or only workers-first
   --machines            Run the trial with faults of whole machines instead. It has its own --help
   --dir DIR             Where a failed trial leaves its folder of logs and records
@@ -31,7 +30,7 @@ export const USAGE = `Usage: cargo xtask chaos workers [OPTIONS], or STARLING_BI
   --examples N          Examples for each kind of violation in a step (2)
 
 WORKER_PACKAGES names a built worker/ folder to test instead of this tree's.`;
-export const ORDERS = ["nodes-first", "workers-first"];
+export const ORDERS = { "nodes-first": ["node", "worker"], "workers-first": ["worker", "node"] };
 const SETUPS = ["start", "separate"];
 const SHORT_SIZE = ["--clients", "30", "--in-flight", "3000", "--presence", "last"];
 const SHORT = [
@@ -44,7 +43,7 @@ const SHORT_BY_LANGUAGE = {
   js: ["--level recover --route-by query --kinds restart-node+replace-worker", "--setup separate --level both --own-recovery --kinds silent-drop,broken-version"],
   python: ["--level recover --route-by namespace --kinds deploy"],
 };
-const STRINGS = "setup language level sign-in route-by round-trip presence seed clients steps kinds in-flight tick from order dir check examples";
+const STRINGS = "setup language level sign-in route-by round-trip presence seed clients steps kinds in-flight tick order dir check examples";
 const FLAGS = "own-recovery short upgrade help";
 const typed = (type, names) => names.split(" ").map((name) => [name, { type }]);
 
@@ -83,7 +82,7 @@ export class Options {
 
   /** @returns {string[][] | undefined} the command lines of the trials, if these options name several */
   expand() {
-    const { short, level, upgrade, order, setup, from } = this.#values;
+    const { short, level, upgrade, order, setup } = this.#values;
     const words = this.#words.filter((word) => word !== "--short");
     if (short) {
       const trials = [...SHORT, ...SHORT_BY_LANGUAGE[this.choice("language", ["js", "python"])]];
@@ -91,8 +90,8 @@ export class Options {
       return (this.#values.kinds || this.#values.steps || upgrade ? [[]] : trials.map((trial) => trial.split(" "))).map((own) => [...SHORT_SIZE, ...own, ...words]);
     }
     if (level?.includes(",")) return level.split(",").map((one) => [...words, "--level", one]);
-    if (upgrade && !setup) return (RELEASES[from]?.hasStart && !order ? SETUPS : ["separate"]).map((one) => [...words, "--setup", one]);
-    if (upgrade && setup === "separate" && !order) return ORDERS.map((one) => [...words, "--order", one]);
+    if (upgrade && !setup) return (order ? ["separate"] : SETUPS).map((one) => [...words, "--setup", one]);
+    if (upgrade && setup === "separate" && !order) return Object.keys(ORDERS).map((one) => [...words, "--order", one]);
     return undefined;
   }
 
@@ -103,10 +102,9 @@ export class Options {
     if (ownRecovery && (language !== "js" || !level.recovery)) throw new Error("--own-recovery needs Node.js workers, and --level recover or both");
     if (signIn === "event" && level.resume) throw new Error("--sign-in event needs --level default or recover: a closure does not resume");
     const separate = this.choice("setup", SETUPS) === "separate";
-    if (this.#values.upgrade && !separate && !RELEASES[this.#values.from]?.hasStart) throw new Error("--setup start needs --from with a release that has starling start");
     const routeBy = this.choice("route-by", [undefined, "query", "namespace"]);
     const when = this.choice("presence", ["each", "last", "off"]);
-    const presence = when === "off" || (this.#values.upgrade && !RELEASES[this.#values.from]?.complete) ? undefined : when;
+    const presence = when === "off" ? undefined : when;
     return { separate, language, ...level, ownRecovery, signIn, routeBy, presence, roundTrip: this.number("round-trip", 0) };
   }
 }

@@ -69,9 +69,9 @@ export class SeparateFleet extends Fleet {
     return this.#link(await this.#load({ ...this.options.current, ...changes }));
   }
 
-  /** @param {Member} worker */
-  async prepareDeploy(worker) {
-    await this.startWorker();
+  /** @param {Member} worker @param {Version} [version] of its successor */
+  async prepareDeploy(worker, version = undefined) {
+    await this.startWorker(version);
     return () => this.stop(worker);
   }
 

@@ -1,4 +1,4 @@
-// What a trial runs: the workers' level, the kind of application, and the released versions from which it can upgrade.
+// What a trial runs: the workers' level, the kind of application, and the versions of nodes and workers.
 
 /**
  * @typedef {object} Setup
@@ -22,7 +22,6 @@
  * @typedef {object} Version
  * @property {string} binary
  * @property {string} packages a built worker/ folder
- * @property {string} [release] its key in `RELEASES`, unless it is the tree's own version
  * @property {boolean} [broken] whether its middleware refuses every client
  */
 
@@ -35,16 +34,6 @@ export const LEVELS = {
   resume: { resume: true, recovery: false },
 };
 
-/** Only a `complete` release has `recover`, presence and handovers of keys. The Node.js workers of the others use socket.io's own option. */
-export const RELEASES = {
-  "2cfbe22": { canResume: true, complete: true, hasStart: true },
-  ec53480: { canResume: true, complete: true, hasStart: true },
-  "2c923f3": { canResume: true, complete: true },
-  bae7c4d: { canResume: true, complete: true },
-  "9366ae7": { canResume: true },
-  be47f4b: { canResume: false },
-};
-
 /** @type {(setup: Pick<Setup, "routeBy">, group: number | null) => string} */
 export const namespaceOf = ({ routeBy }, group) => (routeBy === "namespace" && group !== null ? `/document-${group}` : "/");
 
@@ -55,12 +44,10 @@ export const namespaceOf = ({ routeBy }, group) => (routeBy === "namespace" && g
 export const offlineAfter = ({ inFlight }) => inFlight + 3000;
 
 /**
- * The options with which a worker of this release, or of this tree, runs at the setup's level.
+ * The options with which a worker runs at the setup's level.
  * @param {Setup} setup
- * @param {string} [release]
  * @returns {{resume: boolean, recover: boolean, ownRecovery: boolean}}
  */
-export function workerOptions({ language, resume, recovery, ownRecovery }, release = undefined) {
-  if (release && !RELEASES[release].complete) return { resume: resume && RELEASES[release].canResume, recover: false, ownRecovery: recovery && language === "js" };
+export function workerOptions({ resume, recovery, ownRecovery }) {
   return { resume, recover: recovery && !ownRecovery, ownRecovery: recovery && ownRecovery };
 }

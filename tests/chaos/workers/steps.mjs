@@ -4,7 +4,7 @@
 
 import { createHash } from "node:crypto";
 import { pause, until } from "../../support/wait.mjs";
-import { RELEASES, WAIT_MS } from "./setup.mjs";
+import { WAIT_MS } from "./setup.mjs";
 
 /** How long a user's DISCONNECT waits behind an upload, so that the next user's CONNECT overtakes it. */
 const UPLOAD_MS = 1500;
@@ -16,8 +16,8 @@ export function shuffler(seed) {
   return (list) => list.map((item) => [next(), item]).sort(([a], [b]) => a - b).map(([, item]) => item);
 }
 
-export async function replaceWorker({ fleet }, worker) {
-  const complete = await fleet.prepareDeploy(worker);
+export async function replaceWorker({ fleet }, worker, version = undefined) {
+  const complete = await fleet.prepareDeploy(worker, version);
   await complete();
 }
 
@@ -229,25 +229,18 @@ export function randomPlan(seed, count, setup) {
   return plan.slice(0, count);
 }
 
-/** Restarts each instance with this version while a quarter of the clients are offline, and checks the traffic of each mix of versions. */
-export function rolloutPlan(name, version) {
-  return [0, 1, 2].flatMap((index) => [
-    { name, run: (trial) => offline(trial, trial.someClients(), () => restartNode(trial, trial.fleet.nodes[index], version)) },
-    { name: "traffic", ...STEPS.traffic },
-  ]);
-}
-
 /**
- * Replaces each separate process of a release while a quarter of the clients are offline, and then checks the traffic of that mix of versions.
- * A step is `released` while a process of an incomplete release runs, and `mixed` while it replaces one that cannot resume.
+ * Gives this version to all three processes of each part in turn. A quarter of the clients are offline during each
+ * replacement, and the traffic of each mix of versions is checked.
+ * @param {string} verb @param {("instance" | "node" | "worker")[]} parts @param {import("./setup.mjs").Version} version
  */
-export function upgradePlan(order, release) {
-  const nodes = [0, 1, 2].map((index) => ["upgrade-node", (trial) => restartNode(trial, trial.fleet.nodes[index])]);
-  const workers = Array(3).fill(["upgrade-worker", (trial) => replaceWorker(trial, trial.fleet.workers[0])]);
-  const steps = order === "nodes-first" ? [...nodes, ...workers] : [...workers, ...nodes];
-  const released = !RELEASES[release].complete;
-  return steps.flatMap(([name, replace], index) => [
-    { name, released, mixed: !RELEASES[release].canResume, run: (trial) => offline(trial, trial.someClients(), () => replace(trial)) },
-    { name: "traffic", released: released && index < steps.length - 1, ...STEPS.traffic },
-  ]);
+export function rolloutPlan(verb, parts, version) {
+  // A new worker is the last in the list.
+  const replace = (trial, part, index) => (part === "worker" ? replaceWorker(trial, trial.fleet.workers[0], version) : restartNode(trial, trial.fleet.nodes[index], version));
+  return parts.flatMap((part) =>
+    [0, 1, 2].flatMap((index) => [
+      { name: `${verb}-${part}`, run: (trial) => offline(trial, trial.someClients(), () => replace(trial, part, index)) },
+      { name: "traffic", ...STEPS.traffic },
+    ]),
+  );
 }

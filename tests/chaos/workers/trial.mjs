@@ -31,9 +31,9 @@ export class Trial {
   #sending = true;
 
   constructor(options) {
-    const { language, resume, recovery, routeBy, inFlight } = (this.#options = options);
-    const setup = { resume, recovery, releasedRecovery: recovery && language === "js", routed: Boolean(routeBy), inFlight };
-    const lists = { steps: [], starts: [], faults: [], additions: [], newcomers: [], lags: [], failures: [] };
+    const { resume, recovery, routeBy, inFlight } = (this.#options = options);
+    const setup = { resume, recovery, routed: Boolean(routeBy), inFlight };
+    const lists = { steps: [], faults: [], additions: [], newcomers: [], lags: [], failures: [] };
     this.#record = { ...setup, start: now(), startedOn: Date.now(), ...lists };
     this.#fleet = new (options.separate ? SeparateFleet : InstanceFleet)(options, this.#record);
     this.#shuffle = shuffler(`targets ${options.seed}`);
@@ -95,7 +95,7 @@ export class Trial {
 
   async run(version, plan) {
     try {
-      await this.#step({ name: "start", mixed: plan[0]?.mixed, released: plan[0]?.released, run: () => this.#start(version) });
+      await this.#step({ name: "start", run: () => this.#start(version) });
       for (const step of plan) await this.#step(step);
       this.#sending = false;
       for (const worker of this.#fleet.workers) await worker.command({ command: "quiet" });
@@ -128,10 +128,10 @@ export class Trial {
     return { ...this.#record, end: now(), journal, presence: this.#presence?.record, clients: this.#clients.flatMap(({ records }) => records) };
   }
 
-  async #step({ name, double, mixed, released, run }) {
+  async #step({ name, double, run }) {
     const { steps, start } = this.#record;
     console.log(`${((now() - start) / 1000).toFixed(1).padStart(6)} s  step ${steps.length}: ${name}`);
-    steps.push({ name, double, mixed, released, from: now() });
+    steps.push({ name, double, from: now() });
     const isStart = steps.length === 1;
     const changeVisitors = () => this.#presence?.changeVisitors(() => this.nextNode());
     await (isStart ? run(this).then(changeVisitors) : Promise.all([run(this), changeVisitors()]));

@@ -18,9 +18,9 @@ const entriesOf = (journal) => readFileSync(journal, "utf8").split("\n").slice(0
 class Worker {
   #socket;
 
-  /** @param {string} name @param {Arrival} arrival @param {string} [release] */
-  constructor(name, { pid, socket }, release) {
-    [this.name, this.pid, this.release, this.#socket] = [name, pid, release, socket];
+  /** @param {string} name @param {Arrival} arrival */
+  constructor(name, { pid, socket }) {
+    [this.name, this.pid, this.#socket] = [name, pid, socket];
     /** @type {Promise<object>} */
     this.exited = new Promise((resolve) => socket.once("close", () => resolve({})));
   }
@@ -80,15 +80,15 @@ export class Workers {
    * Waits for the next process with this tag, and sends it its settings. It then waits for the command `link`.
    * @param {string} tag @param {import("./setup.mjs").Version} version
    */
-  async configure(tag, { packages, release, broken = false }) {
+  async configure(tag, { packages, broken = false }) {
     await until(() => this.#arrivals.has(tag), WAIT_MS, () => `the application to start: see ${tag}.log`);
-    const worker = new Worker(`w${this.#all.length}`, this.#arrivals.get(tag), release);
+    const worker = new Worker(`w${this.#all.length}`, this.#arrivals.get(tag));
     this.#arrivals.delete(tag);
     this.#all.push(worker);
     const [{ groups, tick, closeWindow, signIn, routeBy, presence, ballast, dir }, journal] = [this.#options, this.#journalOf(worker)];
     writeFileSync(journal, "");
     const settings = { name: worker.name, journal, groups, tick, packages, closeWindow, signIn, routeBy, presence, ballast, dir, broken };
-    await worker.command({ command: "configure", ...settings, ...workerOptions(this.#options, release) });
+    await worker.command({ command: "configure", ...settings, ...workerOptions(this.#options) });
     return worker;
   }
 

@@ -8,27 +8,8 @@ use crate::{binaries, counts::Count, install, released, run};
 use anyhow::Result;
 use std::process::Command;
 
-/// The releases that have workers, newest first. `tests/chaos/workers/setup.mjs` lists what each supports.
-pub(crate) const RELEASES: [&str; 6] = ["2cfbe22", "ec53480", "2c923f3", "bae7c4d", "9366ae7", "be47f4b"];
-
-/// Runs the trial with these arguments, and an upgrade that names no release once from each. Returns true if every guarantee held.
+/// Runs the trial with these arguments. Returns true if every guarantee held.
 pub(super) fn command(options: &Options, arguments: &[String]) -> Result<bool> {
-    let names_release = has(arguments, "--from") || !is_unset("RELEASED_BIN") || !is_unset("RELEASED_WORKERS");
-    if names_release || !has(arguments, "--upgrade") || has(arguments, "--help") {
-        return run_trial(options, arguments);
-    }
-    let mut passed = true;
-    for release in RELEASES {
-        passed &= run_trial(options, &[arguments, &["--from".to_owned(), release.to_owned()]].concat())?;
-    }
-    Ok(passed)
-}
-
-fn is_unset(variable: &str) -> bool {
-    std::env::var_os(variable).is_none()
-}
-
-fn run_trial(options: &Options, arguments: &[String]) -> Result<bool> {
     let has = |word: &str| has(arguments, word);
     let mut trial = script(if has("--machines") { "machines" } else { "workers" });
     if let Some(dir) = &options.dir {
@@ -55,19 +36,19 @@ fn run_trial(options: &Options, arguments: &[String]) -> Result<bool> {
     if !has("python") && is_unset("WORKER_PACKAGES") {
         install::worker_js()?;
     }
-    // The script reports an upgrade that names no known release.
-    if let Some(release) = RELEASES.into_iter().find(|release| has("--upgrade") && has(release)) {
-        if is_unset("RELEASED_BIN") {
-            trial.env("RELEASED_BIN", released::build(release)?);
-        }
-        if is_unset("RELEASED_WORKERS") {
-            let tree = released::tree(release);
-            released::export(release, &tree)?;
-            install::npm_build(tree.join("worker/js"))?;
-            trial.env("RELEASED_WORKERS", tree.join("worker"));
-        }
+    if has("--upgrade") && is_unset("RELEASED_BIN") {
+        trial.env("RELEASED_BIN", released::server()?);
+    }
+    if has("--upgrade") && is_unset("RELEASED_WORKERS") {
+        let workers = released::tree()?.join("worker");
+        install::npm_build(workers.join("js"))?;
+        trial.env("RELEASED_WORKERS", workers);
     }
     Ok(trial.status()?.success())
+}
+
+fn is_unset(variable: &str) -> bool {
+    std::env::var_os(variable).is_none()
 }
 
 /// Runs `--short` with these arguments in both languages. Each step of a trial counts as one test.

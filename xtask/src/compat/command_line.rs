@@ -1,16 +1,13 @@
 //! Lists the commands and flags of `starling` and `loadtest`, and the environment variables of a node.
-//!
-//! Invariant: a command or flag that the help no longer shows still counts while the program accepts it, so that a
-//! rename can keep a hidden alias.
 
 use super::surface::Surface;
 use crate::run;
 use anyhow::Result;
 use std::path::Path;
 
-pub(super) fn add(binaries: &Path, released: &Surface, surface: &mut Surface) -> Result<()> {
+pub(super) fn add(binaries: &Path, surface: &mut Surface) -> Result<()> {
     for program in ["starling", "loadtest"] {
-        add_command(binaries, &[program], released, surface)?;
+        add_command(binaries, &[program], surface)?;
     }
     let variables = run::output(run::command(binaries.join("starling")).args(["config", "env"]))?;
     let lines = variables.lines().map(|line| line.trim_start_matches("# "));
@@ -20,27 +17,13 @@ pub(super) fn add(binaries: &Path, released: &Surface, surface: &mut Surface) ->
 }
 
 /// Adds the command that `words` name, and its subcommands.
-fn add_command(binaries: &Path, words: &[&str], released: &Surface, surface: &mut Surface) -> Result<()> {
-    let command = || {
-        let mut command = run::command(binaries.join(words[0]));
-        command.args(&words[1..]);
-        command
-    };
-    let subject = format!("flag {}", words.join(" "));
-    let help = run::output(command().arg("-h"))?;
-    let mut names = names(&help);
-    for name in released.members(&subject) {
-        if !names.contains(&name) {
-            // The flag may take the first `--help` as its value. The second one keeps the command from running.
-            let output = command().args([name, "--help", "--help"]).output()?;
-            let error = String::from_utf8_lossy(&output.stderr);
-            names.extend((!error.contains("unexpected argument") && !error.contains("unrecognized")).then_some(name));
-        }
-    }
+fn add_command(binaries: &Path, words: &[&str], surface: &mut Surface) -> Result<()> {
+    let help = run::output(run::command(binaries.join(words[0])).args(&words[1..]).arg("-h"))?;
+    let names = names(&help);
     for subcommand in names.iter().filter(|name| !name.starts_with('-')) {
-        add_command(binaries, &[words, &[subcommand]].concat(), released, surface)?;
+        add_command(binaries, &[words, &[subcommand]].concat(), surface)?;
     }
-    surface.add(&subject, names);
+    surface.add(&format!("flag {}", words.join(" ")), names);
     Ok(())
 }
 

@@ -28,10 +28,6 @@ impl Surface {
         self.0.entry(subject.to_owned()).or_default().extend(members.into_iter().map(Into::into));
     }
 
-    pub(super) fn members(&self, subject: &str) -> impl Iterator<Item = &str> + use<'_> {
-        self.0.get(subject).into_iter().flatten().map(String::as_str)
-    }
-
     /// For each kind, the number of names, and those that `newer` lacks.
     pub(super) fn missing_in(&self, newer: &Surface) -> BTreeMap<&str, (usize, Vec<String>)> {
         let mut kinds: BTreeMap<&str, (usize, Vec<String>)> = BTreeMap::new();

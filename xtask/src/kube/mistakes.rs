@@ -1,4 +1,4 @@
-//! Tests the schemas and the rules of `relations`: each mistake is put into valid objects, and must be reported.
+//! Tests the policy and the rules of `relations`: each mistake is put into valid objects, and must be reported.
 
 use super::{Installations, Report, name, relations, schema};
 use anyhow::{Context, Result, bail};
@@ -52,17 +52,6 @@ const AGAINST_POLICY: &[Mistake] = &[
     ("Pod/starling-test/spec/initContainers/0/securityContext", "null", "securityContext"),
 ];
 
-const AGAINST_RELEASE: &[Mistake] = &[
-    ("StatefulSet/starling/metadata/name", r#""nodes""#, "/metadata/name"),
-    ("StatefulSet/starling/spec/selector/matchLabels/starling-cluster", r#""starling""#, "selector"),
-    ("StatefulSet/starling/spec/serviceName", r#""starling""#, "serviceName"),
-    ("StatefulSet/starling/spec/podManagementPolicy", r#""OrderedReady""#, "podManagementPolicy"),
-    ("StatefulSet/starling/spec/volumeClaimTemplates/0/metadata/labels", "null", "0/metadata"),
-    ("StatefulSet/starling/spec/volumeClaimTemplates/0/spec/resources/requests/storage", r#""20Gi""#, "0/spec"),
-    ("Deployment/starling-worker/spec/selector/matchLabels/tier", r#""app""#, "selector"),
-    ("Service/starling/spec/selector/starling-cluster", r#""starling""#, "selector"),
-];
-
 const AGAINST_RELATIONS: &[Mistake] = &[
     ("StatefulSet/starling/spec/serviceName", r#""starling""#, "no headless Service"),
     ("Service/starling/spec/selector", "null", "selects no pod"),
@@ -85,14 +74,12 @@ const AGAINST_RELATIONS: &[Mistake] = &[
 const HOSTS: [&str; 4] = ["overlays/complete", "overlays/workers", "chart as base", "samples"];
 
 pub(super) fn check(all: &Installations, report: &mut Report) -> Result<()> {
-    for (mistakes, schema) in
-        [(AGAINST_POLICY, Some(schema::POLICY)), (AGAINST_RELEASE, Some(schema::RELEASED)), (AGAINST_RELATIONS, None)]
-    {
-        let changed = mistakes.iter().map(|(place, value, _)| inject(all, place, value)).collect::<Result<Vec<_>>>()?;
-        let findings = match schema {
-            Some(schema) => schema::violations(schema, &changed)?,
-            None => changed.iter().map(|objects| relations::check(objects)).collect(),
-        };
+    let injected = |mistakes: &[Mistake]| -> Result<Vec<_>> {
+        mistakes.iter().map(|(place, value, _)| inject(all, place, value)).collect()
+    };
+    let of_policy = schema::violations(&injected(AGAINST_POLICY)?)?;
+    let of_relations = injected(AGAINST_RELATIONS)?.iter().map(|objects| relations::check(objects)).collect();
+    for (mistakes, findings) in [(AGAINST_POLICY, of_policy), (AGAINST_RELATIONS, of_relations)] {
         for ((place, value, expected), findings) in mistakes.iter().zip(findings) {
             let missed = !findings.iter().any(|finding| finding.contains(expected));
             let finding = missed.then(|| format!("expected a finding with `{expected}`, got {findings:?}"));

@@ -1,4 +1,4 @@
-//! Validates rendered objects against JSON Schemas: those of Kubernetes, and the project's own in `xtask/k8s`.
+//! Validates rendered objects against JSON Schemas: those of Kubernetes, and the project's own policy.
 
 use super::{Installations, VERSIONS};
 use crate::{install, run};
@@ -8,9 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// What every installation must satisfy.
-pub(super) const POLICY: &str = "xtask/k8s/policy.schema.yaml";
-/// The fields of the kustomizations that cannot change.
-pub(super) const RELEASED: &str = "xtask/k8s/released.schema.yaml";
+const POLICY: &str = "xtask/k8s/policy.schema.yaml";
 
 /// Validates each distinct object against the schemas of Kubernetes.
 pub(super) fn kubernetes(installations: &Installations, folder: &Path) -> Result<()> {
@@ -26,13 +24,10 @@ pub(super) fn kubernetes(installations: &Installations, folder: &Path) -> Result
     Ok(())
 }
 
-/// The violations of one of the project's schemas, for each installation.
-pub(super) fn violations<'a>(
-    schema: &str,
-    installations: impl IntoIterator<Item = &'a Vec<Value>>,
-) -> Result<Vec<Vec<String>>> {
+/// The violations of the project's policy, for each installation.
+pub(super) fn violations<'a>(installations: impl IntoIterator<Item = &'a Vec<Value>>) -> Result<Vec<Vec<String>>> {
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, serde_json::to_string(&Vec::from_iter(installations))?)?;
     let mut validate = run::command(install::python()?);
-    Ok(serde_json::from_str(&run::output(validate.args(["xtask/k8s/validate.py", schema]).arg(file.path()))?)?)
+    Ok(serde_json::from_str(&run::output(validate.args(["xtask/k8s/validate.py", POLICY]).arg(file.path()))?)?)
 }

@@ -1,19 +1,12 @@
 //! The commands of each group of the release checks.
-//!
-//! Invariant: the selection always upgrades from the newest and the oldest release, and successive minor versions take
-//! turns with the others.
 
-use crate::chaos::workers::RELEASES;
 use crate::lanes::{Lane, Stage};
-use crate::{chaos, trial};
 
 /// The names of the groups. The workflows run them on separate machines.
 pub(crate) const GROUPS: [&str; 8] = ["compat", "long", "machines", "stock", "upgrade", "apps", "model", "plant"];
 
-const LANGUAGES: [&str; 2] = ["js", "python"];
-
-/// The order of the groups on one machine. The first two have time limits and mostly wait, so the releases for `upgrade`
-/// are built meanwhile. `upgrade` has time limits too, which `apps` would break by overloading the machine. `model`
+/// The order of the groups on one machine. The first two have time limits and mostly wait, so the release for `upgrade`
+/// is built meanwhile. `upgrade` has time limits too, which `apps` would break by overloading the machine. `model`
 /// searches for a fixed time.
 pub(super) const STAGES: [Stage; 3] = [
     &[Lane::Normal(&["long"]), Lane::Normal(&["machines"])],
@@ -24,12 +17,11 @@ pub(super) const STAGES: [Stage; 3] = [
 /// The groups that mostly compile. They use the CPU time that the stages leave.
 pub(super) const BACKGROUND: Stage = &[Lane::Background(&["compat", "plant"])];
 
-/// How much of the checks that grow with each release a run has.
+/// How much of the longest checks a run has.
 #[derive(Clone, Copy)]
 pub(crate) enum Extent {
-    /// Three releases with less load, fewer programs, and the bugs and the model if their files have changed. The number
-    /// is this tree's minor version.
-    Selection(usize),
+    /// Upgrades with less load, fewer programs, and the bugs and the model if their files have changed.
+    Selection,
     All,
 }
 
@@ -46,70 +38,25 @@ impl Extent {
                 if matches!(self, Extent::All) { "trial programs" } else { "trial programs --programs 300" },
                 "trial sequences",
             ]),
-            "apps" => fixed(&["trial apps --modes start,run,line"]),
-            "upgrade" => {
-                [self.worker_upgrades(), fixed(&["chaos --debug upgrade", "trial rollback", "trial leave-redis"])]
-                    .concat()
-            }
+            "apps" => fixed(&["trial apps --modes start,line"]),
+            "upgrade" => [self.worker_upgrades(), fixed(&["chaos --debug upgrade", "trial leave-redis"])].concat(),
             "plant" => ["plant", "sim slot --bugs", "sim members --bugs"].map(|line| format!("{line}{changed}")).into(),
             "model" => vec![format!("model{changed}")],
             command => fixed(&[command]),
         }
     }
 
-    /// The commits whose servers the group `upgrade` runs.
-    pub(crate) fn earlier_servers(self) -> Vec<&'static str> {
-        [vec![chaos::RELEASED, trial::ROLLBACK_RELEASE], self.releases()].concat()
-    }
-
     fn worker_upgrades(self) -> Vec<String> {
-        let upgrade = |release, language| format!("chaos workers --upgrade --from {release} --language {language}");
-        let Extent::Selection(minor) = self else {
-            return RELEASES.into_iter().flat_map(|release| LANGUAGES.map(|it| upgrade(release, it))).collect();
-        };
-        let mut trials = LANGUAGES.map(|language| format!("{} --setup start", upgrade(RELEASES[0], language))).to_vec();
-        for (turn, release) in (minor..).zip(self.releases()) {
-            let orders = ["nodes-first", "workers-first"].into_iter().cycle().skip(turn % 2);
-            let pairs = LANGUAGES.into_iter().zip(orders);
-            trials.extend(pairs.map(|(language, order)| format!("{} --order {order}", upgrade(release, language))));
-        }
-        // The old side is a development build, and other groups run beside this one.
-        trials.into_iter().map(|trial| format!("{trial} --clients 150 --tick 250 --in-flight 3000")).collect()
-    }
-
-    fn releases(self) -> Vec<&'static str> {
-        let [newest, middle @ .., oldest] = RELEASES;
-        match self {
-            Extent::Selection(minor) => vec![newest, middle[minor % middle.len()], oldest],
-            Extent::All => RELEASES.into(),
-        }
+        // The release is a development build, and other groups run beside this one.
+        let load = if matches!(self, Extent::All) { "" } else { " --clients 150 --tick 250 --in-flight 3000" };
+        ["js", "python"].map(|language| format!("chaos workers --upgrade --language {language}{load}")).into()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{released, run};
-    use std::collections::BTreeSet;
-
-    #[test]
-    fn successive_versions_upgrade_from_every_release() {
-        let selections: Vec<_> = (7..5 + RELEASES.len()).map(|minor| Extent::Selection(minor).releases()).collect();
-        for releases in &selections {
-            assert!(matches!(releases[..], [released::LATEST, _, "be47f4b"]), "{releases:?}");
-        }
-        assert_eq!(BTreeSet::from_iter(selections.concat()), BTreeSet::from_iter(Extent::All.releases()));
-    }
-
-    #[test]
-    fn the_selection_upgrades_from_each_release_in_both_languages_and_both_orders() {
-        let trials = Extent::Selection(7).worker_upgrades();
-        for release in Extent::Selection(7).releases() {
-            for word in ["js", "python", "nodes-first", "workers-first"] {
-                assert!(trials.iter().any(|it| it.contains(release) && it.contains(word)), "{release} {word}");
-            }
-        }
-    }
+    use crate::run;
 
     #[test]
     fn each_group_has_one_place_in_the_stages() {

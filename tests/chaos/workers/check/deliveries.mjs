@@ -81,25 +81,6 @@ function* losses(record, { session, room, removal, targets, seen, latest }) {
   }
 }
 
-/** The nodes of these releases replay a message whose commit is pending by its time, and not in its room's order. */
-const REPLAY_BY_TIME = ["be47f4b", "9366ae7", "bae7c4d", "2c923f3", "ec53480", "2cfbe22"];
-
-/** The events of a connection, without those whose commit may have been pending when it recovered on such a node. */
-function withPromisedOrder(record, { received, recovered, node, at }) {
-  const emits = received.map(record.emitOf);
-  const isByTime = recovered && REPLAY_BY_TIME.includes(record.releaseOf(node, at));
-  return isByTime ? emits.filter((emit) => emit?.at > at || emit?.at < at - record.inFlight) : emits;
-}
-
-/** A draining node of these releases refuses to store a worker's message, and their workers do not submit it to another node. */
-const REFUSE_IN_DRAIN = ["be47f4b", "9366ae7"];
-
-/** Whether such a worker sent this message while such a node drained. A message that is not stored has no order. */
-function mayBeRefused(record, { source, at, api }) {
-  const isOld = (name) => REFUSE_IN_DRAIN.includes(record.releaseOf(name, at));
-  return !api && isOld(source) && record.starts.some(({ target }) => isOld(target) && record.isHit(target, ["stop"], at));
-}
-
 /**
  * Checks that all sessions received the events of a history room in one order. Steps in which a node fails, or a worker loses
  * all links, are exempt, because a node delivers an event without the owner's order when it has waited 3 s for it.
@@ -108,11 +89,11 @@ export function* historyOrder(record) {
   const failures = record.faults.filter(({ kind, target }) => kind === "isolate" || (kind !== "stop" && target.startsWith("gw-")));
   const failovers = new Set(failures.map(({ from }) => record.stepAt(from)));
   const isExempt = ({ at }) => failovers.has(record.stepAt(at)) || failovers.has(record.stepAt(at + record.inFlight));
-  const ordered = new Set(record.entries("emit").filter((emit) => isHistory(emit) && !isExempt(emit) && !mayBeRefused(record, emit)));
+  const ordered = new Set(record.entries("emit").filter((emit) => isHistory(emit) && !isExempt(emit)));
   const followers = new Map();
   for (const client of record.clients) {
     for (const session of sessionsOf(client)) {
-      const emits = [...new Set(session.flatMap((connection) => withPromisedOrder(record, connection)))].filter((emit) => ordered.has(emit));
+      const emits = [...new Set(session.flatMap(({ received }) => received.map(record.emitOf)))].filter((emit) => ordered.has(emit));
       for (const [index, emit] of emits.slice(1).entries()) {
         const previous = emits[index];
         const other = followers.get(emit)?.get(previous);

@@ -5,8 +5,6 @@ import { indexBy } from "./record.mjs";
 /** When a worker closed what it had opened, or `undefined`. */
 const closedAt = (record, { source, key, at }) => record.entries("close").find((close) => close.source === source && close.key === key && close.at >= at)?.at;
 const killedAt = (record, source) => record.faultsOf(source).find(({ kind }) => kind === "kill")?.from;
-/** A released worker exits without waiting for the `async` handler that closes a document. */
-const releasedExitAt = (record, { source, at }) => (record.stepAt(at).released ? record.faultsOf(source).find(({ kind }) => kind === "stop")?.to : undefined);
 
 /** The fault in which a worker lost all links, and with them its keys, while it had this open. Only the handover number protects the key then. */
 const isolationOf = (record, opening) =>
@@ -23,7 +21,7 @@ export function* handovers(record) {
 }
 
 export function* documents(record) {
-  const endOf = (opening) => closedAt(record, opening) ?? killedAt(record, opening.source) ?? releasedExitAt(record, opening) ?? Infinity;
+  const endOf = (opening) => closedAt(record, opening) ?? killedAt(record, opening.source) ?? Infinity;
   const openings = record.entries("open").map((opening) => ({ ...opening, until: endOf(opening) }));
   const ofKey = indexBy(openings, ({ key }) => key);
   for (const { source, key, at, handover } of openings) {

@@ -1,13 +1,12 @@
 // Indexes the record of a trial for the checks. Times are milliseconds on one clock.
 //
-// resume, recovery   the workers' level; `releasedRecovery` is `recovery` for the workers from which an upgrade starts
+// resume, recovery   the workers' level
 // routed     whether the nodes have `route_by`; a client's group is then its key
 // inFlight   how long an event may be on its way; a fault may destroy what was sent this long before it
-// steps      {name, from, double, mixed, released}; a step lasts until the next one starts
-// starts     {target, from, release}: a node starts, with the version of this tree unless it has a release
+// steps      {name, from, double}; a step lasts until the next one starts
 // faults     {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client; unlink or isolate of a
 //            worker, which loses one link or all
-// additions  {target, from, release}: a worker begins to link
+// additions  {target, from}: a worker begins to link
 // newcomers  {at, nodes, workers, total, refused}: new clients that arrived while one of the workers was broken
 // lags       {from, to}: the clients' process did not run
 // documents  {savedAt, edits}: the saved edits of each key at the end
@@ -46,7 +45,6 @@ export function indexed(record) {
   const faultsOf = indexBy(record.faults, ({ target }) => target);
   const emits = new Map(entries("emit").map((emit) => [labelOf(emit), emit]));
   const stepAt = (at) => record.steps.findLast(({ from }) => from <= at) ?? record.steps[0];
-  const launches = [...record.starts, ...record.additions];
   const admissionsOf = indexBy(entries("connection"), ({ client }) => client);
   /** Whether a fault of one of these kinds hit the process while something sent at this time was on its way. */
   const isHit = (target, kinds, at) => faultsOf(target).some(({ kind, from, to }) => kinds.includes(kind) && at >= from - record.inFlight && at <= to);
@@ -61,10 +59,10 @@ export function indexed(record) {
     const moves = record.routed && !record.resume ? record.additions.filter(({ from }) => from <= endedAt && endedAt < from + KEYS_MOVE_MS) : [];
     return [...faults, ...moves.map((addition) => ({ ...addition, kind: "move" }))];
   };
-  /** Whether a node of this version closed the connection on purpose, and nothing on its path failed then. */
+  /** Whether a node closed the connection on purpose, and nothing on its path failed then. */
   const endedGracefully = (client, connection) => {
     const { endedAt, reason } = connection;
-    if (endedAt === undefined || reason === "io client disconnect" || stepAt(endedAt).released) return false;
+    if (endedAt === undefined || reason === "io client disconnect") return false;
     const causes = causesOfEnd(client, connection);
     const hasFailed = (target) => isHit(target, [...LINK_ENDS, "freeze", "drop"], endedAt);
     const isPlanned = ({ kind }) => kind === "stop" || kind === "move";
@@ -77,8 +75,6 @@ export function indexed(record) {
     stepAt,
     admissionsOf,
     isHit,
-    /** The release that a node or a worker ran at this time, unless that was the version of this tree. */
-    releaseOf: (name, at) => launches.findLast(({ target, from }) => target === name && from <= at)?.release,
     endedGracefully,
     causeOfEnd: (client, connection) => causesOfEnd(client, connection)[0],
     emitOf: (event) => emits.get(labelOf(event)),

@@ -9,15 +9,6 @@ const QUIET_MS = 750;
 /** No node uses such a report if a second node has gone down this long before. */
 const SECOND_LOSS_MS = 10_000;
 
-/** A session that began beside released workers without recovery never gains it. */
-function isRecoverable(record, client, id) {
-  const session = client.connections.filter((connection) => connection.id === id);
-  if (!record.stepAt(session[0].at).released) return record.recovery;
-  // The oldest workers hold their sessions themselves. As on a stock server, a client then needs the offset of an event.
-  const lacksOffset = record.steps[0].mixed && session.every(({ received }) => received.length === 0);
-  return record.releasedRecovery && !lacksOffset;
-}
-
 /** Whether the connection's node was killed together with its worker, and no other node had a usable report of the session. */
 function isLostWithInstance(record, client, connection) {
   const { id, endedAt } = connection;
@@ -43,7 +34,7 @@ export function* connections(record, client) {
     const kick = record.faultsOf(client.name).find(({ kind, from }) => kind === "kick" && from > endedAt && from < at);
     if (recovered && kick) yield { kind: "not-removed", at, text: `recovered despite disconnectSockets at ${record.time(kick.to)}` };
     if (recovered && next.id !== id) yield { kind: "identity", at, text: `recovered ${id} as ${next.id}` };
-    if (!recovered && !kick && isRecoverable(record, client, id) && !record.stepAt(endedAt).double && !isLostWithInstance(record, client, connection)) {
+    if (!recovered && !kick && record.recovery && !record.stepAt(endedAt).double && !isLostWithInstance(record, client, connection)) {
       yield { kind: "not-recovered", at, text: `lost its session on the way from ${node} to ${next.node}` };
     }
   }

@@ -1,4 +1,0 @@
-#!/bin/sh
-# Runs rustdoc with its unstable JSON output. Setting RUSTC_BOOTSTRAP for cargo itself would rebuild the dependencies.
-RUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Z unstable-options --output-format json --cap-lints allow \
-    --document-private-items --document-hidden-items
