@@ -74,7 +74,7 @@ enum Request {
     /// Keeps adding to that history until the next `Read`.
     Publish,
     /// Reads all of that history and compares it with what was acknowledged.
-    Read { allow_new_epochs: bool },
+    Read,
     /// Begins a round. The endpoint named `isolated` will be partitioned, and publishes to every second room.
     Begin { endpoints: Vec<Endpoint>, isolated: Option<String> },
     /// Makes every second subscriber leave.
@@ -116,8 +116,8 @@ impl Clients {
         match request {
             Request::Fill => self.history.fill().await?,
             Request::Publish => self.history.keep_publishing(),
-            Request::Read { allow_new_epochs } => {
-                let (messages, findings) = self.history.read(allow_new_epochs).await?;
+            Request::Read => {
+                let (messages, findings) = self.history.read().await?;
                 return Ok(json!({ "messages": messages, "findings": findings }));
             }
             Request::Begin { endpoints, isolated } => self.begin(doors(endpoints)?, isolated).await?,

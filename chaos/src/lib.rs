@@ -82,7 +82,7 @@ enum Command {
     Sessions(sessions::SessionsArgs),
     /// Restarts, crashes, new disks, scaling and full stops under load; all history is read back after every step.
     Operations(operations::OperationsArgs),
-    /// A cluster of an older binary is upgraded node by node under load; all history is read back after every node.
+    /// An upgrade from an older binary, a rollback and another upgrade under load; all history is read back after every node.
     Upgrade(operations::UpgradeArgs),
     /// Run the clients and the checks for `cargo xtask k8s`, which sends requests to standard input.
     #[command(hide = true)]

@@ -104,7 +104,7 @@ pub(crate) async fn run(args: OperationsArgs) -> Result<bool> {
 /// `chaos upgrade`; true if every check passed.
 pub(crate) async fn upgrade(UpgradeArgs { from, trial: args }: UpgradeArgs) -> Result<bool> {
     ensure!(args.binary.is_file(), "cannot find {}", args.binary.display());
-    let mut steps = plan::upgrade(&args.binary);
+    let mut steps = plan::upgrade(&from, &args.binary);
     steps.extend(args.plan(0)?);
     execute(&args, &from, &steps).await
 }

@@ -16,8 +16,6 @@ pub(crate) struct Report {
     safe_to_lose_one: bool,
     #[serde(default)]
     unsafe_because: Option<String>,
-    /// Absent in the reports of older binaries, which do not replicate.
-    #[serde(default)]
     copies: u8,
 }
 

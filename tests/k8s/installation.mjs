@@ -40,8 +40,6 @@ export class Installation {
   clients;
   /** @type {string | undefined} The file with the only certificate that new clients trust. */
   certificate;
-  /** Whether the history may continue in new epochs. */
-  allowNewEpochs = false;
   #purpose;
   /** @type {Variant} */
   #variant = {};
@@ -77,9 +75,7 @@ export class Installation {
     if (variant.workers) this.workers = new Pods(this, "app.kubernetes.io/name=starling-worker");
     if (variant.prefix) this.name = `${variant.prefix}-starling`;
     if (variant.tls) await this.issueCertificate("first");
-    // The released version has no chart.
-    if (from !== "chart") this.source = new Overlay(this, from);
-    else this.source = variant.released ? new Overlay(this, "local") : new Chart(this);
+    this.source = from === "chart" ? new Chart(this) : new Overlay(this, from);
     await this.update(variant);
     this.addresses = await openPorts(this);
 
@@ -87,14 +83,13 @@ export class Installation {
     this.#key = atob((await this.get("secret", this.source.keySecret)).data["admin.key"]).trim();
     writeFileSync(keyFile, this.#key, { mode: 0o600 });
     if (variant.workers) return void (await this.healthy());
-    const megabytes = Math.min(history, variant.historyMax ?? Infinity);
-    this.clients = new Clients(this, { api: this.addresses.service.admin, keyFile, megabytes });
+    this.clients = new Clients(this, { api: this.addresses.service.admin, keyFile, megabytes: history });
     if (variant.empty) return;
     await this.healthy();
     const began = performance.now();
     await this.clients.request("fill");
-    this.#megabytes = megabytes;
-    console.log(`stored ${megabytes} MB of history in ${seconds(performance.now() - began)}`);
+    this.#megabytes = history;
+    console.log(`stored ${history} MB of history in ${seconds(performance.now() - began)}`);
     await this.healthy();
   }
 
@@ -111,7 +106,7 @@ export class Installation {
   /** The checks after every trial: no container failed, and all history can be read. */
   async verify() {
     if (this.#megabytes > 0) {
-      const { messages, findings } = await this.clients.request("read", { allow_new_epochs: this.allowNewEpochs });
+      const { messages, findings } = await this.clients.request("read");
       const verdict = findings || "all intact";
       check(!findings, `read back ${this.#megabytes} MB of history, ${messages} messages: ${verdict}`);
     }

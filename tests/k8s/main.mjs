@@ -59,7 +59,6 @@ const TRIALS = [
   settings.certificate,
   faults.redis,
   updates.upgrade,
-  updates.upgradeStopped,
   // xtask/src/k8s/application.rs selects the images of these by their names.
   workers.newVersion,
   workers.broken,

@@ -9,10 +9,9 @@ import { execute } from "./cluster.mjs";
 /**
  * @typedef {object} Variant How an installation differs from the default.
  * @property {boolean} [empty] Do not wait for the pods, and store no history.
- * @property {number} [historyMax] Store at most this many megabytes of history.
  * @property {string} [prefix] The Helm release or kustomize's `namePrefix`, which is put before all object names.
  * @property {"current" | "next"} [image]
- * @property {boolean} [released] Use the image and the overlay of the released version.
+ * @property {boolean} [released] Use the image and the manifests of the latest release.
  * @property {boolean} [tls] Serve the certificate in the Secret `starling-tls`.
  * @property {boolean} [redis] Bridge to a Redis on the node.
  * @property {number} [connectionsPerPod] Add the autoscaler, with this target.
@@ -93,6 +92,19 @@ export function image({ settings }, variant) {
   return { repository, tag };
 }
 
+/**
+ * The folder `k8s` of this tree or of the latest release.
+ * @param {Installation} installation
+ * @param {Variant} variant
+ */
+async function manifests({ folder, settings }, { released }) {
+  if (!released) return join(ROOT, "k8s");
+  const archive = join(folder, "released.tar");
+  await execute("git", ["-C", ROOT, "archive", "--output", archive, settings.releasedCommit, "k8s"]);
+  await execute("tar", ["-xf", archive, "-C", folder]);
+  return join(folder, "k8s");
+}
+
 /** The chart, with the values for a small cluster and the guide's for workers. It generates its own keys. */
 export class Chart {
   keySecret = "starling-cluster-key";
@@ -119,12 +131,13 @@ export class Chart {
     const file = join(folder, "values.json");
     writeFileSync(file, JSON.stringify(values, null, 2));
     this.keySecret = `${this.#installation.name}-cluster-key`;
-    const files = [join(CHART, "values-local.yaml"), file];
+    const chart = join(await manifests(this.#installation, variant), "chart");
+    const files = [join(chart, "values-local.yaml"), file];
     if (variant.workers) {
       const guide = ["values.yaml", "workers.yaml"].map((name) => writeFromGuide(name, folder));
-      files.unshift(join(CHART, "values-production.yaml"), ...guide);
+      files.unshift(join(chart, "values-production.yaml"), ...guide);
     }
-    await this.helm("upgrade", "--install", prefix ?? "starling", CHART, ...files.map((path) => `--values=${path}`));
+    await this.helm("upgrade", "--install", prefix ?? "starling", chart, ...files.map((path) => `--values=${path}`));
   }
 
   /** @param {Variant} variant */
@@ -166,7 +179,7 @@ export class Overlay {
   async apply(variant) {
     const installation = this.#installation;
     const folder = join(installation.folder, "overlay");
-    const k8s = variant.released ? await this.#releasedManifests() : join(ROOT, "k8s");
+    const k8s = await manifests(installation, variant);
     mkdirSync(folder, { recursive: true });
     writeFileSync(join(folder, "starling.toml"), this.#configuration(k8s, variant));
     const kustomization = this.#kustomization(relative(folder, k8s), variant);
@@ -182,14 +195,6 @@ export class Overlay {
       const stringData = Object.fromEntries(keys.map((key) => [`${key}.key`, newKey()]));
       await this.#installation.apply({ apiVersion: "v1", kind: "Secret", metadata: { name }, stringData });
     }
-  }
-
-  async #releasedManifests() {
-    const { folder, settings } = this.#installation;
-    const archive = join(folder, "released.tar");
-    await execute("git", ["-C", ROOT, "archive", "--output", archive, settings.releasedCommit, "k8s"]);
-    await execute("tar", ["-xf", archive, "-C", folder]);
-    return join(folder, "k8s");
   }
 
   /**

@@ -42,7 +42,7 @@ impl fmt::Display for Action {
             Action::Kill(nodes) => ("SIGKILL", nodes),
             Action::Start(nodes) => ("start", nodes),
             Action::Wait(time) => return write!(f, "wait {} ms", time.as_millis()),
-            Action::Upgrade(_) => ("switch to the new binary", &[]),
+            Action::Upgrade(_) => ("switch the binary", &[]),
             Action::Erase(nodes) => ("erase", nodes),
             Action::Copy(nodes) => ("copy", nodes),
             Action::CopyBack(nodes) => ("copy back", nodes),

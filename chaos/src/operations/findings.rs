@@ -46,11 +46,6 @@ impl Findings {
         self.0.is_empty()
     }
 
-    /// Removes the findings of a fault that is expected.
-    pub(super) fn allow(&mut self, fault: Fault) {
-        self.0.remove(&fault);
-    }
-
     #[cfg(test)]
     pub(super) fn counts(self) -> Vec<(Fault, usize)> {
         self.0.into_iter().map(|(fault, (count, _))| (fault, count)).collect()

@@ -87,14 +87,17 @@ pub(super) struct Step {
     pub(super) changes: Vec<Change>,
 }
 
-/// The steps that restart each of the first three nodes with `binary`. History is deleted before each.
-pub(super) fn upgrade(binary: &Path) -> Vec<Step> {
-    let step = |node| {
+/// The steps that take three nodes to the `new` binary, back to the `old` one, and to the new one again. History is
+/// deleted before each restart.
+pub(super) fn upgrade(old: &Path, new: &Path) -> Vec<Step> {
+    let rolls = [("upgrade", new), ("roll-back", old), ("upgrade", new)];
+    let restarts = rolls.into_iter().flat_map(|roll| (0..SMALL).map(move |node| (roll, node)));
+    let step = |(seed, ((name, binary), node)): (u64, ((&str, &Path), usize))| {
         let mut change = Change::restart(&[node], [Action::Upgrade(binary.to_owned())]);
-        change.actions.insert(0, Action::Delete(node as u64));
-        Step { name: "upgrade".to_owned(), changes: vec![change] }
+        change.actions.insert(0, Action::Delete(seed));
+        Step { name: name.to_owned(), changes: vec![change] }
     };
-    (0..SMALL).map(step).collect()
+    (0..).zip(restarts).map(step).collect()
 }
 
 /// Makes the steps for a cluster that starts with three nodes.

@@ -11,7 +11,6 @@ use anyhow::Result;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::api::Api;
-use super::findings::Fault;
 use super::ledger::Ledger;
 use super::publish::Publisher;
 use super::read::{ReadBack, Reader};
@@ -63,17 +62,13 @@ impl StoredHistory {
     }
 
     /// Reads all history. Returns the number of messages, and what is wrong with them: nothing if the text is empty.
-    pub(crate) async fn read(&mut self, allow_new_epochs: bool) -> Result<(usize, String)> {
+    pub(crate) async fn read(&mut self) -> Result<(usize, String)> {
         let Shared { api, workload, ledger, stop } = &*self.shared;
         stop.set(true);
         if let Some(publisher) = self.publisher.take() {
             publisher.await??;
         }
-        let ReadBack { messages, mut findings, .. } =
-            Reader::new(api, workload, ledger, READ_TIMEOUT).read_all().await?;
-        if allow_new_epochs {
-            findings.allow(Fault::NewEpoch);
-        }
+        let ReadBack { messages, findings, .. } = Reader::new(api, workload, ledger, READ_TIMEOUT).read_all().await?;
         Ok((messages, findings.to_string()))
     }
 }

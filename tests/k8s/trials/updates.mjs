@@ -32,22 +32,10 @@ export const roll = {
 /** @type {Trial} */
 export const upgrade = {
   name: "upgrade",
-  summary: "a rolling update from the image and the manifests of 0.1.0",
-  // 0.1.0 drops messages when it copies more history between two old nodes: see CHANGELOG.md.
-  install: { released: true, historyMax: 20 },
-  run: (installation) => rollOut(installation, { released: false }),
-};
-
-/** @type {Trial} */
-export const upgradeStopped = {
-  name: "upgrade-stopped",
-  summary: "all pods of 0.1.0 stop and start upgraded, as docs/how-to/upgrade.md prescribes for a large history",
+  summary: "a rolling update from the image and the manifests of the latest release, and back",
   install: { released: true },
   async run(installation) {
-    await installation.scale(0);
-    await installation.update({ released: false });
-    await installation.scale(3);
-    installation.allowNewEpochs = true;
-    await installation.underLoad("no fault", async () => {});
+    await rollOut(installation, { released: false });
+    await rollOut(installation, { released: true });
   },
 };
