@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { io } from "socket.io-client";
 import { Room } from "../dist/room.js";
-import { ask, closeAll, connect, done, freshRoom, join, publish, range, received, refused } from "../../tests/support/client.mjs";
+import { ask, closeAll, connect, done, freshRoom, join, publish, range, received, refused, upgraded } from "../../tests/support/client.mjs";
 import { startCluster } from "../../tests/support/cluster.mjs";
 import { Way } from "../../tests/support/returning.mjs";
 import { until } from "../../tests/support/wait.mjs";
@@ -78,6 +78,7 @@ describe("a room, three processes", () => {
       for (const n of range(0, 120)) {
         await publish(speaker, name, "m", [n]);
         if (n % 30 === 15) {
+          await upgraded(socket);
           way.turn(cluster.nodes[(n / 15) % 3 | 0].url);
           way.cut();
         }
@@ -94,6 +95,7 @@ describe("a room, three processes", () => {
     const [speaking, listening] = [new Room(socket, name), new Room(await connect(cluster.nodes[0].url), name)];
     const lists = [speaking, listening].map((room) => heard(room));
     await Promise.all([speaking, listening].map(inIt));
+    await upgraded(socket);
     const published = range(0, 200).map((n) => speaking.publish("m", n));
     await published[40];
     way.turn(cluster.nodes[1].url);
@@ -156,8 +158,7 @@ describe("a room, three processes", () => {
     await inIt(room);
     // It joined the second behind whatever became of the first.
     assert.deepEqual([await members(names[0]), await members(names[1])], [0, 1]);
-    // A cut between two polls would go unnoticed.
-    await until(() => socket.io.engine.transport.name === "websocket", SOON_MS, () => "the upgrade");
+    await upgraded(socket);
     way.cut();
     await until(() => room.state === "joining", SOON_MS, () => "the loss");
     room.leave();

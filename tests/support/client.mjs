@@ -38,6 +38,13 @@ export async function connect(url, options = {}, namespace = "/") {
   return socket;
 }
 
+/**
+ * Waits until a client is connected over a WebSocket. A test must not cut its connection or kill its node before that:
+ * the official client misses a cut between two polls or in the middle of its upgrade, until its ping timeout.
+ */
+export const upgraded = (socket) =>
+  until(() => socket.connected && socket.io.engine.transport.name === "websocket", ANSWER_MS, () => "the upgrade");
+
 /** Closes every socket that is still open. */
 export function closeAll() {
   for (const socket of open) socket.disconnect();
