@@ -127,12 +127,6 @@ impl Table {
     pub fn replica_set(&self, slot: u16) -> [Option<NodeId>; 3] {
         self.slots.get(usize::from(slot)).copied().unwrap_or_default()
     }
-
-    /// The old name of [`Self::replica_set`].
-    #[deprecated(note = "renamed to `replica_set`")]
-    pub fn triple(&self, slot: u16) -> [Option<NodeId>; 3] {
-        self.replica_set(slot)
-    }
 }
 
 impl std::fmt::Debug for Table {

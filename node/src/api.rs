@@ -17,7 +17,6 @@ mod all_peers;
 pub(crate) mod backup;
 mod body;
 mod cluster;
-mod deprecated;
 mod drain;
 mod edits;
 mod openapi;
@@ -66,55 +65,53 @@ use crate::{
     state::{distance, peers::Census},
 };
 
-pub use self::deprecated::*;
-pub use crate::state::health::{Check, Condition, HEARTBEAT_MAX, Health, Report};
-pub use crate::state::shutdown::{DrainReport, DrainState};
+pub(crate) use crate::state::health::{Check, Condition, Health, Report};
+pub(crate) use crate::state::shutdown::{DrainReport, DrainState};
 use access::Caller;
 use access::CallerRole;
-pub use access::Keys;
-pub use cluster::{
+pub(crate) use access::Keys;
+pub(crate) use cluster::{
     BoxFuture, ClusterInfo, ClusterReport, LinkReport, LinkState, LoadReport, MemberReport, MemberState, OpenReport,
     PlacementReport, SeatsReport,
 };
 use drain::DrainOrder;
-pub use drain::Stop;
+pub(crate) use drain::Stop;
 pub(crate) use operations::{BootstrapReport, ClusterStatus};
-pub use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
+pub(crate) use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
 use refusal::ApiError;
-pub use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
+pub(crate) use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
 use routes::CALLS;
-pub(crate) use serve::serve_with_tls;
-pub use serve::{Balancers, serve};
-pub use tap::TAPS_MAX;
+pub(crate) use serve::{Balancers, serve};
+pub(crate) use tap::TAPS_MAX;
 pub(crate) use worker_port::WorkerPort;
 
 /// The state shared by the handlers of the admin port.
 #[derive(Clone)]
-pub struct State {
+pub(crate) struct State {
     /// Health of this node.
-    pub health: Arc<Health>,
+    pub(crate) health: Arc<Health>,
     /// This node's metrics.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// The handle for operations on sockets and rooms.
-    pub node: Node,
+    pub(crate) node: Node,
     /// The cluster as this node sees it.
-    pub cluster: Arc<dyn ClusterInfo>,
+    pub(crate) cluster: Arc<dyn ClusterInfo>,
     /// Moves connections between nodes.
-    pub rebalance: Arc<dyn Rebalance>,
+    pub(crate) rebalance: Arc<dyn Rebalance>,
     /// Starts and reports the graceful shutdown of this node.
-    pub stop: Arc<dyn Stop>,
+    pub(crate) stop: Arc<dyn Stop>,
     /// The API keys.
-    pub keys: Arc<Keys>,
+    pub(crate) keys: Arc<Keys>,
     /// Permits for concurrent taps (live streams of a room's events), [`TAPS_MAX`] in total.
-    pub taps: Arc<Semaphore>,
+    pub(crate) taps: Arc<Semaphore>,
     /// Explains access decisions and revokes tokens.
-    pub rights: Arc<dyn Rights>,
+    pub(crate) rights: Arc<dyn Rights>,
     /// Whether the listener is on loopback.
-    pub loopback: bool,
+    pub(crate) loopback: bool,
     /// Updates the metrics that are sampled instead of counted. Called before every scrape.
-    pub refresh: Arc<dyn Fn() + Send + Sync>,
+    pub(crate) refresh: Arc<dyn Fn() + Send + Sync>,
     /// Reads the monotonic clock.
-    pub now: fn() -> Instant,
+    pub(crate) now: fn() -> Instant,
 }
 
 type Shared = Arc<State>;

@@ -292,7 +292,7 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: TcpL
         Arc::new(move |address| context.settings().config.server.trusted_proxies.contains(address)) as api::Balancers
     });
     let workers = OptionFuture::from(workers.map(|port| port.serve(state.clone())));
-    tokio::join!(api::serve_with_tls(listener, state, balancers, services.admin_tls.clone()), workers);
+    tokio::join!(api::serve(listener, state, balancers, services.admin_tls.clone()), workers);
 }
 
 /// Shuts the node down, in the reverse order of startup.

@@ -9,7 +9,7 @@
 //! | Layer | Contents |
 //! |---|---|
 //! | `platform` | Calls that differ between Linux and macOS |
-//! | [`metrics`] | Prometheus metrics |
+//! | `metrics` | Prometheus metrics |
 //! | `runtime` | Clocks, rates, queues between threads, and memory pressure |
 //! | `logging` | The log queue, rate-limited warnings, and escaping of client text |
 //! | `trace` | The record of what has happened to connections, and its live viewers |
@@ -17,14 +17,14 @@
 //! | `files` | Reading and watching key and certificate files |
 //! | `net` | Listeners, URLs, HTTP syntax and the HTTP client |
 //! | [`config`] | Parsing and validation of the configuration |
-//! | [`policy`] | Authorization and retention rules, and the error codes of refusals |
+//! | `policy` | Authorization and retention rules, and the error codes of refusals |
 //! | `worker` | The protocol of the link to a worker, and the state of each link |
 //! | `auth` | Authentication: tokens, identities and revocations |
 //! | `state` | State that all threads share: settings, connection limits, shutdown |
 //! | `shard` | One thread's connections, rooms and fan-out, and the [`handler`] API |
 //! | `server` | The client port: HTTP, WebSocket, TLS, forwarding to other nodes |
 //! | `links` | The links of workers, over TCP, TLS or the mesh, and the feeds of emitters |
-//! | [`api`] | The admin port |
+//! | `api` | The admin port |
 //! | `cluster` | Status and operations that span nodes |
 //! | `room_api` | The built-in `room:*` events |
 //! | `extensions` | Backend hooks and webhooks, the Redis bridge, the Admin UI |
@@ -43,15 +43,13 @@
 //!   needs a lock.
 //! - The `protocol`, `mesh` and `persistence` crates do not depend on each other. This crate composes them.
 
-pub mod api;
 pub mod app;
 pub mod cli;
 pub mod config;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-pub mod metrics;
-pub mod policy;
 
+mod api;
 mod auth;
 #[cfg(test)]
 mod benches;
@@ -61,8 +59,10 @@ mod files;
 mod formats;
 mod links;
 mod logging;
+mod metrics;
 mod net;
 mod platform;
+mod policy;
 mod room_api;
 mod runtime;
 mod server;
@@ -71,5 +71,4 @@ mod state;
 mod trace;
 mod worker;
 
-pub use crate::server::assets;
 pub use crate::shard::handler;

@@ -33,8 +33,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-pub use by::{By, ByThread, ByTwo, Highest};
-pub use label::{
+pub(crate) use by::{By, ByThread, ByTwo, Highest};
+pub(crate) use label::{
     ApiResult, BridgeDrop, CloseReason, Credential, Direction, DropReason, Evicted, ForwardKind, ForwardResult,
     HandshakeError, Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path,
     Purpose, Queue, RecoveryResult, RejectReason, ReloadResult, Replay, ReplayResult, Sent, SlotRole, Source,
@@ -43,11 +43,11 @@ pub use label::{
 };
 
 pub(crate) use histogram::Durations;
-pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
+pub(crate) use histogram::{BOUNDS_MS, Counts, Sizes, Times};
 pub(crate) use label::{CauseClass, RelayCause};
 
 /// A gauge of seconds.
-pub type SecondsGauge = Gauge<f64, AtomicU64>;
+pub(crate) type SecondsGauge = Gauge<f64, AtomicU64>;
 
 /// Seconds by the id and the name of a worker.
 type ByWorker = Family<[(&'static str, String); 2], Counter<f64, AtomicU64>>;
@@ -57,7 +57,7 @@ type ByWorkerAndEvent = Family<[(&'static str, String); 3], Gauge<f64, AtomicU64
 
 /// The exposition format of the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub(crate) enum Format {
     /// Prometheus text, version 0.0.4.
     Prometheus,
     /// OpenMetrics text, version 1.0.0.
@@ -66,7 +66,7 @@ pub enum Format {
 
 impl Format {
     /// The `Content-Type` of this format.
-    pub fn content_type(self) -> &'static str {
+    pub(crate) fn content_type(self) -> &'static str {
         match self {
             Format::Prometheus => prometheus_text::CONTENT_TYPE,
             Format::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -103,15 +103,15 @@ impl SessionMoves {
 macro_rules! metrics {
     ($($field:ident: $kind:ty = $help:literal;)*) => {
         /// Handles to all metrics. Each gauge is updated by the component that it measures; counters only increase.
-        pub struct Metrics {
+        pub(crate) struct Metrics {
             registry: Registry,
-            $(#[doc = $help] pub $field: $kind,)*
+            $(#[doc = $help] pub(crate) $field: $kind,)*
             /// How late each thread's loop ran its last tick, in seconds.
-            pub event_loop_lag_seconds: ByThread<SecondsGauge>,
+            pub(crate) event_loop_lag_seconds: ByThread<SecondsGauge>,
             /// The fraction of time that each thread was busy since the last scrape, from 0 to 1.
-            pub runtime_busy_ratio: ByThread<Gauge<f64, AtomicU64>>,
+            pub(crate) runtime_busy_ratio: ByThread<Gauge<f64, AtomicU64>>,
             /// How long the oldest unreplicated message has waited for its replica, in seconds.
-            pub history_replication_lag_seconds: Highest,
+            pub(crate) history_replication_lag_seconds: Highest,
             pub(crate) events: Arc<events::EventNames>,
             pub(crate) recent: recent::Recent,
             pub(crate) disconnects: By<CauseClass, Counter>,
@@ -125,7 +125,7 @@ macro_rules! metrics {
 
         impl Metrics {
             /// Builds all series; `threads` names the threads that report their lag.
-            pub fn new(threads: &[String]) -> Metrics {
+            pub(crate) fn new(threads: &[String]) -> Metrics {
                 let mut registry = Registry::default();
                 registry.register_collector(Box::new(process::Process));
                 let events = Arc::<events::EventNames>::default();
@@ -338,7 +338,7 @@ metrics! {
 
 impl Metrics {
     /// Renders all metrics as text.
-    pub fn render(&self, format: Format) -> String {
+    pub(crate) fn render(&self, format: Format) -> String {
         let mut out = String::new();
         let written = match format {
             Format::Prometheus => prometheus_text::encode(&mut out, &self.registry),

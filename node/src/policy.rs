@@ -41,7 +41,7 @@ use crate::config::{
     namespace_table::Namespaces,
     pattern::{Fit, Pattern, Rank},
 };
-pub use capability::Capability;
+pub(crate) use capability::Capability;
 use namespaces::Occupancy;
 use recovery::WorkerRetention;
 use replay::ReplayRooms;
@@ -49,7 +49,7 @@ use replay::ReplayRooms;
 /// An action that a client requests. Tokens write it in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Action {
+pub(crate) enum Action {
     /// Join a room.
     Join,
     /// Publish to a room.
@@ -65,18 +65,18 @@ pub enum Action {
 
 /// The client that requests an action.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Subject<'a> {
+pub(crate) struct Subject<'a> {
     /// The name of the user; `None` = anonymous.
-    pub user: Option<&'a str>,
+    pub(crate) user: Option<&'a str>,
     /// The capabilities in the user's token.
-    pub capabilities: &'a [Capability],
+    pub(crate) capabilities: &'a [Capability],
     /// Whether the client is a member of the room.
-    pub member: bool,
+    pub(crate) member: bool,
 }
 
 /// Why an action is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Denied {
+pub(crate) enum Denied {
     /// The client is anonymous, and signing in could allow the action.
     Unauthorized,
     /// Only members of the room may perform the action.
@@ -87,7 +87,7 @@ pub enum Denied {
 
 /// Which rule decided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule<'a> {
+pub(crate) enum Rule<'a> {
     /// The default: development mode, or a namespace that is not configured.
     Default,
     /// The token's capability with this room pattern.
@@ -102,11 +102,11 @@ pub enum Rule<'a> {
 
 /// A decision and the rule that made it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verdict<'a> {
+pub(crate) struct Verdict<'a> {
     /// The decision.
-    pub result: Result<(), Denied>,
+    pub(crate) result: Result<(), Denied>,
     /// The rule that made the decision.
-    pub rule: Rule<'a>,
+    pub(crate) rule: Rule<'a>,
 }
 
 /// The prefix of a user's own room, followed by the user name.
@@ -114,7 +114,7 @@ pub(crate) const USER_ROOM: &str = "user:";
 
 /// The rules of all namespaces and rooms.
 #[derive(Debug)]
-pub struct Policy {
+pub(crate) struct Policy {
     /// Development mode: namespaces that are not configured exist and allow everything.
     development: bool,
     history: History,
@@ -139,7 +139,7 @@ struct Compiled {
 
 impl Policy {
     /// Compiles the policy of a validated configuration.
-    pub fn new(config: &Config) -> Policy {
+    pub(crate) fn new(config: &Config) -> Policy {
         Policy {
             development: config.development,
             history: config.store.history.clone(),
@@ -186,7 +186,7 @@ impl Policy {
     }
 
     /// Whether a namespace exists: by its name, or because it matches a pattern.
-    pub fn has(&self, namespace: &str) -> bool {
+    pub(crate) fn has(&self, namespace: &str) -> bool {
         self.development || self.namespaces.get(namespace).is_some()
     }
 
@@ -211,27 +211,27 @@ impl Policy {
     }
 
     /// Whether presence is enabled in the namespace.
-    pub fn presence(&self, namespace: &str) -> bool {
+    pub(crate) fn presence(&self, namespace: &str) -> bool {
         self.namespaces.get(namespace).map_or(self.development, |rules| rules.config.presence)
     }
 
     /// The namespace's delivery class, which decides whether messages are ordered and stored.
-    pub fn class(&self, namespace: &str) -> Class {
+    pub(crate) fn class(&self, namespace: &str) -> Class {
         self.namespaces.get(namespace).map_or(Class::Ordered, |rules| rules.config.class)
     }
 
     /// How the namespace relays events that have no handler.
-    pub fn relay(&self, namespace: &str) -> Relay {
+    pub(crate) fn relay(&self, namespace: &str) -> Relay {
         self.namespaces.get(namespace).map_or(Relay::Off, |rules| rules.config.relay)
     }
 
     /// Decides whether `who` may perform the action. `room` is ignored for a broadcast.
-    pub fn decide(&self, namespace: &str, room: &str, action: Action, who: Subject<'_>) -> Result<(), Denied> {
+    pub(crate) fn decide(&self, namespace: &str, room: &str, action: Action, who: Subject<'_>) -> Result<(), Denied> {
         self.explain(namespace, room, action, who).result
     }
 
     /// Like `decide`, but also returns the rule that decided.
-    pub fn explain<'a>(&'a self, namespace: &str, room: &str, action: Action, who: Subject<'a>) -> Verdict<'a> {
+    pub(crate) fn explain<'a>(&'a self, namespace: &str, room: &str, action: Action, who: Subject<'a>) -> Verdict<'a> {
         let who = Subject { user: who.user.filter(|user| !user.is_empty()), ..who };
         let owner = (action != Action::Broadcast).then(|| room.strip_prefix(USER_ROOM)).flatten();
         let foreign = owner.is_some_and(|owner| who.user != Some(owner));
@@ -256,7 +256,7 @@ impl Policy {
     }
 
     /// Which clients of the namespace get connection state recovery.
-    pub fn recovery(&self, namespace: &str) -> Recovery {
+    pub(crate) fn recovery(&self, namespace: &str) -> Recovery {
         let unconfigured = if self.development { Recovery::Asked } else { Recovery::Off };
         self.namespaces.get(namespace).map_or(unconfigured, |rules| match rules.config.class {
             Class::Ordered => rules.config.recovery,
@@ -265,7 +265,7 @@ impl Policy {
     }
 
     /// How long after a disconnect a client can recover its session.
-    pub fn recovery_window(&self, namespace: &str) -> Duration {
+    pub(crate) fn recovery_window(&self, namespace: &str) -> Duration {
         self.namespaces
             .get(namespace)
             .map_or(RECOVERY_WINDOW, |rules| rules.config.recovery_window)
@@ -273,7 +273,7 @@ impl Policy {
     }
 
     /// The limits on the history that clients can read in a room.
-    pub fn history(&self, namespace: &str, room: &str) -> History {
+    pub(crate) fn history(&self, namespace: &str, room: &str) -> History {
         if recovery::is_record(room) {
             return History {
                 size: recovery::RECORDS_KEPT,

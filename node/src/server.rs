@@ -14,7 +14,7 @@
 
 mod acceptor;
 mod admission;
-pub mod assets;
+pub(crate) mod assets;
 mod compression;
 mod connection;
 mod cors;

@@ -91,10 +91,6 @@ pub const ROOM_BYTES_MAX: usize = 4096;
 /// The longest value of [`Store::put_marker`], in bytes.
 pub const MARKER_BYTES_MAX: usize = 64;
 
-/// Bytes of files per byte of live history in schema 3.
-#[deprecated(note = "most of `Config::max_bytes` now holds live history")]
-pub const SPACE_FACTOR: u64 = 4;
-
 /// The configuration of an on-disk store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {

@@ -31,5 +31,3 @@ pub mod sockets;
 pub mod survey;
 mod tags;
 pub mod term;
-#[deprecated(note = "renamed to `term`")]
-pub mod triple;

@@ -61,7 +61,3 @@ pub struct Part<'a> {
     /// The encoded members of this part.
     pub members: &'a [u8],
 }
-
-// The enum is re-exported, because `use OldName::Variant` does not work through a type alias.
-#[deprecated(note = "renamed to `PresenceMessage`")]
-pub use PresenceMessage as Said;

@@ -213,18 +213,6 @@ macro_rules! replies {
 
 replies!(TermReport, RebalanceProgress, Load, NodeMetrics);
 
-/// The old name of [`TermReport`].
-#[deprecated(note = "renamed to `TermReport`")]
-pub type Seats = TermReport;
-
-/// The old name of [`NodeMetrics`].
-#[deprecated(note = "renamed to `NodeMetrics`")]
-pub type Figures = NodeMetrics;
-
-/// The old name of [`RebalanceProgress`].
-#[deprecated(note = "renamed to `RebalanceProgress`")]
-pub type Moving = RebalanceProgress;
-
 #[cfg(test)]
 mod tests {
     use super::*;

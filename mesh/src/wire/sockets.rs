@@ -122,14 +122,6 @@ impl Done {
     }
 }
 
-/// The old name of [`ListEntry`].
-#[deprecated(note = "renamed to `ListEntry`")]
-pub type Told = ListEntry;
-
-// The enum is re-exported, because `use OldName::Variant` does not work through a type alias.
-#[deprecated(note = "renamed to `Action`")]
-pub use Action as Deed;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -200,10 +200,6 @@ fn attachment(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
     take(bytes, len)
 }
 
-// The enum is re-exported, because `use OldName::Variant` does not work through a type alias.
-#[deprecated(note = "renamed to `SurveyMessage`")]
-pub use SurveyMessage as Said;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -21,7 +21,7 @@ use sha2::Sha256;
 
 use super::{Shared, refusal::ApiError};
 use crate::{
-    config::{ApiKey, HeldKey, KeyRole, KeyRow, Role, read_api_key},
+    config::{HeldKey, KeyRole, KeyRow, Role, read_api_key},
     files::file_watch,
     metrics::Metrics,
     net::http_syntax::is_forwarding,
@@ -40,7 +40,7 @@ struct StoredKey {
 }
 
 /// The API keys of the admin port.
-pub struct Keys {
+pub(crate) struct Keys {
     files: ArcSwap<Vec<KeyRow>>,
     held: Vec<StoredKey>,
     /// Computes key digests, with a random secret that is private to this process.
@@ -57,7 +57,8 @@ impl Keys {
     ///
     /// # Errors
     /// A message that names the unusable file and the reason.
-    pub fn read(files: &[ApiKey]) -> Result<Keys, String> {
+    #[cfg(test)]
+    pub(crate) fn read(files: &[crate::config::ApiKey]) -> Result<Keys, String> {
         Keys::from_rows(&files.iter().map(KeyRow::from).collect::<Vec<_>>(), &[])
     }
 
@@ -278,6 +279,7 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::config::ApiKey;
 
     const READ: &str = "a key for those who look, 32 bytes";
     const ADMIN: &str = "a key for those who rule, 32 bytes";

@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use crate::metrics;
 
 /// A boxed future, for methods of trait objects.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Provides cluster state to the admin port.
-pub trait ClusterInfo: Send + Sync {
+pub(crate) trait ClusterInfo: Send + Sync {
     /// Reports the cluster as this node sees it now. Must complete in bounded time, even if other nodes do not reply.
     fn cluster(&self) -> BoxFuture<'_, ClusterReport>;
 
@@ -28,142 +28,142 @@ pub trait ClusterInfo: Send + Sync {
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterReport {
+pub(crate) struct ClusterReport {
     /// All nodes known to this node, including itself, sorted by ordinal.
-    pub members: Vec<MemberReport>,
+    pub(crate) members: Vec<MemberReport>,
     /// The mesh links from this node to the other nodes.
-    pub links: Vec<LinkReport>,
+    pub(crate) links: Vec<LinkReport>,
     /// The version of the membership view. It increases with every change.
-    pub view: u64,
+    pub(crate) view: u64,
     /// The number of slots with only one complete copy, which the loss of one node would damage.
-    pub single_copy_slots: u32,
+    pub(crate) single_copy_slots: u32,
     /// Whether any one node can fail without losing acknowledged messages or starting a new epoch.
-    pub safe_to_lose_one: bool,
+    pub(crate) safe_to_lose_one: bool,
     /// Why the loss of a node is not safe. Null if it is safe.
     #[serde(default)]
-    pub unsafe_because: Option<String>,
+    pub(crate) unsafe_because: Option<String>,
     /// The number of nodes that store each message before it is delivered, if the cluster has that many.
     #[serde(default)]
-    pub copies: u8,
+    pub(crate) copies: u8,
     /// True if some node did not reply in time.
-    pub partial: bool,
+    pub(crate) partial: bool,
     /// The names of the nodes that did not reply.
-    pub silent: Vec<String>,
+    pub(crate) silent: Vec<String>,
 }
 
 /// One node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct MemberReport {
+pub(crate) struct MemberReport {
     /// The node's name.
-    pub node: String,
+    pub(crate) node: String,
     /// The node's unique number in the cluster.
-    pub ordinal: u16,
+    pub(crate) ordinal: u16,
     /// Identifies the node's current process. It increases with every restart.
-    pub generation: u64,
+    pub(crate) generation: u64,
     /// The node's membership state.
-    pub state: MemberState,
+    pub(crate) state: MemberState,
     /// True if the node is down after announcing that it was leaving, as in a scale-down.
     #[serde(default)]
-    pub left: bool,
+    pub(crate) left: bool,
     /// The node's open client connections. Null if it did not reply.
-    pub connections: Option<u64>,
+    pub(crate) connections: Option<u64>,
     /// The number of slots assigned to the node in the reporting node's slot table.
-    pub slots: u32,
+    pub(crate) slots: u32,
     /// The node's mesh address.
     #[serde(default)]
-    pub address: Option<String>,
+    pub(crate) address: Option<String>,
     /// The node's software version. Null if it did not reply.
     #[serde(default)]
-    pub version: Option<String>,
+    pub(crate) version: Option<String>,
     /// The active slots in which the node has a role. Null if it did not reply.
     #[serde(default)]
-    pub open: Option<OpenReport>,
+    pub(crate) open: Option<OpenReport>,
     /// The node's load. Null if it did not reply.
     #[serde(default)]
-    pub load: Option<LoadReport>,
+    pub(crate) load: Option<LoadReport>,
 }
 
 /// The load of one node. Counters increase from the node's start, so two reports give a rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LoadReport {
+pub(crate) struct LoadReport {
     /// Seconds since the node started.
-    pub uptime_s: u64,
+    pub(crate) uptime_s: u64,
     /// Events received from clients, programs and the bridge.
-    pub published: u64,
+    pub(crate) published: u64,
     /// Events delivered to clients, counted once per recipient.
-    pub delivered: u64,
+    pub(crate) delivered: u64,
     /// A histogram of delivery latency, with buckets up to 1, 2, 4 … 2048 milliseconds and one for longer. Each event
     /// loop turn that delivers adds one sample: its slowest event, timed from when its offset was assigned.
-    pub delivery_times: metrics::Counts,
+    pub(crate) delivery_times: metrics::Counts,
     /// Room members whose connection cannot keep up with their events.
-    pub lagging: u64,
+    pub(crate) lagging: u64,
     /// CPU time in milliseconds.
-    pub cpu_ms: u64,
+    pub(crate) cpu_ms: u64,
     /// Resident memory in bytes, or 0 if unknown.
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// Open file descriptors, including one per connection.
-    pub files: u64,
+    pub(crate) files: u64,
     /// The limit on open file descriptors, or 0 if unknown.
-    pub files_max: u64,
+    pub(crate) files_max: u64,
 }
 
 /// The number of active slots on a node, by the node's role in them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OpenReport {
+pub(crate) struct OpenReport {
     /// Slots that the node owns.
-    pub owned: u32,
+    pub(crate) owned: u32,
     /// Slots for which the node is an in-sync replica, with every committed message.
-    pub replica: u32,
+    pub(crate) replica: u32,
     /// Slots for which the node is a replica that is still being backfilled.
-    pub syncing: u32,
+    pub(crate) syncing: u32,
     /// Slots for which the node is the witness.
-    pub witness: u32,
+    pub(crate) witness: u32,
     /// Owned slots of which the node has the only complete copy.
-    pub single_copy: u32,
+    pub(crate) single_copy: u32,
 }
 
 /// The nodes that serve a room's slot, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PlacementReport {
+pub(crate) struct PlacementReport {
     /// The namespace.
-    pub namespace: String,
+    pub(crate) namespace: String,
     /// The room.
-    pub room: String,
+    pub(crate) room: String,
     /// The slot that the room belongs to.
-    pub slot: u16,
+    pub(crate) slot: u16,
     /// The node that orders the slot's messages. Null if no replying node knows an owner, as for a slot that was never
     /// used.
-    pub owner: Option<String>,
+    pub(crate) owner: Option<String>,
     /// The node that stores the second copy.
-    pub replica: Option<String>,
+    pub(crate) replica: Option<String>,
     /// The node that only votes in the slot's elections.
-    pub witness: Option<String>,
+    pub(crate) witness: Option<String>,
     /// True if the owner itself confirmed its role. Otherwise the roles are the last ones known to other nodes.
-    pub leads: bool,
+    pub(crate) leads: bool,
     /// The number of the term in which these roles were assigned.
-    pub term: Option<u32>,
+    pub(crate) term: Option<u32>,
     /// The room's epoch.
-    pub epoch: Option<String>,
+    pub(crate) epoch: Option<String>,
     /// Whether the replica is in sync, with every committed message. Null if there is no replica, or if neither it nor
     /// the owner replied.
-    pub replica_whole: Option<bool>,
+    pub(crate) replica_whole: Option<bool>,
     /// The replica set that the hash ring assigns, which can differ from the current one.
-    pub ring: SeatsReport,
+    pub(crate) ring: SeatsReport,
     /// True if some node did not reply in time.
-    pub partial: bool,
+    pub(crate) partial: bool,
     /// The names of the nodes that did not reply.
-    pub silent: Vec<String>,
+    pub(crate) silent: Vec<String>,
 }
 
 /// The replica set of a slot, by node name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SeatsReport {
+pub(crate) struct SeatsReport {
     /// The node that orders the slot's messages.
-    pub owner: Option<String>,
+    pub(crate) owner: Option<String>,
     /// The node that stores the second copy.
-    pub replica: Option<String>,
+    pub(crate) replica: Option<String>,
     /// The node that only votes in the slot's elections.
-    pub witness: Option<String>,
+    pub(crate) witness: Option<String>,
 }
 
 impl MemberReport {
@@ -231,19 +231,19 @@ impl ClusterReport {
 
 /// One mesh link of the reporting node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LinkReport {
+pub(crate) struct LinkReport {
     /// The node at the other end.
-    pub node: String,
+    pub(crate) node: String,
     /// The smoothed round-trip time in microseconds.
-    pub rtt_us: u64,
+    pub(crate) rtt_us: u64,
     /// The link's state.
-    pub state: LinkState,
+    pub(crate) state: LinkState,
 }
 
 /// The membership state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum MemberState {
+pub(crate) enum MemberState {
     /// The node responds to probes.
     Alive,
     /// The node does not respond, but has not been declared down yet.
@@ -257,7 +257,7 @@ pub enum MemberState {
 /// The state of a mesh link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum LinkState {
+pub(crate) enum LinkState {
     /// The link is connected.
     Up,
     /// The link is being established.
@@ -268,7 +268,7 @@ pub enum LinkState {
 
 impl MemberState {
     /// The state's name in JSON and in tables.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             MemberState::Alive => "alive",
             MemberState::Suspect => "suspect",
@@ -280,7 +280,7 @@ impl MemberState {
 
 impl LinkState {
     /// The state's name in JSON and in tables.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             LinkState::Up => "up",
             LinkState::Connecting => "connecting",

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// Controls the graceful shutdown of this node.
-pub trait Stop: Send + Sync {
+pub(crate) trait Stop: Send + Sync {
     /// Starts a drain, or continues the current one. With `now`, the remaining connections are closed immediately.
     fn drain(&self, now: bool) -> DrainReport;
 

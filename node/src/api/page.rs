@@ -1,7 +1,7 @@
 //! Serves the console. Its files are static and hold no secrets: it loads its data from the API, with a key if one is
 //! needed.
 
-use axum::{Router, http::header, response::Redirect, routing::get};
+use axum::{Router, http::header, routing::get};
 
 use super::Shared;
 
@@ -35,11 +35,7 @@ const FILES: &[(&str, &str, &str)] = &[
 ];
 
 pub(super) fn routes() -> Router<Shared> {
-    // Earlier releases served these two paths.
-    let router = Router::new()
-        .route("/status.css", get(Redirect::temporary("console/style.css")))
-        .route("/status.js", get(Redirect::temporary("console/main.js")));
-    FILES
-        .iter()
-        .fold(router, |router, &(path, kind, text)| router.route(path, get(([(header::CONTENT_TYPE, kind)], text))))
+    FILES.iter().fold(Router::new(), |router, &(path, kind, text)| {
+        router.route(path, get(([(header::CONTENT_TYPE, kind)], text)))
+    })
 }

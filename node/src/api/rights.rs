@@ -16,7 +16,7 @@ use super::{
 use crate::{auth::MILLISECONDS, formats::envelope::Name, policy::Action};
 
 /// Explains access decisions and revokes tokens.
-pub trait Rights: Send + Sync {
+pub(crate) trait Rights: Send + Sync {
     /// Reports whether a client may perform an action, and which rule decided.
     fn explain(&self, question: &RightsRequest) -> RightsReport;
 
@@ -28,69 +28,69 @@ pub trait Rights: Send + Sync {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "RightsQuestion")] // Keeps the old schema name, which generated API clients use.
-pub struct RightsRequest {
+pub(crate) struct RightsRequest {
     /// The namespace. Defaults to `/`.
-    pub namespace: Option<String>,
+    pub(crate) namespace: Option<String>,
     /// The room.
     #[serde(deserialize_with = "name")]
     #[schemars(with = "Name")]
-    pub room: String,
+    pub(crate) room: String,
     /// The action that the client attempts in the room.
-    pub action: Action,
+    pub(crate) action: Action,
     /// The client's user id.
     #[serde(default, deserialize_with = "optional_name")]
     #[schemars(with = "Option<Name>")]
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// The client's token, as an alternative to `user`.
-    pub token: Option<String>,
+    pub(crate) token: Option<String>,
     /// Whether the client is already a member of the room.
     #[serde(default)]
-    pub member: bool,
+    pub(crate) member: bool,
 }
 
 /// The access decision for a client's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct RightsReport {
+pub(crate) struct RightsReport {
     /// Whether the action is allowed.
-    pub allowed: bool,
+    pub(crate) allowed: bool,
     /// The error code that the client receives if the action is refused.
-    pub code: Option<String>,
+    pub(crate) code: Option<String>,
     /// The client's user id.
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// The rule that decided.
-    pub because: String,
+    pub(crate) because: String,
 }
 
 /// The body of `POST /api/revoke`. Set exactly one of `user`, `token` and `everybody`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "RevokeOrder")] // Keeps the old schema name, which generated API clients use.
-pub struct RevokeRequest {
+pub(crate) struct RevokeRequest {
     /// Revoke the tokens of this user (`sub`).
     #[serde(default, deserialize_with = "optional_name")]
     #[schemars(with = "Option<Name>")]
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// Revoke the token with this id (`jti`).
     #[serde(default, deserialize_with = "optional_name")]
     #[schemars(with = "Option<Name>")]
-    pub token: Option<String>,
+    pub(crate) token: Option<String>,
     /// Revoke the tokens of all users.
-    pub everybody: bool,
+    pub(crate) everybody: bool,
     /// Revoke only tokens issued before this time, in Unix seconds. By default, all existing tokens.
-    pub issued_before: Option<u64>,
+    pub(crate) issued_before: Option<u64>,
     /// When the last of these tokens expires, if known. The revocation is retained until then.
-    pub expires_at: Option<u64>,
+    pub(crate) expires_at: Option<u64>,
 }
 
 /// The result of a revocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct RevokeReport {
+pub(crate) struct RevokeReport {
     /// The time until which the revocation is retained, in Unix seconds. No affected token is valid longer.
-    pub until: u64,
+    pub(crate) until: u64,
     /// True if some node did not reply. That node will receive the revocation from the others.
-    pub partial: bool,
+    pub(crate) partial: bool,
     /// The names of the nodes that did not reply.
-    pub silent: Vec<String>,
+    pub(crate) silent: Vec<String>,
 }
 
 /// `POST /api/explain`

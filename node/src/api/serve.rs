@@ -41,22 +41,14 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Tests whether an address is a trusted load balancer, which may report its clients' addresses.
-pub type Balancers = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+pub(crate) type Balancers = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
 /// Serves the admin port until the future is dropped. `balancers` may start a connection with a PROXY protocol header,
 /// as they do for readiness checks.
-pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balancers>) {
-    serve_with_tls(listener, state, balancers, None).await;
-}
-
-/// As [`serve`]. With `tls`, each connection may use TLS or plain HTTP, so that probes need no change and workers can
+///
+/// With `tls`, each connection may use TLS or plain HTTP, so that probes need no change and workers can
 /// switch one at a time.
-pub(crate) async fn serve_with_tls(
-    listener: TcpListener,
-    state: State,
-    balancers: Option<Balancers>,
-    tls: Option<Tls>,
-) {
+pub(crate) async fn serve(listener: TcpListener, state: State, balancers: Option<Balancers>, tls: Option<Tls>) {
     accept_all(listener, router(state), balancers, tls.map_or(Encryption::None, Encryption::Optional)).await;
 }
 
@@ -192,7 +184,7 @@ mod tests {
             assert_eq!(first.unwrap().unwrap_or(0), 0, "the longest idle connection was evicted");
         };
         tokio::select! {
-            () = serve(listener, tests::state(true), None) => panic!("the server stopped"),
+            () = serve(listener, tests::state(true), None, None) => panic!("the server stopped"),
             () = visits => {}
         }
     }

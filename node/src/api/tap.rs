@@ -18,7 +18,7 @@ use super::{
 use crate::shard::handler::{Code, Refused, RoomEvent};
 
 /// The most concurrent taps on one node.
-pub const TAPS_MAX: usize = 64;
+pub(crate) const TAPS_MAX: usize = 64;
 
 /// One line of a tap's stream.
 #[derive(Serialize, JsonSchema)]

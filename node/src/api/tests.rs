@@ -214,7 +214,7 @@ async fn beyond_loopback_only_probes_and_metrics_answer() {
     for open in ["/livez", "/readyz", "/startupz", "/metrics"] {
         assert_ne!(get(&state, open).await.0, StatusCode::FORBIDDEN, "{open}");
     }
-    for closed in ["/", "/api/cluster", "/api/anything", "/status.js", "/nothing"] {
+    for closed in ["/", "/api/cluster", "/api/anything", "/console/main.js", "/nothing"] {
         let (status, body) = get(&state, closed).await;
         assert_eq!((status, &body["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")), "{closed}");
     }
@@ -253,7 +253,7 @@ async fn the_console_and_what_it_loads_are_served_under_a_strict_policy() {
     let (status, headers, page) = send(&state, Request::get("/")).await;
     assert_eq!(status, StatusCode::OK);
     assert!(headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap().starts_with("default-src 'self'"));
-    for path in page.split('"').filter(|word| word.starts_with("console/")).chain(["status.js", "status.css"]) {
+    for path in page.split('"').filter(|word| word.starts_with("console/")) {
         assert_ne!(send(&state, Request::get(format!("/{path}"))).await.0, StatusCode::NOT_FOUND, "{path}");
     }
     assert!(!page.contains("http:") && !page.contains("https:") && !page.contains("style="));

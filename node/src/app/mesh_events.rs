@@ -17,7 +17,7 @@ use mesh::{
         address::{Address, Purpose},
         direct::Direct,
         request::Request,
-        survey::{self, Said},
+        survey::{self, SurveyMessage},
     },
 };
 use protocol::{sid::Sid, socketio::Args};
@@ -96,12 +96,12 @@ impl Peers {
 
     /// Routes a broadcast that expects acks to all shards, and an ack report to the shard that started the broadcast.
     fn broadcast_ack(&self, from: mesh::NodeId, frame: Bytes) {
-        match Said::decode(frame) {
-            Ok(Said::Survey(survey)) => {
+        match SurveyMessage::decode(frame) {
+            Ok(SurveyMessage::Survey(survey)) => {
                 let survey = Arc::new(from_wire(from, survey));
                 self.to_all_shards(|| Message::Handler(HandlerMessage::BroadcastAck(survey.clone())));
             }
-            Ok(Said::Report(survey::Report { shard, survey, what })) => {
+            Ok(SurveyMessage::Report(survey::Report { shard, survey, what })) => {
                 let report = match what {
                     survey::What::Asked { clients, shards } => {
                         AckReport::Sent { clients: usize::try_from(clients).unwrap_or(usize::MAX), shards }
@@ -133,7 +133,7 @@ impl Peers {
             };
             self.context.metrics.mesh_room_frames.of(purpose).inc();
         }
-        if Said::is(&frame) {
+        if SurveyMessage::is(&frame) {
             return self.broadcast_ack(from, frame);
         }
         match Address::peek(&frame) {

@@ -21,7 +21,7 @@ pub struct Backend {
     /// PEM file with the certificate authorities to trust for the backend, instead of the system's.
     pub ca_file: Option<PathBuf>,
     /// The hooks that are called.
-    pub hooks: EnumSet<Hook>,
+    pub(crate) hooks: EnumSet<Hook>,
     /// Headers of a connection's first request that are passed to the `connect` hook.
     pub headers: Vec<String>,
     /// Timeout of a call.
@@ -38,7 +38,7 @@ pub struct Webhooks {
     /// The URL to which events are posted. Without it, no webhooks are sent.
     pub url: Option<Url>,
     /// The events to send.
-    pub events: EnumSet<Webhook>,
+    pub(crate) events: EnumSet<Webhook>,
 }
 
 impl Backend {
@@ -58,7 +58,7 @@ impl Backend {
 
 /// A set of enum values, in the order of their declaration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EnumSet<L>(Vec<L>);
+pub(crate) struct EnumSet<L>(Vec<L>);
 
 impl<L> Default for EnumSet<L> {
     fn default() -> Self {
@@ -68,12 +68,12 @@ impl<L> Default for EnumSet<L> {
 
 impl<L: Label + PartialEq> EnumSet<L> {
     /// Whether the set contains the given value.
-    pub fn has(&self, word: L) -> bool {
+    pub(crate) fn has(&self, word: L) -> bool {
         self.0.contains(&word)
     }
 
     /// Whether the set is empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }

@@ -13,14 +13,14 @@ use super::{SecondsGauge, label::Label};
 
 /// A metric with one label, whose values are the variants of `L`.
 #[derive(Debug)]
-pub struct By<L, M> {
+pub(crate) struct By<L, M> {
     cells: Arc<[M]>,
     label: PhantomData<fn(L)>,
 }
 
 impl<L: Label, M> By<L, M> {
     /// The metric for one label value.
-    pub fn of(&self, label: L) -> &M {
+    pub(crate) fn of(&self, label: L) -> &M {
         &self.cells[label.index()]
     }
 }
@@ -53,11 +53,11 @@ impl<L: Label, M: EncodeMetric + TypedMetric> EncodeMetric for By<L, M> {
 
 /// A metric with two labels, whose values are the variants of `A` and `B`.
 #[derive(Debug)]
-pub struct ByTwo<A, B, M>(By<A, By<B, M>>);
+pub(crate) struct ByTwo<A, B, M>(By<A, By<B, M>>);
 
 impl<A: Label, B: Label, M> ByTwo<A, B, M> {
     /// The metric for one pair of label values.
-    pub fn of(&self, first: A, second: B) -> &M {
+    pub(crate) fn of(&self, first: A, second: B) -> &M {
         self.0.of(first).of(second)
     }
 }
@@ -92,7 +92,7 @@ impl<A: Label, B: Label, M: EncodeMetric + TypedMetric> EncodeMetric for ByTwo<A
 
 /// A metric with the label `thread`, whose values are fixed when the process starts.
 #[derive(Debug)]
-pub struct ByThread<M> {
+pub(crate) struct ByThread<M> {
     cells: Arc<[(String, M)]>,
 }
 
@@ -102,7 +102,7 @@ impl<M: Default> ByThread<M> {
     }
 
     /// The metric of the thread with this index; `None` if the thread was not registered at startup.
-    pub fn of(&self, thread: usize) -> Option<&M> {
+    pub(crate) fn of(&self, thread: usize) -> Option<&M> {
         self.cells.get(thread).map(|(_, metric)| metric)
     }
 }
@@ -129,7 +129,7 @@ impl<M: EncodeMetric + TypedMetric> EncodeMetric for ByThread<M> {
 
 /// A gauge of seconds with one value per thread. Only the highest value is exported.
 #[derive(Clone, Debug)]
-pub struct Highest(Arc<[SecondsGauge]>);
+pub(crate) struct Highest(Arc<[SecondsGauge]>);
 
 impl Highest {
     pub(super) fn new(threads: usize) -> Highest {
@@ -137,7 +137,7 @@ impl Highest {
     }
 
     /// The gauge of the thread with this index; `None` if the thread was not registered at startup.
-    pub fn of(&self, thread: usize) -> Option<&SecondsGauge> {
+    pub(crate) fn of(&self, thread: usize) -> Option<&SecondsGauge> {
         self.0.get(thread)
     }
 }

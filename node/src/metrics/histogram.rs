@@ -19,21 +19,21 @@ use serde::{Deserialize, Serialize};
 use super::process::float;
 
 /// Upper bounds of the buckets in milliseconds, followed by an overflow bucket. The store uses the same bounds.
-pub const BOUNDS_MS: [u64; 12] = COMMIT_BOUNDS_MS;
+pub(crate) const BOUNDS_MS: [u64; 12] = COMMIT_BOUNDS_MS;
 
 /// The number of observations in each bucket, with the overflow bucket last.
-pub type Counts = [u64; BOUNDS_MS.len() + 1];
+pub(crate) type Counts = [u64; BOUNDS_MS.len() + 1];
 
 const MICROS: u64 = 1_000;
 const KIB: u64 = 1_024;
 
 /// A histogram of durations.
 #[derive(Clone, Debug, Default)]
-pub struct Times(Arc<Buckets>);
+pub(crate) struct Times(Arc<Buckets>);
 
 /// A histogram of bytes, with bounds from 1 to 2,048 KiB.
 #[derive(Clone, Debug, Default)]
-pub struct Sizes(Arc<Buckets>);
+pub(crate) struct Sizes(Arc<Buckets>);
 
 /// A histogram of durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -90,12 +90,12 @@ impl Buckets {
 
 impl Times {
     /// Records one duration.
-    pub fn observe(&self, took: Duration) {
+    pub(crate) fn observe(&self, took: Duration) {
         self.0.observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), MICROS);
     }
 
     /// Adds observations that were counted elsewhere: their bucket counts and their total duration.
-    pub fn add(&self, counts: &Counts, took: Duration) {
+    pub(crate) fn add(&self, counts: &Counts, took: Duration) {
         self.0.counts.iter().zip(counts).for_each(|(own, more)| {
             own.fetch_add(*more, Ordering::Relaxed);
         });
@@ -117,14 +117,14 @@ impl Times {
     }
 
     /// The current bucket counts.
-    pub fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         self.0.read()
     }
 }
 
 impl Sizes {
     /// Records one size.
-    pub fn observe(&self, bytes: usize) {
+    pub(crate) fn observe(&self, bytes: usize) {
         self.0.observe(bytes as u64, KIB);
     }
 }

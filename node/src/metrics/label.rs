@@ -3,7 +3,7 @@
 //! Invariants: every set of values is fixed. A released value never changes, because dashboards query it.
 
 /// A closed set of label values.
-pub trait Label: Copy + 'static {
+pub(crate) trait Label: Copy + 'static {
     /// Name of the label.
     const NAME: &'static str;
     /// Every value, in the order of `index`.
@@ -18,11 +18,12 @@ macro_rules! label {
     ($(#[$meta:meta])* $name:ident as $label:literal { $($variant:ident = $word:literal, $doc:literal;)+ }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        pub enum $name { $(#[doc = $doc] $variant),+ }
+        pub(crate) enum $name { $(#[doc = $doc] $variant),+ }
 
         impl $name {
             /// One sentence on what the value means.
-            pub fn description(self) -> &'static str {
+            #[allow(dead_code, reason = "only some labels appear in messages")]
+            pub(crate) fn description(self) -> &'static str {
                 match self { $($name::$variant => $doc),+ }
             }
         }
@@ -48,11 +49,11 @@ mod upstream;
 mod workers;
 
 pub(crate) use causes::CauseClass;
-pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
-pub use memory::Evicted;
+pub(crate) use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
+pub(crate) use memory::Evicted;
 pub(crate) use relays::RelayCause;
-pub use upstream::UpstreamResult;
-pub use workers::{
+pub(crate) use upstream::UpstreamResult;
+pub(crate) use workers::{
     ReplayResult, StatusResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport,
     WorkerWait,
 };

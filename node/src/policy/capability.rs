@@ -14,7 +14,7 @@ use crate::{
 /// A pattern of rooms, and the actions allowed in them.
 #[derive(Debug, Deserialize)]
 #[serde(from = "Written")]
-pub struct Capability {
+pub(crate) struct Capability {
     rooms: String,
     pattern: Pattern,
     allow: Vec<Action>,

@@ -19,20 +19,20 @@ use super::websocket::items;
 
 /// Selects the files to serve and their paths.
 #[derive(Clone, Debug)]
-pub struct Options<'a> {
+pub(crate) struct Options<'a> {
     /// Path of the Socket.IO endpoint, `/socket.io/`.
-    pub path: &'a str,
+    pub(crate) path: &'a str,
     /// Prefix of the built-in events, which the page uses.
-    pub builtin_prefix: &'a str,
+    pub(crate) builtin_prefix: &'a str,
     /// Serve the client bundle below `path`.
-    pub serve_client: bool,
+    pub(crate) serve_client: bool,
     /// Serve the demo page at `/` and `/demo/`.
-    pub demo: bool,
+    pub(crate) demo: bool,
 }
 
 /// The served files, by path.
 #[derive(Debug)]
-pub struct Assets {
+pub(crate) struct Assets {
     files: BTreeMap<String, File>,
 }
 
@@ -81,7 +81,7 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 
 impl Assets {
     /// Compresses the files that `options` select and computes their ETags. Takes a few milliseconds.
-    pub fn new(options: &Options<'_>) -> Assets {
+    pub(crate) fn new(options: &Options<'_>) -> Assets {
         let mut files = BTreeMap::new();
         if options.serve_client {
             for (name, body) in CLIENT {
@@ -105,7 +105,7 @@ impl Assets {
 
     /// Builds the response to a GET or HEAD of `path`, which must not include the query. `None` if there is no such
     /// file.
-    pub fn respond(&self, path: &str, headers: &HeaderMap) -> Option<Response<Bytes>> {
+    pub(crate) fn respond(&self, path: &str, headers: &HeaderMap) -> Option<Response<Bytes>> {
         let file = self.files.get(path)?;
         let compressed = accepts_gzip(headers);
         let chosen = if compressed { &file.gzip } else { &file.plain };

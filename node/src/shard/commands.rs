@@ -78,17 +78,17 @@ impl Command {
     pub(super) fn encode(&self) -> bytes::Bytes {
         let prefixed: Vec<ByteString>;
         let action = match &self.action {
-            CommandAction::List { after, limit } => sockets::Deed::List { after: after.as_bytes(), limit: *limit },
-            CommandAction::Join(rooms) => sockets::Deed::Join { rooms: names(rooms) },
-            CommandAction::Leave(rooms) => sockets::Deed::Leave { rooms: names(rooms) },
+            CommandAction::List { after, limit } => sockets::Action::List { after: after.as_bytes(), limit: *limit },
+            CommandAction::Join(rooms) => sockets::Action::Join { rooms: names(rooms) },
+            CommandAction::Leave(rooms) => sockets::Action::Leave { rooms: names(rooms) },
             CommandAction::Disconnect(scope) => {
-                sockets::Deed::Disconnect { close: *scope != DisconnectScope::Namespace }
+                sockets::Action::Disconnect { close: *scope != DisconnectScope::Namespace }
             }
-            CommandAction::Rooms { after, limit } => sockets::Deed::Rooms { after: after.as_bytes(), limit: *limit },
+            CommandAction::Rooms { after, limit } => sockets::Action::Rooms { after: after.as_bytes(), limit: *limit },
             CommandAction::Flush(rooms) => {
                 let rooms = rooms.iter().map(|room| format!("{FLUSH}{room}").into());
                 prefixed = std::iter::once(FLUSH.into()).chain(rooms).collect();
-                sockets::Deed::Leave { rooms: names(&prefixed) }
+                sockets::Action::Leave { rooms: names(&prefixed) }
             }
         };
         let mut audience = self.audience.to_wire();
@@ -102,25 +102,25 @@ impl Command {
     pub(crate) fn from_wire(
         issuer: NodeId,
         audience: &sockets::Audience<'_>,
-        action: &sockets::Deed<'_>,
+        action: &sockets::Action<'_>,
     ) -> Option<Command> {
         let names = |rooms: &[&[u8]]| rooms.iter().map(|room| text(room)).collect::<Option<Vec<_>>>();
         let action = match action {
-            sockets::Deed::List { after, limit } => {
+            sockets::Action::List { after, limit } => {
                 CommandAction::List { after: text(after)?, limit: (*limit).min(PAGE_MAX) }
             }
-            sockets::Deed::Join { rooms } => CommandAction::Join(names(rooms)?),
-            sockets::Deed::Leave { rooms } if rooms.first() == Some(&FLUSH.as_bytes()) => {
+            sockets::Action::Join { rooms } => CommandAction::Join(names(rooms)?),
+            sockets::Action::Leave { rooms } if rooms.first() == Some(&FLUSH.as_bytes()) => {
                 let rooms = rooms.iter().skip(1).map(|room| text(room.strip_prefix(FLUSH.as_bytes())?));
                 CommandAction::Flush(rooms.collect::<Option<_>>()?)
             }
-            sockets::Deed::Leave { rooms } => CommandAction::Leave(names(rooms)?),
-            sockets::Deed::Disconnect { close: true } if audience.except.contains(&WHOLE_CLIENT) => {
+            sockets::Action::Leave { rooms } => CommandAction::Leave(names(rooms)?),
+            sockets::Action::Disconnect { close: true } if audience.except.contains(&WHOLE_CLIENT) => {
                 CommandAction::Disconnect(DisconnectScope::Client)
             }
-            sockets::Deed::Disconnect { close: true } => CommandAction::Disconnect(DisconnectScope::Connection),
-            sockets::Deed::Disconnect { close: false } => CommandAction::Disconnect(DisconnectScope::Namespace),
-            sockets::Deed::Rooms { after, limit } => {
+            sockets::Action::Disconnect { close: true } => CommandAction::Disconnect(DisconnectScope::Connection),
+            sockets::Action::Disconnect { close: false } => CommandAction::Disconnect(DisconnectScope::Namespace),
+            sockets::Action::Rooms { after, limit } => {
                 CommandAction::Rooms { after: text(after)?, limit: (*limit).min(PAGE_MAX) }
             }
         };

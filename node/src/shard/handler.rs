@@ -15,7 +15,6 @@
 mod acks;
 mod broadcast;
 mod deferred;
-mod deprecated;
 mod emitter;
 mod event;
 mod history;
@@ -27,7 +26,6 @@ mod reply;
 mod socket;
 mod sockets;
 
-pub use self::deprecated::*;
 pub use protocol::{
     engine::{Message, session::CloseReason},
     socketio::Args,
@@ -110,13 +108,6 @@ pub trait Handler: Send + Sync + 'static {
     /// Authorizes a room again when a session is recovered, before the socket is connected. Called only for rooms that
     /// the client joined itself, not for those that the handler joined it to.
     fn on_rejoin(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
-        #[expect(deprecated, reason = "handlers that implement only the old name must still be called")]
-        self.on_return(socket, room)
-    }
-
-    /// The old name of [`Handler::on_rejoin`], which calls it by default.
-    #[deprecated(note = "renamed to `on_rejoin`")]
-    fn on_return(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
         self.on_join(socket, room)
     }
 

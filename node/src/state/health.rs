@@ -19,11 +19,11 @@ use arc_swap::ArcSwapOption;
 use serde::Serialize;
 
 /// A thread that has sent no heartbeat for this long counts as stuck.
-pub const HEARTBEAT_MAX: Duration = Duration::from_secs(15);
+pub(crate) const HEARTBEAT_MAX: Duration = Duration::from_secs(15);
 
 /// A health condition that the probes check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
+pub(crate) enum Condition {
     /// Every shard accepts connections on the client port.
     Listening,
     /// The node has joined the mesh, has no mesh, or has stopped waiting for peers. Never cleared.
@@ -42,7 +42,7 @@ pub(crate) struct ApplicationTrouble {
 
 /// The health of this node, shared by all threads.
 #[derive(Debug)]
-pub struct Health {
+pub(crate) struct Health {
     /// Why the store rejects writes. `None` if it accepts them.
     store_error: ArcSwapOption<String>,
     /// Why the Redis bridge is disconnected. `None` if it is connected or not configured.
@@ -73,34 +73,34 @@ pub struct Health {
 
 /// The response to a probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     /// Whether all required checks passed.
-    pub ok: bool,
+    pub(crate) ok: bool,
     /// The checks, by name.
-    pub checks: Vec<Check>,
+    pub(crate) checks: Vec<Check>,
 }
 
 /// One named check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Check {
+pub(crate) struct Check {
     /// The name of the check.
-    pub name: String,
+    pub(crate) name: String,
     /// Whether the check passed.
-    pub ok: bool,
+    pub(crate) ok: bool,
     /// The reason for a failure, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
+    pub(crate) why: Option<String>,
 }
 
 impl Health {
     /// The time since this node started.
-    pub fn uptime(&self, now: Instant) -> Duration {
+    pub(crate) fn uptime(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.start)
     }
 
     /// Creates the state of a starting node. `threads` names the threads that send heartbeats; each is credited with
     /// one at `now`.
-    pub fn new(threads: &[String], now: Instant) -> Health {
+    pub(crate) fn new(threads: &[String], now: Instant) -> Health {
         Health {
             store_error: ArcSwapOption::from_pointee("the store is not open yet".to_owned()),
             bridge_error: ArcSwapOption::empty(),
@@ -130,7 +130,7 @@ impl Health {
     }
 
     /// Sets or clears a condition.
-    pub fn set(&self, fact: Condition, value: bool) {
+    pub(crate) fn set(&self, fact: Condition, value: bool) {
         self.cell(fact).store(value, Ordering::Release);
     }
 
@@ -144,12 +144,12 @@ impl Health {
     }
 
     /// Records why the store rejects writes, or `None` if it is open and writable.
-    pub fn set_store(&self, trouble: Option<&str>) {
+    pub(crate) fn set_store(&self, trouble: Option<&str>) {
         self.store_error.store(trouble.map(|why| Arc::new(why.to_owned())));
     }
 
     /// Records why the Redis bridge is disconnected, or `None` if it is connected or not configured.
-    pub fn set_bridge(&self, trouble: Option<&str>) {
+    pub(crate) fn set_bridge(&self, trouble: Option<&str>) {
         self.bridge_error.store(trouble.map(|why| Arc::new(why.to_owned())));
     }
 
@@ -213,12 +213,12 @@ impl Health {
     }
 
     /// Whether a condition holds.
-    pub fn is(&self, fact: Condition) -> bool {
+    pub(crate) fn is(&self, fact: Condition) -> bool {
         self.cell(fact).load(Ordering::Acquire)
     }
 
     /// Records a heartbeat of a thread, given its index in the names passed to `new`. Call at least every five seconds.
-    pub fn beat(&self, thread: usize, now: Instant) {
+    pub(crate) fn beat(&self, thread: usize, now: Instant) {
         if let Some((_, beat)) = self.heartbeats.get(thread) {
             beat.fetch_max(self.millis(now), Ordering::Relaxed);
         }
@@ -232,7 +232,7 @@ impl Health {
     }
 
     /// The liveness probe: passes if every thread is running and has sent a recent heartbeat.
-    pub fn live(&self, now: Instant) -> Report {
+    pub(crate) fn live(&self, now: Instant) -> Report {
         let now = self.millis(now);
         let max = HEARTBEAT_MAX.as_millis();
         let fresh = |beat: &AtomicU64| u128::from(now.saturating_sub(beat.load(Ordering::Relaxed))) < max;
@@ -241,12 +241,12 @@ impl Health {
 
     /// The startup probe: passes if the store is open and clients can connect, or if the node had to wait for peers,
     /// which a restart would not hasten.
-    pub fn started(&self) -> Report {
+    pub(crate) fn started(&self) -> Report {
         report([self.store_open(), check("listening", self.is(Condition::Listening) || self.waiting.load().is_some())])
     }
 
     /// The readiness probe: passes if this node should receive new clients.
-    pub fn ready(&self) -> Report {
+    pub(crate) fn ready(&self) -> Report {
         let checks = [
             self.store_open(),
             check("listening", self.is(Condition::Listening)),

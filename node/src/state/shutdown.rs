@@ -42,7 +42,7 @@ impl Urgency {
 /// The phase of a graceful shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum DrainState {
+pub(crate) enum DrainState {
     /// No shutdown is in progress.
     #[default]
     Serving,
@@ -58,7 +58,7 @@ pub enum DrainState {
 
 impl DrainState {
     /// The phase's name in JSON and in logs.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             DrainState::Serving => "serving",
             DrainState::Announced => "announced",
@@ -71,19 +71,19 @@ impl DrainState {
 
 /// The progress of a graceful shutdown, at most one second old.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DrainReport {
+pub(crate) struct DrainReport {
     /// The current phase.
-    pub state: DrainState,
+    pub(crate) state: DrainState,
     /// The number of connections when the drain began.
-    pub total: u64,
+    pub(crate) total: u64,
     /// The number of connections still open.
-    pub remaining: u64,
+    pub(crate) remaining: u64,
     /// The number of connections closed in the last second.
-    pub rate: u64,
+    pub(crate) rate: u64,
     /// The estimated milliseconds until the last connection is closed.
-    pub eta_ms: u64,
+    pub(crate) eta_ms: u64,
     /// The number of slots not yet handed over. Null if they were not counted.
-    pub slots: Option<u32>,
+    pub(crate) slots: Option<u32>,
 }
 
 /// The shutdown request and the drain's progress, shared by all threads.

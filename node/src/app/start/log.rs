@@ -2,8 +2,6 @@
 //!
 //! Invariant: each event is one line, and no field can send control sequences to the terminal.
 
-mod targets;
-
 use std::{fmt, io::IsTerminal, thread, time::Duration};
 
 use anyhow::Context as _;
@@ -17,7 +15,6 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 
-use self::targets::with_current_paths;
 use crate::{
     app::reload::SetFilter,
     config::{Log, LogFormat},
@@ -40,7 +37,7 @@ impl Drop for FlushGuard {
 ///
 /// Returns a function that replaces the log filter, and a guard to hold until the node has stopped.
 pub(in crate::app) fn log(log: &Log) -> anyhow::Result<(SetFilter, FlushGuard)> {
-    let filter = EnvFilter::try_new(with_current_paths(&log.filter)).context("log.filter is not a filter")?;
+    let filter = EnvFilter::try_new(&log.filter).context("log.filter is not a filter")?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| &log_queue::STDERR);
     let (started, set_filter) = match log.format {
         LogFormat::Json => {
@@ -68,7 +65,7 @@ fn has_no_raw_data(line: &tracing::Metadata<'_>) -> bool {
 
 fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {
     std::rc::Rc::new(move |filter| {
-        let filter = EnvFilter::try_new(with_current_paths(filter)).map_err(|error| format!("log.filter: {error}"))?;
+        let filter = EnvFilter::try_new(filter).map_err(|error| format!("log.filter: {error}"))?;
         handle.reload(filter).map_err(|error| format!("log.filter: {error}"))
     })
 }

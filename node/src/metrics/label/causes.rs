@@ -1,7 +1,5 @@
 //! The classes of causes. The trace takes the actor from them, the console its legend, and the metrics a label.
 
-#![expect(unreachable_pub, reason = "the macro declares public labels, and this one is private so that it can grow")]
-
 use super::Label;
 
 label! {

@@ -1,7 +1,5 @@
 //! Why a WebSocket is relayed to its session's node, and what an operator can do about it.
 
-#![expect(unreachable_pub, reason = "the macro declares public labels, and this one is private so that it can grow")]
-
 use super::Label;
 
 label! {
