@@ -8,14 +8,14 @@ import { Splitter } from "../../../worker/js/dist/wire/reader.js";
 import { Writer } from "../../../worker/js/dist/wire/writer.js";
 
 const [HELLO, SYNC] = [65, 82];
-const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, parser: "default", history: ["chat"] };
+const REPLAY = { events: [], rooms: [], retain: [] };
+const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, parser: "default", history: ["chat"], ping_ms: 250, replay: REPLAY };
 const w = new Writer();
 
 /** Links a worker to a node that replies to HELLO and SYNC. `script(kind, reader, socket)` gets all but SYNC. */
-export async function scripted(t, script = () => {}, { revision, ...options } = {}) {
+export async function scripted(t, script = () => {}, options = {}) {
   const links = [];
-  const headers = ["Connection: Upgrade", "Upgrade: starling-worker/1"];
-  if (revision) headers.push("Starling-Node: 1", `Starling-Revision: ${revision}`);
+  const headers = ["Connection: Upgrade", "Upgrade: starling-worker/1", "Starling-Node: 1", "Starling-Revision: 7"];
   const server = createServer().on("upgrade", (_request, socket) => {
     const splitter = new Splitter();
     links.push(socket);
@@ -29,7 +29,7 @@ export async function scripted(t, script = () => {}, { revision, ...options } = 
         else if (kind !== HELLO) script(kind, reader, socket);
         else {
           socket.write(w.begin(1).json({ node: 1, name: "mock", settings: SETTINGS }).finish());
-          socket.write(w.begin(2).json({ nodes: [], workers: [] }).finish());
+          socket.write(w.begin(2).json({ nodes: [], workers: [], own: [], guarded: false, draining: false }).finish());
           script(kind, reader, socket);
         }
       }

@@ -19,7 +19,7 @@ async function paused(t) {
   return { ...cluster, home, near, far, early };
 }
 
-for (const [ping_ms, silentMs] of [[undefined, 1500], [1000, 3000]]) {
+for (const [ping_ms, silentMs] of [[250, 1500], [1000, 3000]]) {
   test(`a join waits ${silentMs} ms for a silent node whose ping_ms is ${ping_ms}`, async (t) => {
     const withPings = (node) => Object.assign(node, { settings: { ...node.settings, ping_ms } });
     const { io, nodes: [node] } = await mockCluster(t, 1, (...args) => withPings(new MockNode(...args)));

@@ -61,7 +61,7 @@ class MeshNode extends MockNode {
     };
     this.#streams.set(id, stream);
     peer.onDial?.();
-    if (peer.hasUdp) report(41, (frame) => frame.u32(6));
+    if (peer.hasUdp) report(41, (frame) => frame.u32(peer.revision));
     else stream.destroy(1);
   }
 }
@@ -233,4 +233,11 @@ test("a worker that closes sends its last broadcast to all nodes", async (t) => 
   io.emit("last");
   for (const closing = watch(starling.close()); closing.isPending;) await advance(250);
   assert.deepEqual([sockets(), counts(KIND.broadcast)], [[0, 0, 0], [1, 1, 1]]);
+});
+
+test("a node that is older than 0.7.0 gets no link on either way, and the warning names the upgrade", async (t) => {
+  const { counts, warnings } = await meshCluster(t, 3, { revision: 6 });
+  await advance(2000);
+  assert.deepEqual(counts(KIND.hello), [1, 1, 0]);
+  assert.match(warnings.join(), /cannot link to node2 .*upgrade all nodes and worker packages to 0\.7\.0 first; over QUIC: the node is older/);
 });

@@ -52,10 +52,7 @@ const WORKER = {
 /** `node.send(name, ...fields)` sends a frame, and `node.frames` lists the worker's. */
 async function start(t, options) {
   const frames = [];
-  const worker = await scripted(t, (kind, r) => WORKER[kind] && frames.push(WORKER[kind](r)), {
-    revision: 3,
-    ...options,
-  });
+  const worker = await scripted(t, (kind, r) => WORKER[kind] && frames.push(WORKER[kind](r)), options);
   const send = (name, ...fields) => worker.links[0].write(NODE[name](...fields).finish());
   const find = (start) => frames.find((frame) => frame.startsWith(start));
   const got = (start) => eventually(() => find(start)).then(() => find(start));
@@ -311,18 +308,16 @@ test("a node that links while the worker closes gets STOP, and its broadcasts", 
   assert.deepEqual(node.frames, ["stop", 'broadcast 2["left",1]']);
 });
 
-for (const revision of [2, 3]) {
-  test(`the private id is ${revision === 3 ? "not " : ""}in the states for a node with revision ${revision}`, async (t) => {
-    const { node } = await start(t, { recover: true, revision });
-    const pid = "p".repeat(22);
-    node.send("open", 1);
-    await node.got("accept 1");
-    node.send("restore", 1, "/", "ann", 4, state({ pid: "", claim: 0 }), `0{"pid":"${pid}"}`);
-    assert.equal(await node.got("admit 1"), `admit 1 0{"sid":"ann","pid":"${pid}"}`);
-    node.send("closed", 1);
-    for (const frame of ["save", "park"]) assert.equal((await node.got(frame)).includes(pid), revision === 2);
-  });
-}
+test("the private id is not in the states that the node stores", async (t) => {
+  const { node } = await start(t, { recover: true });
+  const pid = "p".repeat(22);
+  node.send("open", 1);
+  await node.got("accept 1");
+  node.send("restore", 1, "/", "ann", 4, state({ pid: "", claim: 0 }), `0{"pid":"${pid}"}`);
+  assert.equal(await node.got("admit 1"), `admit 1 0{"sid":"ann","pid":"${pid}"}`);
+  node.send("closed", 1);
+  for (const frame of ["save", "park"]) assert.ok(!(await node.got(frame)).includes(pid));
+});
 
 test("a worker warns once about each property that will not move", async (t) => {
   const { io, node, warnings } = await start(t, { resume: true });

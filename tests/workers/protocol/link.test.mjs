@@ -7,11 +7,13 @@ import { test } from "node:test";
 import { Server } from "socket.io";
 import { listen } from "../../support/ports.mjs";
 import { useStarling } from "../../../worker/js/dist/index.js";
+import { argumentsOf, encodeValue } from "../../../worker/js/dist/wire/packet.js";
+import { Reader } from "../../../worker/js/dist/wire/reader.js";
 import { Writer } from "../../../worker/js/dist/wire/writer.js";
 import { codes, eventually } from "../../support/workers/harness.mjs";
 import { scripted } from "../../support/workers/scripted.mjs";
 
-const [HELLO, ACCEPT, REFUSE, ADMIT, PUBLISH, READ] = [65, 66, 67, 69, 78, 80];
+const [HELLO, ACCEPT, REFUSE, ADMIT, BROADCAST, PUBLISH, READ, RELAY] = [65, 66, 67, 69, 73, 78, 80, 81];
 const w = new Writer();
 const OPEN = w.begin(3).u64(1).json({ method: "GET", url: "/", headers: [], transport: "websocket" }).finish();
 const text = (packet) => ({ text: packet, attachments: [] });
@@ -144,4 +146,45 @@ test("a port without a node, a wrong URL and an object that is no server are ref
   await assert.rejects(useStarling(new Server(), { url, connectTimeout: 0 }), { code: "node_unreachable" });
   await assert.rejects(useStarling(new Server(), { url: "localhost:3001" }), { code: "invalid_argument" });
   await assert.rejects(useStarling({}, { url }), { code: "unsupported", message: /lacks Server._nsps/ });
+});
+
+for (const [release, headers] of [["0.1.0", ""], ["0.6.0", "Starling-Node: 1\r\nStarling-Revision: 6\r\n"]]) {
+  test(`a node of ${release} is refused before HELLO, with a message that names the upgrade`, async (t) => {
+    let [received, isClosed] = [0, false];
+    const server = createServer().on("upgrade", (_request, socket) => {
+      socket.on("data", ({ length }) => (received += length)).on("end", () => (isClosed = Boolean(socket.end())));
+      socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: starling-worker/1\r\n${headers}\r\n`);
+    });
+    t.after(() => server.close());
+    const refusal = { code: "link_refused", message: /upgrade all nodes and worker packages to 0\.7\.0 first/ };
+    await assert.rejects(useStarling(new Server(), { url: await listen(server) }), refusal);
+    await eventually(() => isClosed);
+    assert.equal(received, 0);
+  });
+}
+
+test("the worker writes all that a node of 0.7.0 reads to tell it from an older one", async (t) => {
+  let hello;
+  const seqs = [];
+  const script = (kind, r, socket) => {
+    if (kind === HELLO) hello = r.json();
+    if (kind === BROADCAST) seqs.push([r.str(), r.strings(), r.strings(), r.u8(), r.u64()].at(-1));
+    if (kind !== PUBLISH) return;
+    socket.write(w.begin(13).u32(r.u32()).json({}).finish());
+    seqs.push([r.u64(), r.str(), r.str(), r.strings(), r.u8(), r.u64()].at(-1));
+  };
+  const { io } = await scripted(t, script, { recover: true });
+  for (const room of ["plain", "chat"]) io.to(room).emit("message");
+  await eventually(() => seqs.length === 2);
+  const expected = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0, recover: true };
+  assert.deepEqual([hello, seqs], [{ ...hello, ...expected }, [0, 0]]);
+  for (const key of ["backlog", "position", "visible", "peers", "partial", "profile"]) assert.ok(key in hello, key);
+});
+
+test("a request of an unknown type gets an empty response, so that a worker of 0.7.0 does not wait", async (t) => {
+  let response;
+  const { links } = await scripted(t, (kind, r) => kind === RELAY && (response ??= [r.str(), ...argumentsOf(new Reader(r.bytes()).packet())]));
+  links[0].write(w.begin(12).str("peer").nestedPacket(encodeValue({ type: "flush", request: 5 })).finish());
+  await eventually(() => response);
+  assert.deepEqual(response, ["peer", { type: "response", request: 5, body: [] }]);
 });

@@ -11,11 +11,13 @@ import { advance, every, reach, settle } from "./clock.mjs";
 const { useStarling } = await import("../../../worker/js/dist/index.js");
 
 export const KIND = { hello: 65, broadcast: 73, broadcastAck: 74, publish: 78, relay: 81, sync: 82, ping: 86, syncConnection: 106, timings: 107 };
-const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, history: ["chat"], timings: true };
+const REPLAY = { events: [], rooms: [], retain: [] };
+const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, history: ["chat"], ping_ms: 250, replay: REPLAY };
 export const w = new Writer();
 
 export class MockNode {
   settings = SETTINGS;
+  revision = 7;
   /** The worker's current link, with `write` and `destroy`. */
   link;
   workers;
@@ -39,7 +41,7 @@ export class MockNode {
   }
 
   upgrade(socket) {
-    const headers = `Connection: Upgrade\r\nUpgrade: starling-worker/1\r\nStarling-Node: ${this.number}\r\nStarling-Revision: 5`;
+    const headers = `Connection: Upgrade\r\nUpgrade: starling-worker/1\r\nStarling-Node: ${this.number}\r\nStarling-Revision: ${this.revision}`;
     const splitter = new Splitter();
     socket.write(`HTTP/1.1 101 Switching Protocols\r\n${headers}\r\n\r\n`);
     socket.on("error", () => {}).on("end", () => socket.end());
@@ -93,7 +95,7 @@ export class MockNode {
     const nodes = members.map(({ number, url }) => ({ node: number, name: `node${number}`, admin: new URL(url).host }));
     const own = workers.filter((worker) => worker === `peer${this.number}`);
     this.workers = workers;
-    this.send(w.begin(2).json({ nodes, workers, revised: workers, own }));
+    this.send(w.begin(2).json({ nodes, workers, own, guarded: false, draining: false }));
   }
 
   drop(worker) {

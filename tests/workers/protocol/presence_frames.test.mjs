@@ -3,12 +3,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Emitter } from "../../../worker/js/dist/emitter.js";
+import { Backlog } from "../../../worker/js/dist/link/backlog.js";
 import { Link } from "../../../worker/js/dist/link/link.js";
 import { Writer } from "../../../worker/js/dist/wire/writer.js";
 import { eventually, range } from "../../support/workers/harness.mjs";
 import { scripted } from "../../support/workers/scripted.mjs";
 
-const [ACCEPT, SYNC, IDENTIFY, COUNT, HANDLED] = [66, 82, 99, 102, 104];
+const [SYNC, COUNT, HANDLED] = [82, 102, 104];
 const w = new Writer();
 const reply = (request, body) => w.begin(13).u32(request).json(body).finish();
 const status = (event, user, online) => w.begin(28).u64(event).str(user).u8(online).finish();
@@ -22,7 +23,7 @@ async function startReporting(t, accepts = () => true) {
     reports.push(`${r.u64()} ${r.str()} ${r.u8()}`);
     socket.write(reply(request, { accepted: accepts(reports) }));
   };
-  return { ...(await scripted(t, script, { revision: 4 })), reports };
+  return { ...(await scripted(t, script)), reports };
 }
 
 test("one user's handlers run in turn, and only the newest waiting event is kept", async (t) => {
@@ -72,7 +73,9 @@ test("close waits for a running handler, and until a node has accepted its repor
 test("a query needs a SYNC only after a change", async (t) => {
   const count = { sockets: 0, users: 0, complete: true };
   const script = (kind, r, socket) => kind === COUNT && socket.write(reply(r.u32(), count));
-  const { io, starling } = await scripted(t, script, { revision: 4 });
+  const { io, starling } = await scripted(t, script);
+  // The backlog sends a SYNC of its own once a second.
+  t.mock.getter(Backlog.prototype, "isConfirmationDue", () => false);
   const { mock } = t.mock.method(Link.prototype, "send");
   const syncs = () => mock.calls.filter((call) => call.arguments[0][4] === SYNC).length;
   io.emit("no change");
@@ -85,7 +88,7 @@ test("a query needs a SYNC only after a change", async (t) => {
 test("the time in which the caller blocks the event loop does not count", async (t) => {
   const count = { sockets: 1, users: 1, complete: true };
   const script = (kind, r, socket) => kind === COUNT && socket.write(reply(r.u32(), count));
-  const { starling } = await scripted(t, script, { revision: 4 });
+  const { starling } = await scripted(t, script);
   const result = starling.count();
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2000);
   assert.deepEqual(await result, count);
@@ -93,7 +96,7 @@ test("the time in which the caller blocks the event loop does not count", async 
 
 test("an overloaded node gets fewer than 64 queries, and the results are incomplete", async (t) => {
   let queries = 0;
-  const { starling, links } = await scripted(t, (kind) => kind === COUNT && queries++, { revision: 4 });
+  const { starling, links } = await scripted(t, (kind) => kind === COUNT && queries++);
   const pings = setInterval(() => links[0].write(w.begin(17).finish()), 100);
   t.after(() => clearInterval(pings));
   const first = range(100).map((room) => starling.count(room));
@@ -103,23 +106,10 @@ test("an overloaded node gets fewer than 64 queries, and the results are incompl
 });
 
 test("if no node responds, a query rejects after 2 s", async (t) => {
-  const { starling, links } = await scripted(t, undefined, { revision: 4 });
+  const { starling, links } = await scripted(t);
   // Without a handler for requests, the scripted node does not respond to them.
   const emitter = new Emitter({ url: `http://127.0.0.1:${links[0].localPort}` });
   const begun = performance.now();
   await Promise.all([emitter, starling].map((source) => assert.rejects(source.count(), { code: "node_unreachable" })));
   assert.ok(performance.now() - begun < 3000);
-});
-
-test("a node with revision 3 gets no user, and a query names the upgrade", async (t) => {
-  const kinds = [];
-  const { io, starling, links } = await scripted(t, (kind) => kinds.push(kind), { revision: 3 });
-  io.on("connection", (socket) => starling.identify(socket, "ann"));
-  links[0].write(w.begin(3).u64(1).json({ url: "/", headers: [], transport: "websocket" }).finish());
-  await eventually(() => kinds.includes(ACCEPT));
-  links[0].write(w.begin(4).u64(1).str("/").str("id").packet({ text: "0", attachments: [] }).finish());
-  await eventually(() => io.sockets.sockets.size === 1);
-  await assert.rejects(starling.count(), { code: "unsupported", message: /upgrade Starling/ });
-  await io.close();
-  assert.ok(!kinds.includes(IDENTIFY) && !kinds.includes(COUNT));
 });

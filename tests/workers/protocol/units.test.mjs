@@ -1,11 +1,10 @@
-// The parts that need no node: room patterns, the relay, the recovery log, and the comparison of settings.
+// The parts that need no node: room patterns, the relay, and the comparison of settings.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { matches } from "../../../worker/js/dist/adapter/rooms.js";
 import { Relay } from "../../../worker/js/dist/link/relay.js";
 import { Routes } from "../../../worker/js/dist/link/routes.js";
-import { Log, parseToken } from "../../../worker/js/dist/upgrade/log.js";
 import { differences } from "../../../worker/js/dist/settings.js";
 import { frames } from "../../../worker/js/dist/wire/outbound.js";
 import { argumentsOf, encodeValue, withId } from "../../../worker/js/dist/wire/packet.js";
@@ -26,53 +25,6 @@ test("a star matches any run of characters", () => {
   ];
   for (const [pattern, name] of matching) assert.ok(matches(pattern, name), `${pattern} ${name}`);
   for (const [pattern, name] of others) assert.ok(!matches(pattern, name), `${pattern} ${name}`);
-});
-
-/** A log with one entry for each name such as `A1`, ten seconds apart. */
-function logOf(names, text = "") {
-  const log = new Log();
-  names.forEach(([worker, ...seq], index) => {
-    log.add({ worker, seq: Number(seq.join("")), at: index * 10_000, packet: { text, attachments: [] } });
-  });
-  return log;
-}
-
-function missed(log, token, { gone = "", limits = {} } = {}) {
-  const entries = log.missed(
-    parseToken(token),
-    (worker) => !gone.includes(worker),
-    (worker) => limits[worker],
-  );
-  return entries?.map(({ worker, seq }) => worker + seq);
-}
-
-test("the log returns what follows a token, up to the node's token", () => {
-  const log = logOf(["A1", "B1", "A2", "A2", "B2", "A3"]);
-  assert.deepEqual(missed(log, "A-1.B-1"), ["A2", "B2", "A3"]);
-  assert.deepEqual(missed(log, "A-1.B-1", { limits: { A: 2, B: 1 } }), ["A2"]);
-});
-
-test("the log refuses a node that is behind the client", () => {
-  assert.equal(missed(logOf(["A1", "A2"]), "A-2", { limits: { A: 1 } }), undefined);
-});
-
-test("a worker that a token does not name began later or left earlier", () => {
-  assert.deepEqual(missed(logOf(["A1", "B1", "B2"]), "A-1"), ["B1", "B2"]);
-  assert.deepEqual(missed(logOf(["A1", "B1", "B2"]), "A-1", { gone: "B" }), ["B1", "B2"]);
-  assert.deepEqual(missed(logOf(["B1", "A1", "A2"]), "A-1", { gone: "B" }), ["A2"]);
-  assert.equal(missed(logOf(["B1", "A1", "B2"]), "A-1"), undefined);
-});
-
-test("the log refuses when an entry is missing, has expired or was dropped for its size", () => {
-  assert.equal(missed(logOf(["A1", "A3"]), "A-1"), undefined);
-  assert.equal(missed(logOf(["A1"]), "A-1", { limits: { A: 2 } }), undefined);
-  const expired = logOf(["A1", "A2"]);
-  expired.expire(1);
-  assert.equal(missed(expired, "A-1"), undefined);
-  const full = logOf(["A1", "A2", "A3", "A4"], "x".repeat(10_000_000));
-  assert.equal(missed(full, "A-1"), undefined);
-  assert.deepEqual(missed(full, "A-3"), ["A4"]);
-  assert.equal(parseToken("an ordinary last argument"), undefined);
 });
 
 test("each option that differs from the node's is named", () => {

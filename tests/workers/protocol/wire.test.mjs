@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decodeFrame } from "../../../worker/js/dist/wire/inbound.js";
 import { frames } from "../../../worker/js/dist/wire/outbound.js";
-import { argumentsOf, attachmentCount, encodeValue, namespaceOf, withLastArgument } from "../../../worker/js/dist/wire/packet.js";
+import { argumentsOf, attachmentCount, encodeValue, namespaceOf } from "../../../worker/js/dist/wire/packet.js";
 import { Reader, Splitter } from "../../../worker/js/dist/wire/reader.js";
 import { Writer } from "../../../worker/js/dist/wire/writer.js";
 
@@ -18,8 +18,8 @@ test("outbound frames have the specified bytes", () => {
   assert.deepEqual(frames.write(2 ** 32 + 2, 1, packet), hex(`0000001a 44 0000000100000002 01 ${PACKET}`));
   assert.deepEqual(frames.join(1, "/", ["é"]), hex("00000018 46 0000000000000001 00000001 2f 00000001 00000002 c3a9"));
   assert.deepEqual(
-    frames.broadcast({ namespace: "/", rooms: ["a"], except: [] }, 2, 7, packet),
-    hex(`0000002c 49 00000001 2f 00000001 00000001 61 00000000 02 0000000000000007 ${PACKET}`),
+    frames.broadcast({ namespace: "/", rooms: ["a"], except: [] }, 2, packet),
+    hex(`0000002c 49 00000001 2f 00000001 00000001 61 00000000 02 0000000000000000 ${PACKET}`),
   );
   assert.deepEqual(frames.relay("", packet), hex(`00000019 51 00000000 00000010 ${PACKET}`));
 });
@@ -87,8 +87,7 @@ test("values keep their binary parts", () => {
   assert.deepEqual(argumentsOf(encodeValue(new Uint8Array([1, 2, 3]).subarray(1))), [hex("0203")]);
 });
 
-test("a packet's header is read and its arguments are extended", () => {
+test("a packet's header is read", () => {
   assert.deepEqual(["0", '2["/a,"]', "1/a", "512-/a-b,7[]"].map(namespaceOf), ["/", "/", "/a", "/a-b"]);
   assert.equal(attachmentCount("512-/a,7[]"), 12);
-  assert.deepEqual(argumentsOf(withLastArgument({ text: '2/a,7["e"]', attachments: [] }, "t")), ["e", "t"]);
 });

@@ -3,7 +3,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Cluster } from "../../../worker/js/dist/link/cluster.js";
 import * as harness from "../../support/workers/harness.mjs";
 
 const { connect, eventually, next, range, received } = harness;
@@ -130,22 +129,5 @@ describe("recover", () => {
     await old.starling.close({ window: 0 });
     await eventually(() => received(ann, "n").length === 1);
     assert.deepEqual([ann.recovered, ann.id], [true, id]);
-  });
-
-  test("a session that the workers hold during an upgrade goes only to equal credentials", async (t) => {
-    t.mock.getter(Cluster.prototype, "revised", () => false);
-    const { io } = await start();
-    const results = [];
-    for (const token of ["ann", "bob"]) {
-      const client = await connect(nodes[0], { auth: { token: "ann" } });
-      await Promise.all([next(client, "news"), io.emit("news")]);
-      const gone = [io.sockets.sockets.get(client.id), client].map((each) => next(each, "disconnect"));
-      client.io.engine.close();
-      await Promise.all(gone);
-      client.auth = { token };
-      await next(client.connect(), "connect");
-      results.push(client.recovered);
-    }
-    assert.deepEqual(results, [true, false]);
   });
 });

@@ -4,8 +4,6 @@ import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { describe, test } from "node:test";
 import { freePorts } from "../../support/cluster.mjs";
-import { Cluster } from "../../../worker/js/dist/link/cluster.js";
-import { frames } from "../../../worker/js/dist/wire/outbound.js";
 import * as harness from "../../support/workers/harness.mjs";
 
 const { connect, connectTo, eventually, next, post, range, received } = harness;
@@ -51,29 +49,6 @@ describe("recovery", () => {
     await settled(client, worker);
     return [client, socket];
   }
-
-  test("the cluster adopts a session from before an upgrade", async (t) => {
-    const upgrading = t.mock.getter(Cluster.prototype, "revised", () => false);
-    const worker = await start();
-    const [[ann, socket], [bob]] = [await member(worker, ["old", "chat:old"]), await member(worker, [])];
-    worker.io.emit("n", 0);
-    await settled(ann, worker);
-    drop(ann);
-    await next(socket, "disconnect");
-    assert.equal(await reconnect(ann, nodes[1]), true);
-    const adopt = t.mock.method(frames, "adopt");
-    upgrading.mock.restore();
-    await eventually(() => adopt.mock.callCount() === 2);
-    worker.io.sockets.sockets.get(socket.id).emit("n", 1);
-    await Promise.all([ann, bob].map((client) => settled(client, worker)));
-    drop(ann, true);
-    for (const [at, room] of ["old", "chat:old", socket.id].entries()) await publish(room, at + 2);
-    assert.deepEqual([await reconnect(ann, nodes[2]), ann.id], [true, socket.id]);
-    assert.deepEqual((await settled(ann, worker)).toSorted(), range(5));
-    // Nothing proves yet that this client has the events from before the adoption.
-    drop(bob);
-    assert.equal(await reconnect(bob, nodes[2]), "not_retained");
-  });
 
   for (const silently of [false, true]) {
     const when = silently ? "before its node has noticed" : "while it is offline";

@@ -132,7 +132,7 @@ export class Closer {
     const isMoving = (link: Link) => releaser?.departures.awaits(link);
     await until(() => !hasAny(isMoving), DISCONNECT_HANDLERS_MS + CLOSE_GRACE_MS);
     this.#reportRemaining();
-    for (const link of cluster.links.filter((each) => each.revised)) {
+    for (const link of cluster.links) {
       // The clients of a silent node may reconnect elsewhere, and then need their sessions.
       if (!link.responsive) engine.removeAll(link, "transport close");
       for (const connection of engine.of(link)) releaser?.abandon(connection);

@@ -54,7 +54,6 @@ export class History {
       throw invalid("starling.join needs a connected socket: call it in a connection handler, not in middleware");
     }
     const { link, conn } = connection;
-    if (fields.positions && !link.revised) this.#report(outdated("the history option positions"));
     this.#sessions.held.countChange(socket);
     link.noteChange();
     const request = nextRequest();
@@ -78,8 +77,7 @@ export class History {
     if (query.limit !== undefined && !isU32(query.limit)) throw invalid("limit must be a whole number below 2^32");
     // The page must include this worker's earlier events.
     await this.#broadcaster.confirmed();
-    const encode = (request: number) => frames.read(request, query.namespace ?? "/", room, fields);
-    const response = await this.#request(encode, before === undefined ? undefined : "the history option before");
+    const response = await this.#request((request) => frames.read(request, query.namespace ?? "/", room, fields));
     if (response.kind !== "history") throw new StarlingError("protocol_error", "a node replied without history");
     const events = response.events.map(({ offset, time, packet }) => {
       const [event, ...args] = this.#codec.decode(packet);
@@ -96,20 +94,16 @@ export class History {
     if (!isCount(offset) || !isPrintable(epoch) || typeof namespace !== "string" || !/^\/[^,\0]*$/.test(namespace))
       throw invalid("a position is { epoch, offset }, with an optional namespace");
     const packet = data && copyOf(this.#codec.encode({ type: PacketType.EVENT, nsp: namespace, data }));
-    const encode = (request: number) => frames.edit(request, namespace, room, epoch, offset, packet);
-    const response = await this.#request(encode, data ? "starling.replace" : "starling.remove");
+    const response = await this.#request((request) => frames.edit(request, namespace, room, epoch, offset, packet));
     return ((response as { body: unknown }).body as { found: boolean }).found;
   }
 
-  /** `feature` names what needs revision 2 of the protocol. */
-  async #request(encode: (request: number) => Buffer, feature?: string): Promise<ResponseFrame> {
+  async #request(encode: (request: number) => Buffer): Promise<ResponseFrame> {
     const deadline = performance.now() + FAILOVER_MS;
     for (let attempt = 0; ; attempt++) {
-      if (this.#cluster.links.length === 0)
-        throw new StarlingError("node_unreachable", "cannot reach the history: no node is linked");
-      const links = this.#cluster.preferred.filter((link) => link.revised || !feature);
+      const links = this.#cluster.preferred;
       const [link, request] = [links[attempt % links.length], nextRequest()];
-      if (!link) throw outdated(feature ?? "history");
+      if (!link) throw new StarlingError("node_unreachable", "cannot reach the history: no node is linked");
       const response = await link.request(encode(request), request);
       if (!(response instanceof StarlingError)) return response;
       const { code = "" } = (response.cause ?? {}) as { code?: string };
@@ -145,10 +139,6 @@ function isU32(value: unknown): value is number {
 
 function isPrintable(value: unknown): value is string {
   return typeof value === "string" && /^[ -~]*$/.test(value);
-}
-
-function outdated(feature: string): StarlingError {
-  return new StarlingError("unsupported", `${feature} needs newer nodes: upgrade Starling`);
 }
 
 function invalid(message: string): StarlingError {

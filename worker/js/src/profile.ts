@@ -85,7 +85,7 @@ export class Profiler {
     const { profile } = this;
     const text = JSON.stringify(profile);
     for (const link of this.#cluster.links) {
-      if (link.revised && this.#sent.get(link) !== text) link.send(frames.profile(profile));
+      if (this.#sent.get(link) !== text) link.send(frames.profile(profile));
       this.#sent.set(link, text);
     }
   }

@@ -47,7 +47,6 @@ import type {
   Starling,
   StarlingOptions,
 } from "./types.js";
-import { LegacyRecovery } from "./upgrade/legacy_recovery.js";
 import { atMost } from "./wait.js";
 import type { ConnectionFrame, Handshake, NodeSettings } from "./wire/inbound.js";
 import { frames, milliseconds } from "./wire/outbound.js";
@@ -80,7 +79,6 @@ export class Worker implements Starling {
   readonly #scopes = new Scopes();
   readonly #recover: boolean;
   readonly #reportedDifferences = new Set<string>();
-  #recovery: LegacyRecovery | undefined;
   #settings: NodeSettings | undefined;
 
   /** Takes over the server's engine and adapter at once, so the application may go on before the links are open. */
@@ -96,10 +94,8 @@ export class Worker implements Starling {
     const broadcaster = (this.#broadcaster = new Broadcaster(cluster, codec, report));
     const migration = (this.#migration = new Migration(cluster, report));
     const peers = (this.#peers = new Peers(this.id, cluster, report));
-    const duration = serverOptions.connectionStateRecovery?.maxDisconnectionDuration;
-    const recovery = duration === undefined ? undefined : new LegacyRecovery(this.id, duration, cluster, peers, report);
+    const hasRecovery = serverOptions.connectionStateRecovery?.maxDisconnectionDuration !== undefined;
     this.#io = io;
-    this.#recovery = recovery;
     const engine = (this.#engine = new Engine({ ...serverOptions }, this.#scopes, {
       trial: (connection) => addConnection(io, connection),
       removed: (connection) => keys.finish(connection),
@@ -107,7 +103,7 @@ export class Worker implements Starling {
     }));
     const [recover, resume] = [(this.#recover = Boolean(options.recover)), Boolean(options.resume)];
     const { rules } = broadcaster;
-    const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, recover, resume, rules, report }));
+    const sessions = (this.#sessions = new Sessions({ cluster, engine, hasRecovery, resume, rules, report }));
     const releaser = (this.#releaser = resume ? new Releaser(engine, sessions.saver, sessions.held, flush) : undefined);
     this.#endings = new Endings(engine, sessions, recover);
     this.#history = new History(cluster, broadcaster, sessions, codec, report);
@@ -118,7 +114,6 @@ export class Worker implements Starling {
       stopProbe();
       profiler.stop();
       servers.endPause();
-      recovery?.close();
     };
     const closer = (this.#closer = new Closer({ cluster, engine, keys, statuses, releaser, report, flush, stop }));
     const servers = new HttpServers({ cluster, closer, profiler, report, close: () => this.close() }, options);
@@ -128,12 +123,10 @@ export class Worker implements Starling {
       this.#compareSettings();
       servers.add(io.httpServer);
     });
-    const services = { id: this.id, codec, cluster, engine, broadcaster, peers, migration, recovery, sessions, report };
+    const services = { id: this.id, codec, cluster, engine, broadcaster, peers, migration, sessions, report };
     this.adapters = new Adapters(io, { ...services, lastCalls: new LastCalls(report) }, options);
     this.adapters.watch(({ mode }) => {
-      if (mode !== "keep") return;
-      this.#recovery = undefined;
-      sessions.endRecovery();
+      if (mode === "keep") sessions.endRecovery();
     });
     const close = io.close.bind(io);
     io.close = (done) => this.#closeServer(close).then((error) => done?.(error));
@@ -141,11 +134,6 @@ export class Worker implements Starling {
 
   get nodes(): string[] {
     return this.#cluster.nodes;
-  }
-
-  /** Whether a linked node is older than 0.4.0. */
-  get hasOlderNodes(): boolean {
-    return this.#cluster.links.some((link) => link.revision < 5);
   }
 
   async start(timeout = Infinity, ready?: Promise<unknown>): Promise<void> {
@@ -172,7 +160,7 @@ export class Worker implements Starling {
   }
 
   #sendReady(): void {
-    for (const link of this.#cluster.links) if (link.revised) link.send(frames.ready());
+    for (const link of this.#cluster.links) link.send(frames.ready());
   }
 
   stored(emit: () => void): Promise<void> {
@@ -240,7 +228,7 @@ export class Worker implements Starling {
 
   /** Limits operations to this worker's clients, unless a session that recovers on another worker would miss them. */
   isolate(isOn: boolean): void {
-    this.#broadcaster.isIsolated = isOn && !this.#recovery;
+    this.#broadcaster.isIsolated = isOn && !this.#sessions.hasRecovery;
   }
 
   /**
@@ -279,32 +267,25 @@ export class Worker implements Starling {
   #handler({ name = `${hostname()}:${process.pid}`, standby = false }: StarlingOptions): ClusterHandler {
     return {
       hello: () => {
-        const position = { seq: this.#recovery?.seq ?? 0, number: this.#broadcaster.number };
         const duration = optionsOf(this.#io).connectionStateRecovery?.maxDisconnectionDuration ?? 0;
         const features = {
-          pongs: true,
-          probes: true,
-          interest: true,
-          replay: true,
-          retain: true,
           profile: this.#profiler.profile,
           resume: Boolean(this.#releaser),
           recover: this.#recover,
-          recovery_ms: this.#recovery ? Math.max(1, milliseconds(duration)) : 0,
+          recovery_ms: this.#sessions.hasRecovery ? Math.max(1, milliseconds(duration)) : 0,
         };
-        return { id: this.id, name, machine: bootId(), window: WINDOW, standby, ...features, ...position };
+        return { id: this.id, name, machine: bootId(), window: WINDOW, standby, number: this.#broadcaster.number, ...features };
       },
       linked: (link) => {
-        if (link.continues && this.#releaser && !this.#recovery)
+        if (this.#releaser && !this.#sessions.hasRecovery)
           link.sendEmit = (frame) => this.#cluster.sendEmit(link, frame);
         this.#closer.linked(link);
         this.#servers.linked(link);
       },
       welcome: (link, settings) => {
-        if (link.revised && this.#engine.started && !this.#closer.isClosing) link.send(frames.ready());
-        this.#checkRevision(link);
-        if (settings.timings) link.startTimings();
-        if (settings.reports) this.#sessions.held.addLink(link);
+        if (this.#engine.started && !this.#closer.isClosing) link.send(frames.ready());
+        link.startTimings();
+        this.#sessions.held.addLink(link);
         this.#settings = settings;
         this.#broadcaster.rules.set(link.name, settings);
         this.#migration.active = Boolean(settings.redis);
@@ -319,10 +300,7 @@ export class Worker implements Starling {
       workersChanged: () => {
         this.#broadcaster.rules.retain((node) => this.#cluster.has(node));
         this.#broadcaster.linksChanged();
-        this.#recovery?.workersChanged();
-        const added = this.#peers.refresh();
-        for (const peer of added) this.#recovery?.backfill(peer);
-        this.adapters.workersChanged(added);
+        this.adapters.workersChanged(this.#peers.refresh());
       },
       leaving: () => this.#peers.leave(),
       closed: (link) => {
@@ -332,12 +310,6 @@ export class Worker implements Starling {
         if (!link.wasEnded) this.#releaser?.departures.linkLost(link);
       },
     };
-  }
-
-  #checkRevision(link: Link): void {
-    const warn = (message: string) => this.#report(new StarlingError("unsupported", `${message}: upgrade that node`));
-    if (this.#releaser && link.revision < 2) warn(`resume has no effect for the clients of ${link.name}`);
-    if (this.#recover && link.revision === 2) warn(`${link.name} recovers sessions without comparing credentials`);
   }
 
   #compareSettings(): void {
@@ -396,8 +368,6 @@ export class Worker implements Starling {
         return connection.upgrade();
       case "closed":
         return this.#endings.closed(connection, frame.reason);
-      case "admitted":
-        return this.#recovery?.replay(connection, frame.namespace, frame.token);
     }
     const socket = connection.entry(frame.namespace)?.socket;
     if (!socket?.connected) return;

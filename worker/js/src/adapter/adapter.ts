@@ -5,7 +5,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import type { Namespace, Socket } from "socket.io";
-import { Adapter, type BroadcastOptions, type Room, type Session } from "socket.io-adapter";
+import { Adapter, type BroadcastOptions, type Room } from "socket.io-adapter";
 import type { Packet as SocketPacket } from "socket.io-parser";
 import { admittedConnection, Connection, connectionOf } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
@@ -14,7 +14,6 @@ import { type Report, StarlingError } from "../errors.js";
 import { notifyOutgoing, peerReceiverOf, writePacket } from "../hosts/socket_io.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, rethrow } from "../link/link.js";
-import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
 import type { Codec } from "../parser.js";
 import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
@@ -40,7 +39,6 @@ export interface Services {
   broadcaster: Broadcaster;
   lastCalls: LastCalls;
   peers: Peers;
-  recovery: LegacyRecovery | undefined;
   sessions: Sessions;
 }
 
@@ -116,7 +114,7 @@ export class StarlingAdapter extends Adapter {
 
   override broadcast(packet: SocketPacket, options: BroadcastOptions): void {
     packet.nsp = this.nsp.name;
-    const { broadcaster, codec, recovery, sessions } = this.#services;
+    const { broadcaster, codec, sessions } = this.#services;
     const direct = sessions.takeEmitting();
     if (packet.id !== undefined || (direct && options.flags?.volatile)) return this.#write(packet, options);
     if (direct) {
@@ -128,8 +126,7 @@ export class StarlingAdapter extends Adapter {
     const flags = flagsOf(options) | (isProcessOnly(target.rooms) ? LOCAL : 0);
     const encoded = codec.encode(packet);
     this.#notifyOutgoing(packet, options);
-    const seq = recovery && !(flags & VOLATILE) ? recovery.record(target, flags === LOCAL, encoded) : 0;
-    broadcaster.broadcast(target, flags, seq, encoded, (packet.data as unknown[] | undefined)?.[0]);
+    broadcaster.broadcast(target, flags, encoded, (packet.data as unknown[] | undefined)?.[0]);
   }
 
   /**
@@ -144,7 +141,7 @@ export class StarlingAdapter extends Adapter {
     const links = cluster.links.filter((link) => concernsSessions || (hasMembers && engine.has(link)));
     if (links.length === 0) return;
     const flags = flagsOf(options) | LOCAL;
-    const frame = frames.broadcast(targetOf(packet.nsp, options), flags, 0, codec.encode(packet));
+    const frame = frames.broadcast(targetOf(packet.nsp, options), flags, codec.encode(packet));
     this.#notifyOutgoing(packet, options);
     if (concernsSessions) cluster.sendToAll(frame, Boolean(flags & VOLATILE));
     else for (const link of links) link.send(frame, Boolean(flags & VOLATILE));
@@ -207,7 +204,6 @@ export class StarlingAdapter extends Adapter {
       unwatched(() => [...this.rooms.keys()]),
       { namespace: this.nsp.name, rooms: [], except: [], roomsOnly: true },
     ];
-    // A worker of an earlier release ignores `roomsOnly`, and lists each socket with its rooms.
     const remote = (await this.#request("allRooms", query)) as { rooms: Room[] }[];
     return new Set(local.concat(remote.flatMap(({ rooms }) => rooms)));
   }
@@ -230,17 +226,6 @@ export class StarlingAdapter extends Adapter {
       .request("serverSideEmit", { namespace, args: args.slice(0, -1) }, this.requestsTimeout)
       .then(({ results, error }) => void ack(error ?? null, results))
       .catch(rethrow);
-  }
-
-  override persistSession(session: Omit<Session, "missedPackets">): void {
-    const socket = this.nsp.sockets.get(session.sid);
-    if (socket && (connectionOf(socket).released || this.#services.sessions.held.claimOf(socket) !== undefined)) return;
-    this.#services.recovery?.save(this.nsp.name, session, socket);
-  }
-
-  override restoreSession(pid: string, offset: string): Promise<Session> {
-    // The declared type omits the null that stands for an unknown session.
-    return this.#services.recovery?.restore(this.nsp.name, pid, offset) as Promise<Session>;
   }
 
   /** This worker's connected sockets that the options address. */

@@ -1,8 +1,7 @@
 // Sends broadcasts: at most one frame per node, whatever the number of recipients.
 //
-// Invariant: all messages for history rooms are submitted through one link until its node is silent, gone or refuses
-// them in a shutdown, so their owners store them in the order of issue. Without any link they wait, for as long as the
-// backlog keeps their markers.
+// Invariant: all messages for history rooms are submitted through one link until its node is silent or gone, so their
+// owners store them in the order of issue. Without any link they wait, for as long as the backlog keeps their markers.
 
 import { type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
@@ -52,7 +51,7 @@ export class Broadcaster {
     return this.#number;
   }
 
-  broadcast(target: Target, flags: number, seq: number, packet: Packet, event?: unknown): void {
+  broadcast(target: Target, flags: number, packet: Packet, event?: unknown): void {
     const { namespace, rooms, except } = target;
     const isForReplay = this.rules.isForReplay(event, target);
     const isStored = flags === 0 && (isForReplay || (rooms.length === 1 && this.rules.hasHistory(rooms[0]!)));
@@ -60,11 +59,11 @@ export class Broadcaster {
     this.checkLinked();
     if (isStored) {
       const number = this.#cluster.positions.nextShared();
-      this.#publish({ number, namespace, room: rooms[0] ?? "", except, seq, packet, isForReplay });
+      this.#publish({ number, namespace, room: rooms[0] ?? "", except, packet, isForReplay });
     } else if (flags & VOLATILE) {
-      this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), true, rooms);
+      this.#cluster.sendToAll(frames.broadcast(target, flags, packet), true, rooms);
     } else {
-      this.#cluster.sendNumbered(frames.broadcast(target, flags, seq, packet), rooms);
+      this.#cluster.sendNumbered(frames.broadcast(target, flags, packet), rooms);
     }
   }
 
@@ -76,7 +75,7 @@ export class Broadcaster {
     if (numbered) this.#cluster.backlog.keep(numbered);
     for (const link of this.#cluster.links) acks.expect(link);
     if (numbered) for (const link of this.#cluster.interruptions.links) acks.expect(link);
-    for (const link of this.#cluster.share(numbered ?? frame)) link.send((link.continues && numbered) || frame);
+    for (const link of this.#cluster.share(numbered ?? frame)) link.send(numbered ?? frame);
   }
 
   /** Resolves when every earlier message for a history room has been stored or reported as failed. */
@@ -103,7 +102,12 @@ export class Broadcaster {
   /** Submits the messages that have no reply through another link, if that is needed and possible. */
   linksChanged(): void {
     const previous = this.#submitter;
-    if (!previous || !this.#cluster.preferred.includes(previous)) this.#resubmit(previous);
+    if (previous && this.#cluster.preferred.includes(previous)) return;
+    this.#submitter = undefined;
+    for (const { publication, request } of [...this.#unconfirmed.values()]) {
+      previous?.forget(request);
+      this.#submit(publication, SUBMIT | RESUBMIT);
+    }
   }
 
   /** Warns about the first of the broadcasts and bulk operations that reach no node. */
@@ -121,7 +125,7 @@ export class Broadcaster {
     this.#number = publication.number;
     this.#cluster.backlog.keep(marker);
     const submitter = this.#submit(publication, SUBMIT);
-    for (const link of this.#cluster.share(marker, false, submitter)) link.sendNumbered(marker);
+    for (const link of this.#cluster.share(marker, false, submitter)) link.send(marker);
   }
 
   /** With the home link as the submitter, all carried links share one marker. */
@@ -139,29 +143,12 @@ export class Broadcaster {
     link.expect(request, (response) => {
       link.forget(request);
       if (response instanceof StarlingError) return this.#settle(publication, response.message);
-      const error = response.kind === "reply" ? response.body.error : undefined;
-      // A node before 0.3.0 refuses messages at the end of its graceful shutdown.
-      if (error?.code === "draining") {
-        link.draining = true;
-        const next = randomOf(this.#cluster.preferred.filter((other) => !other.draining));
-        if (next) return this.#resubmit(link, next);
-      }
-      this.#settle(publication, error?.message);
+      this.#settle(publication, response.kind === "reply" ? response.body.error?.message : undefined);
     });
     this.#unconfirmed.set(publication.number, { publication, request });
     const frame = frames.publish(request, flags, publication);
-    if (flags & RESUBMIT) link.send(frame);
-    else link.sendNumbered(frames.at(publication.number, frame));
+    link.send(flags & RESUBMIT ? frame : frames.at(publication.number, frame));
     return link;
-  }
-
-  /** Submits the messages that have no reply again, through `next` or any preferred link. */
-  #resubmit(previous: Link | undefined, next?: Link): void {
-    this.#submitter = next;
-    for (const { publication, request } of [...this.#unconfirmed.values()]) {
-      previous?.forget(request);
-      this.#submit(publication, SUBMIT | RESUBMIT);
-    }
   }
 
   #settle({ number, namespace, room }: Publication, failure: string | undefined): void {

@@ -70,7 +70,7 @@ function diversionTo(own: StarlingAdapter, ownFanOut: boolean, { mode, services,
       arrivals.noteApplied();
       // With connection state recovery, a `socket.emit` with an ack also arrives here.
       if (ownFanOut || packet.id !== undefined) proceed();
-      else own.deliver(packet, options, mode === "listen" && services.recovery !== undefined);
+      else own.deliver(packet, options, mode === "listen" && services.sessions.hasRecovery);
     },
     broadcastWithAck: count,
     fetchSockets: count,

@@ -35,7 +35,6 @@ interface Outcome {
 
 interface Pending {
   waiting: Set<string>;
-  awaitsAbsent: boolean;
   /** The absent workers that are no longer waited for. */
   omitted: string[];
   results: unknown[];
@@ -87,7 +86,7 @@ export class Peers {
     this.#handlers.set(type, { handler, ordered: true });
   }
 
-  /** Handles the messages of `flood` and `sendTo`, before the link's next frame. */
+  /** Handles the messages of `leave` and `sendTo`, before the link's next frame. */
   onImmediate<Body>(type: string, handler: (body: Body) => void): void {
     this.#handlers.set(type, { handler, ordered: false });
   }
@@ -104,22 +103,32 @@ export class Peers {
 
   /** Collects the results of all peers. One that leaves is not waited for, and an absent one only for a while. */
   request(type: string, body: unknown, timeout: number): Promise<Outcome> {
-    return this.#request({ type, body }, timeout, true);
-  }
-
-  /** As `request`, but does not wait for absent peers. */
-  requestReached(type: string, body: unknown, timeout: number): Promise<Outcome> {
-    return this.#request({ type, body }, timeout, false);
+    const [request, receivers] = [++this.#lastRequest, this.#receivers()];
+    if (receivers.length === 0) return Promise.resolve({ results: [] });
+    this.#enqueue(receivers, encodeValue({ type, body, request }));
+    return new Promise((resolve) => {
+      const finish = (error?: string) => {
+        const { results, omitted } = pending;
+        clearTimeout(timer);
+        this.#pending.delete(request);
+        resolve(error ? { results, error: new StarlingError("request_failed", error) } : { results });
+        if (!error && omitted.length > 0) this.#omissions.note(type, `worker ${omitted.join(", ")}`);
+      };
+      const timer = setTimeout(() => {
+        if (timeout >= PATIENCE_MS) this.#release(pending, 0);
+        const late = [...pending.waiting].join(", ");
+        if (late) finish(`timeout reached: no response to ${type} from worker ${late}`);
+      }, milliseconds(timeout));
+      const pending: Pending = { waiting: new Set(receivers), omitted: [], results: [], finish };
+      this.#pending.set(request, pending);
+      this.#release(pending);
+    });
   }
 
   /** Keeps the peers from waiting for this worker once its links have ended. */
   leave(): void {
-    this.flood("leaving", this.ownId);
-  }
-
-  /** Sends through every node, so the message survives the loss of one. Receivers must ignore duplicates. */
-  flood(type: string, body: unknown): void {
-    if (this.count > 0) this.#cluster.sendToAll(frames.relay("", encodeValue({ type, body })));
+    // It goes through every node, so that it survives the loss of one.
+    if (this.count > 0) this.#cluster.sendToAll(frames.relay("", encodeValue({ type: "leaving", body: this.ownId })));
   }
 
   sendTo(worker: string, type: string, body: unknown): void {
@@ -150,33 +159,10 @@ export class Peers {
     return [...new Set([...this.ids, ...this.#absent.keys()])];
   }
 
-  #request(message: Message, timeout: number, awaitsAbsent: boolean): Promise<Outcome> {
-    const [request, receivers] = [++this.#lastRequest, this.#receivers()];
-    if (receivers.length === 0) return Promise.resolve({ results: [] });
-    this.#enqueue(receivers, encodeValue({ ...message, request }));
-    return new Promise((resolve) => {
-      const finish = (error?: string) => {
-        const { results, omitted } = pending;
-        clearTimeout(timer);
-        this.#pending.delete(request);
-        resolve(error ? { results, error: new StarlingError("request_failed", error) } : { results });
-        if (!error && omitted.length > 0) this.#omissions.note(message.type, `worker ${omitted.join(", ")}`);
-      };
-      const timer = setTimeout(() => {
-        if (timeout >= PATIENCE_MS) this.#release(pending, 0);
-        const late = [...pending.waiting].join(", ");
-        if (late) finish(`timeout reached: no response to ${message.type} from worker ${late}`);
-      }, milliseconds(timeout));
-      const pending: Pending = { waiting: new Set(receivers), awaitsAbsent, omitted: [], results: [], finish };
-      this.#pending.set(request, pending);
-      this.#release(pending);
-    });
-  }
-
   /** Stops waiting for the peers that are gone, and for those that have been absent for `patience` ticks. */
   #release(pending: Pending, patience = PATIENCE_TICKS): void {
     for (const worker of pending.waiting) {
-      const age = pending.awaitsAbsent ? this.#absent.get(worker) : undefined;
+      const age = this.#absent.get(worker);
       if (age === undefined ? this.#routes.reaches(worker) : age < patience) continue;
       if (age !== undefined) pending.omitted.push(worker);
       collect(pending, worker, []);
@@ -208,8 +194,8 @@ export class Peers {
       if (message.error) pending?.finish(`worker ${sender} could not respond: ${message.error}`);
       else if (pending) collect(pending, sender, message.body as unknown[]);
     } else {
-      const { handler, ordered } = this.#handlers.get(message.type) ?? {};
-      const run = () => handler?.(message.body as never, this.#responder(sender, message.request));
+      const { handler = ignore, ordered } = this.#handlers.get(message.type) ?? {};
+      const run = () => handler(message.body as never, this.#responder(sender, message.request));
       if (ordered) this.#inbox = this.#inbox.then(run).catch(rethrow);
       else run();
     }
@@ -248,6 +234,11 @@ export class Peers {
     };
     this.#outbox = this.#outbox.then(relay).catch(rethrow);
   }
+}
+
+/** Handles a message of an unknown type, so that a worker of another version does not wait for the response. */
+function ignore(_body: never, respond: Respond | undefined): void {
+  respond?.([]);
 }
 
 function collect(pending: Pending, worker: string, results: unknown[]): void {

@@ -60,8 +60,8 @@ export class StorageRules {
     const all = [...this.#byNode.values()];
     this.#history = [...new Set(all.flatMap(({ history }) => history))];
     const shared = (list: "events" | "retain") =>
-      all[0]?.replay?.[list]?.filter((event) => all.every(({ replay }) => replay?.[list]?.includes(event))) ?? [];
+      all[0]?.replay[list].filter((event) => all.every(({ replay }) => replay[list].includes(event))) ?? [];
     this.#events = new Set([...shared("events"), ...shared("retain")]);
-    this.#replayRooms = all.map(({ replay }) => replay?.rooms ?? []).filter((patterns) => patterns.length > 0);
+    this.#replayRooms = all.map(({ replay }) => replay.rooms).filter((patterns) => patterns.length > 0);
   }
 }

@@ -71,7 +71,7 @@ export class BroadcastOperator<Events extends EventMap<Events> = DefaultEvents> 
     }
     refuseCallback(args);
     const packet = encodePacket({ type: PacketType.EVENT, nsp: this.#target.namespace, data: [event, ...args] });
-    if (!isProcessOnly(this.#target.rooms)) this.#queue.push(frames.broadcast(this.#target, this.#flags, 0, packet));
+    if (!isProcessOnly(this.#target.rooms)) this.#queue.push(frames.broadcast(this.#target, this.#flags, packet));
     return true;
   }
 

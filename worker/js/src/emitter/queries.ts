@@ -15,7 +15,7 @@ const HEDGE_MS = 400;
 const RETRY_MS = 200;
 /** Further queries wait for their turn, and their time starts then. */
 const RUNNING_MAX = 32;
-const NO_PRESENCE = "this is not the admin address of a node, or the node is too old: upgrade Starling";
+const NO_PRESENCE = "this is not the admin address of a node";
 
 export class Queries {
   readonly #nodes: Nodes;
@@ -50,7 +50,7 @@ export class Queries {
 
   #get(path: string): Promise<object> {
     const origins = [...new Set([this.#preferred ?? [], this.#nodes.origins].flat())];
-    const [causes, outdated, ended] = [new Map<string, string>(), new Set<string>(), new AbortController()];
+    const [causes, ended] = [new Map<string, string>(), new AbortController()];
     setMaxListeners(0, ended.signal);
     let attempts = 0;
     let next: NodeJS.Timeout | undefined, deadline: NodeJS.Timeout | undefined;
@@ -73,8 +73,7 @@ export class Queries {
             return resolve(body);
           }
           causes.set(origin, `${origin} replied ${status}: ${(status !== 404 && body.message) || NO_PRESENCE}`);
-          if (status === 404 && outdated.add(origin).size === origins.length) return fail("unsupported");
-          if (status !== 404 && this.#nodes.isFinal(origin, status)) return fail("request_failed");
+          if (this.#nodes.isFinal(origin, status)) return fail("request_failed");
         } catch (error) {
           if (error instanceof StarlingError && this.#nodes.seeds.includes(origin)) return reject(error);
           causes.set(origin, `${origin}: ${messageOf(error)}`);

@@ -8,7 +8,6 @@ import { PacketType } from "socket.io-parser";
 import { StarlingError } from "../errors.js";
 import { CompactEmitter } from "../hosts/node.js";
 import type { Link } from "../link/link.js";
-import { setImmediate } from "../timers.js";
 import type { Handshake, Restoration } from "../wire/inbound.js";
 import { frames, VOLATILE } from "../wire/outbound.js";
 import * as packets from "../wire/packet.js";
@@ -280,8 +279,7 @@ export class Connection extends CompactEmitter {
     Connection.#idleListeners.delete(this);
     process.nextTick(() => {
       this.#written = false;
-      if (this.link.revised) this.link.send(frames.drain(this.conn));
-      else void this.link.sync().then(() => setImmediate(() => this.drained()));
+      this.link.send(frames.drain(this.conn));
     });
   }
 

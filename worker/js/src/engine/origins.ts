@@ -1,5 +1,5 @@
-// CORS under `starling run` while it cannot be left to the application: the operator has set `allowed_origins`, the node
-// forwards no pages, or a node or worker is older than 0.4.0.
+// CORS under `starling run` while it cannot be left to the application: the operator has set `allowed_origins`, or the
+// node forwards no pages.
 
 import type { ServerOptions } from "socket.io";
 import type { Handshake } from "../wire/inbound.js";

@@ -17,7 +17,7 @@ export interface Witness {
   readonly lastSign: number;
 }
 
-type Node = Member["node"] | undefined;
+type Node = Member["node"];
 
 interface Listing {
   link: Witness;

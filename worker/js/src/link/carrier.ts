@@ -6,6 +6,7 @@
 import type { ErrorCode } from "../errors.js";
 import type { Envelope } from "../wire/inbound.js";
 import { frames, VOLATILE, WITH_HOME } from "../wire/outbound.js";
+import { refusalOfRevision } from "./revision.js";
 import { tickCount } from "./ticks.js";
 import { SUSPECT_TICKS, type Transport, type TransportListener } from "./transport.js";
 
@@ -49,9 +50,11 @@ export class Carrier {
     if (!settle) return this.#transports.get(id)?.receive(envelope);
     this.#dials.delete(id);
     if (envelope.kind !== "dialled") return settle(new Error("message" in envelope ? envelope.message : "no DIALLED"));
-    const transport = new CarriedTransport(id, envelope.revision, this.#home, () => this.#transports.delete(id));
+    const transport = new CarriedTransport(id, this.#home, () => this.#transports.delete(id));
     this.#transports.set(id, transport);
-    settle(transport);
+    const refusal = refusalOfRevision(envelope.revision);
+    if (refusal) transport.destroy();
+    settle(refusal ?? transport);
   }
 
   homeResponsivenessChanged(): void {
@@ -67,7 +70,6 @@ export class Carrier {
 
 class CarriedTransport implements Transport {
   readonly isCarried = true;
-  readonly revision: number;
   readonly #id: number;
   readonly #home: Home;
   readonly #forget: () => void;
@@ -77,8 +79,7 @@ class CarriedTransport implements Transport {
   #endedAt = Infinity;
   #isWritable = true;
 
-  constructor(id: number, revision: number, home: Home, forget: () => void) {
-    this.revision = revision;
+  constructor(id: number, home: Home, forget: () => void) {
     this.#id = id;
     this.#home = home;
     this.#forget = forget;
@@ -141,7 +142,7 @@ class CarriedTransport implements Transport {
       case "dropped":
         return this.#listener?.dropped(envelope.count);
       case "silence":
-        this.#silentSince = envelope.silent ? tickCount() - SUSPECT_TICKS.revised : undefined;
+        this.#silentSince = envelope.silent ? tickCount() - SUSPECT_TICKS : undefined;
         return this.#listener?.responsivenessChanged();
       case "ended":
         if (envelope.cause === CAUSE.closed) return this.#finish();

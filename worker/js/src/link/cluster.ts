@@ -60,15 +60,12 @@ export interface ClusterHandler {
 
 /** What a node has reported on its link. */
 interface View {
-  /** With revision 1, undefined until a link to the configured URL gets WELCOME. */
-  node: Member["node"] | undefined;
+  node: Member["node"];
   origin: string;
   members: Member[];
   /** The nodes of a listing that has been read, and still waits for its turn. */
   ahead?: Member[] | undefined;
   workers: string[];
-  /** Those of `workers` that have revision 2 of the protocol. */
-  revised: string[];
   /** Those of `workers` that the node supervises. */
   own: string[];
   /** Whether every thread of the node knows the worker, so that no handshake is refused for lack of one. */
@@ -133,23 +130,9 @@ export class Cluster {
     return responsive.length > 0 ? responsive : this.links;
   }
 
-  /** Whether all nodes and workers have revision 2 of the protocol. */
-  get revised(): boolean {
-    return [...this.#views].every(([link, view]) => link.revised && view.revised.length === view.workers.length);
-  }
-
-  /** Whether all linked nodes have at least this revision of the protocol. */
-  nodesHave(revision: number): boolean {
-    return this.links.every((link) => link.revision >= revision);
-  }
-
   /** Whether the cluster has ever had a worker with middleware or handlers. */
   get guarded(): boolean {
     return this.#guarded;
-  }
-
-  isRevised(worker: string): boolean {
-    return [...this.#views.values()].some((view) => view.revised.includes(worker));
   }
 
   /** The names of the nodes that assign clients to this worker. */
@@ -210,7 +193,7 @@ export class Cluster {
     const numbered = frames.at(this.positions.nextShared(), frame);
     this.backlog.keep(numbered);
     const [buckets, ms] = [rooms.map(bucketOf), this.holdMs];
-    for (const link of this.share(numbered)) link.sendNumbered(numbered, link.interest.mayHave(buckets) ? 0 : ms);
+    for (const link of this.share(numbered)) link.send(numbered, false, link.interest.mayHave(buckets) ? 0 : ms);
   }
 
   /** Sends an EMIT to its socket's node, and returns its position. */
@@ -218,14 +201,14 @@ export class Cluster {
     const position = this.positions.next();
     const numbered = frames.at(position, frame);
     this.backlog.keep(numbered);
-    link.sendNumbered(numbered);
+    link.send(numbered);
     return position;
   }
 
   sendPark(frame: Buffer): void {
     const numbered = frames.at(this.positions.nextShared({ visible: false }), frame);
     this.backlog.keep(numbered);
-    for (const link of this.share(numbered)) if (link.revised) link.sendNumbered(numbered);
+    for (const link of this.share(numbered)) link.send(numbered);
   }
 
   async sync(): Promise<void> {
@@ -283,26 +266,25 @@ export class Cluster {
     // The backlogs of all carried links must not fill the buffer of their one socket together.
     while (transport.isOpen && transport.bufferedBytes > this.#options.bufferMax / 8) await sleep(DRAIN_POLL_MS);
     if (!this.#discovery.needs(node)) return transport.destroy();
-    if (node !== undefined && (transport.revision >= 2 ? reached !== node : this.#discovery.isShared(origin, node))) {
+    if (node !== undefined && reached !== node) {
       transport.destroy();
       throw new Error("the address leads to another node; give each its own server.admin_listen or server.admin_url");
     }
     if (!transport.isOpen) throw new Error("the node closed the connection");
-    await this.#greet(transport, origin, reached ?? node);
+    await this.#greet(transport, origin, reached);
   }
 
-  async #greet(transport: Transport, origin: string, node: Member["node"] | undefined): Promise<void> {
+  async #greet(transport: Transport, origin: string, node: Member["node"]): Promise<void> {
     const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
     const link = new Link(transport, origin, { ...handler, listedAhead: this.#ahead, gate: this.#gate }, this.#options.report);
-    const kept = link.revised && node !== undefined ? this.backlog.linked(node) : undefined;
-    const { resumption, notices, resent = [] } = (link.continues && kept) || {};
+    const { resumption, notices, resent } = this.backlog.linked(node);
     const partial = this.positions.linked(node, this.links) && this.#started;
     const history = {
       position: this.positions.shared,
       visible: this.positions.visible,
       peers: this.#lastWorkers,
       partial,
-      ...(resumption && { backlog: resumption }),
+      backlog: resumption,
     };
     await new Promise<void>((resolve, reject) => {
       // HELLO names the last broadcast before this link, so the link must get every later one.
@@ -315,7 +297,6 @@ export class Cluster {
         origin,
         members: [],
         workers: [],
-        revised: [],
         own: [],
         ready: false,
         settle: (error) => (error ? reject(error) : resolve()),
@@ -335,7 +316,7 @@ export class Cluster {
     this.interruptions.tick();
     this.backlog.tick();
     for (const [link, { node, ready }] of this.home ? this.#views : []) {
-      if (ready && node !== undefined && !link.isCarried && link !== this.home) this.#returns.tick(link, node);
+      if (ready && !link.isCarried && link !== this.home) this.#returns.tick(link, node);
     }
     if (this.backlog.isConfirmationDue) {
       // Until a node has listed the others, its confirmation would drop what they need.
@@ -349,9 +330,8 @@ export class Cluster {
   }
 
   #confirm(link: Link, view: View): void {
-    if (view.node === undefined || view.confirming || !this.backlog.lacks(view.node, "last")) return;
+    if (view.confirming || !this.backlog.lacks(view.node, "last")) return;
     const [confirm, request] = [this.backlog.confirmation(view.node), nextRequest()];
-    if (!link.continues) return confirm();
     view.confirming = true;
     link.expect(request, (response) => {
       link.forget(request);
@@ -401,7 +381,6 @@ export class Cluster {
     } else if (frame.kind === "status") {
       this.#handler.status(link, frame);
     } else if (frame.kind === "welcome") {
-      view.node = frame.body.node;
       link.name = frame.body.name;
       if (frame.body.settings.carries && !link.isCarried && !this.home) link.startCarrying();
       this.#fanout = new Fanout(this.links);
@@ -429,13 +408,13 @@ export class Cluster {
     for (const { node } of members) this.backlog.listed(node);
   }
 
-  #listed(link: Link, view: View, { nodes, workers, revised = [], own = [], draining, guarded }: Listing): void {
+  #listed(link: Link, view: View, { nodes, workers, own, draining, guarded }: Listing): void {
     if (view.ahead === nodes) view.ahead = undefined;
-    Object.assign(view, { workers, revised, own });
+    Object.assign(view, { workers, own });
     this.#setMembers(view, view.ahead ?? nodes);
     this.absences.listed(view.node, link, workers, own);
-    link.draining = draining ?? false;
-    this.#guarded ||= guarded ?? false;
+    link.draining = draining;
+    this.#guarded ||= guarded;
     this.#lastWorkers = [...this.workers];
     view.settle?.();
     view.settle = undefined;
@@ -450,17 +429,15 @@ export class Cluster {
     this.interruptions.unlinked(node, link);
     this.absences.unlinked(node, link, link.mayBeRunning);
     this.positions.lost(node, this.links);
-    if (node !== undefined) {
-      this.backlog.unlinked(node);
-      this.#discovery.unlinked(node, link.draining);
-    }
+    this.backlog.unlinked(node);
+    this.#discovery.unlinked(node, link.draining);
     if (members.length === 1 && (!link.responsive || reason.code === "overflow")) this.positions.lostOnlyNode();
     if (settle) settle(reason);
     else if (!link.wasReplaced && !this.#discovery.hasRetired(members.find((member) => member.node === node)))
       this.#warn(reason);
     this.#handler.closed(link);
     // A node delivers a resent EMIT only if an operation for all nodes follows it.
-    if (link.continues && this.positions.mark.last > this.positions.shared) this.sendPark(frames.emptyPark());
+    if (this.positions.mark.last > this.positions.shared) this.sendPark(frames.emptyPark());
     this.#handler.workersChanged();
     if (this.#views.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
     this.#discovery.discover();

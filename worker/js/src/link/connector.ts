@@ -19,7 +19,7 @@ const CARRY_AGAIN_MS = 500;
 /** How long a transport waits for the link that it replaces to close. */
 const SPARE_MS = 3000;
 
-type Node = Member["node"] | undefined;
+type Node = Member["node"];
 
 export interface ConnectorOptions {
   seeds: Seeds;
@@ -30,7 +30,6 @@ export interface ConnectorOptions {
 
 export interface Connected {
   transport: Transport;
-  /** A node with revision 1 of the protocol states its number only after HELLO. */
   reached: Node;
 }
 
@@ -49,11 +48,11 @@ export class Connector {
   }
 
   /** `node` is undefined for an address that may lead to any node. */
-  async connect(origin: string, node: Node, round: number): Promise<Connected> {
+  async connect(origin: string, node: Node | undefined, round: number): Promise<Connected> {
+    if (node === undefined) return this.#dial(origin, round);
     const spare = this.#spares.get(node);
     this.#spares.delete(node);
     if (spare) return spare;
-    if (node === undefined) return this.#dial(origin, round);
     let carried = await this.#carry(node);
     if (isTransport(carried)) return { transport: carried, reached: node };
     const direct = this.#dial(origin, round).catch((cause: unknown) => new Error(messageOf(cause), { cause }));
@@ -96,7 +95,7 @@ export class Connector {
   }
 
   /** Resolves to undefined if the home node cannot carry a link to that node now. */
-  async dialCarried(node: Member["node"]): Promise<Transport | undefined> {
+  async dialCarried(node: Node): Promise<Transport | undefined> {
     const outcome = await this.#carry(node);
     return isTransport(outcome) ? outcome : undefined;
   }
@@ -116,16 +115,16 @@ export class Connector {
     spare.transport.destroy();
   }
 
-  #carry(node: Member["node"]): Promise<Transport | Error> | undefined {
-    return this.#home()?.carrier?.dial(Number(node), this.#options.bufferMax);
+  #carry(node: Node): Promise<Transport | Error> | undefined {
+    return this.#home()?.carrier?.dial(node, this.#options.bufferMax);
   }
 
   async #dial(origin: string, round: number): Promise<Connected> {
     const { seeds, tls, credentials, bufferMax } = this.#options;
     this.#stopped.throwIfAborted();
     const options = { ...tlsFor(origin, seeds, tls), ...everyAddress(round) };
-    const { socket, node, revision } = await dial(origin, credentials, this.#stopped, options);
-    return { transport: new SocketTransport(socket, revision, bufferMax), reached: node };
+    const { socket, node } = await dial(origin, credentials, this.#stopped, options);
+    return { transport: new SocketTransport(socket, bufferMax), reached: node };
   }
 }
 

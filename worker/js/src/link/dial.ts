@@ -6,6 +6,7 @@ import type { ConnectionOptions } from "node:tls";
 import { StarlingError } from "../errors.js";
 import { request as send } from "../http_client.js";
 import { clearTimeout, setTimeout, sleep } from "../timers.js";
+import { refusalOfRevision } from "./revision.js";
 import { explainTls } from "./tls.js";
 import { isWorkerPort, WorkerPortAgent } from "./worker_port.js";
 
@@ -16,9 +17,8 @@ const BODY_CHARS_MAX = 2000;
 /** A connection to a node, before HELLO. */
 export interface Dialled {
   socket: Socket;
-  /** The node's number. A node with revision 1 of the protocol states it only after HELLO. */
-  node?: number | undefined;
-  revision: number;
+  /** The node's number. */
+  node: number;
 }
 
 /** Rejects with the code `link_refused` if a retry cannot succeed, as with a wrong key. */
@@ -45,9 +45,10 @@ export function dial(
     request.on("response", (response) => refusal(origin, response).then(reject, reject));
     request.on("upgrade", (response, socket, head) => {
       if (head.length > 0) socket.unshift(head);
-      const revision = Number(response.headers["starling-revision"]) || 1;
-      const node = revision >= 2 ? Number(response.headers["starling-node"]) : undefined;
-      resolve({ socket: socket.setNoDelay(true), node, revision });
+      const tooOld = refusalOfRevision(Number(response.headers["starling-revision"]));
+      if (!tooOld) return resolve({ socket: socket.setNoDelay(true), node: Number(response.headers["starling-node"]) });
+      socket.destroy();
+      reject(tooOld);
     });
     request.end();
   });

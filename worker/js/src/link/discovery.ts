@@ -17,7 +17,7 @@ const REPORT_ATTEMPTS = 30;
 
 /** A linked node, and the nodes that it has listed. */
 interface View {
-  readonly node: Member["node"] | undefined;
+  readonly node: Member["node"];
   readonly members: Member[];
 }
 
@@ -85,11 +85,6 @@ export class Discovery {
   /** Whether a connection that was dialled for this node, or for any, may still become a link. */
   needs(node: Member["node"] | undefined): boolean {
     return node === undefined ? !this.#stopped.aborted : this.#missing(node) !== undefined;
-  }
-
-  /** Whether another node is listed under the same address. */
-  isShared(origin: string, node: Member["node"]): boolean {
-    return this.#members().some((member) => member.node !== node && this.#originOf(member) === origin);
   }
 
   /** Whether this is another instance that has shut down, as some do in every rollout. */

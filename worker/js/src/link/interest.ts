@@ -10,7 +10,7 @@ export function bucketOf(room: string): number {
 }
 
 export class Interest {
-  /** For each bucket, the number of the node's threads that have reported it. An older node reports nothing. */
+  /** For each bucket, the number of the node's threads that have reported it. A carried link has no reports. */
   #threads: Uint8Array | undefined;
 
   update(added: number[], removed: number[]): void {

@@ -6,7 +6,7 @@ import { ABSENT_TICKS_MAX } from "./absences.js";
 import type { Link } from "./link.js";
 import { tickCount } from "./ticks.js";
 
-type Node = Member["node"] | undefined;
+type Node = Member["node"];
 
 export class Interruptions {
   readonly #byNode = new Map<Node, { link: Link; replace: (next: Link) => void }>();

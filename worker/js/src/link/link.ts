@@ -12,7 +12,7 @@
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { clearImmediate, setImmediate, soon } from "../timers.js";
 import { decodeFrame, type Member, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
-import { frames, POSITION_BYTES } from "../wire/outbound.js";
+import { frames } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
 import { Carrier } from "./carrier.js";
 import type { Gate } from "./gate.js";
@@ -63,8 +63,6 @@ export function failureOf(response: ResponseFrame): StarlingError | undefined {
 export class Link {
   /** The node's name, or its address until it has sent WELCOME. */
   name: string;
-  /** The node's revision of the protocol. */
-  readonly revision: number;
   /** Whether the node is shutting down. */
   draining = false;
   /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
@@ -102,7 +100,6 @@ export class Link {
 
   constructor(transport: Transport, name: string, handler: LinkHandler, report: Report) {
     this.name = name;
-    this.revision = transport.revision;
     this.#transport = transport;
     this.#handler = handler;
     handler.gate.add(this);
@@ -134,22 +131,7 @@ export class Link {
     return this.#carrier;
   }
 
-  /** Whether the node has at least revision 2 of the protocol. */
-  get revised(): boolean {
-    return this.revision >= 2;
-  }
-
-  /** Whether the node knows users, which came with revision 4. */
-  get hasUsers(): boolean {
-    return this.revision >= 4;
-  }
-
-  /** Whether the node takes the operations of an earlier link, which came with revision 5. */
-  get continues(): boolean {
-    return this.revision >= 5;
-  }
-
-  /** Present if the node takes them. */
+  /** Present from WELCOME on. */
   get timings(): Timings | undefined {
     return this.#timings;
   }
@@ -200,11 +182,6 @@ export class Link {
     this.#onSilent.add(listener);
     if (!this.responsive) soon(() => this.#onSilent.delete(listener) && listener());
     return () => this.#onSilent.delete(listener);
-  }
-
-  /** Sends a result of `frames.at`, which all links can share. A node with revision 1 gets it without the position. */
-  sendNumbered(numbered: Buffer, holdMs = 0): void {
-    this.send(this.revised ? numbered : numbered.subarray(POSITION_BYTES), false, holdMs);
   }
 
   keepProcessAlive(isOn: boolean): void {
@@ -288,7 +265,7 @@ export class Link {
   syncConnection(conn: number): Promise<void> {
     if (!this.responsive || this.#state !== "open") return Promise.resolve();
     const request = nextRequest();
-    this.send(this.continues ? frames.syncConnection(request, conn) : frames.sync(request));
+    this.send(frames.syncConnection(request, conn));
     return this.#handler.gate.wait(this, conn, request);
   }
 
@@ -421,7 +398,7 @@ export class Link {
     this.#wasDismissed ||= frame.kind === "error";
     this.#hasHadClients ||= frame.kind === "open";
     try {
-      if (frame.kind === "welcome") this.#transport.expectPings?.(frame.body.settings.ping_ms ?? 0);
+      if (frame.kind === "welcome") this.#transport.expectPings?.(frame.body.settings.ping_ms);
       if ("request" in frame) this.#requests.get(frame.request)?.(frame);
       else if (frame.kind === "error") this.fail(this.#welcomed ? "link_lost" : "link_refused", frame.message);
       else if (frame.kind === "interest") this.interest.update(frame.added, frame.removed);

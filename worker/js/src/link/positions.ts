@@ -20,7 +20,7 @@ export class Positions {
   #hasLinked = false;
   #lostOnlyNode = false;
   /** For each node without a link, the other links that were open when it lost that. */
-  readonly #survivors = new Map<Member["node"] | undefined, WeakSet<Link>>();
+  readonly #survivors = new Map<Member["node"], WeakSet<Link>>();
 
   /** The position of the last operation for all nodes. */
   get shared(): number {
@@ -54,7 +54,7 @@ export class Positions {
     return this.next();
   }
 
-  lost(node: Member["node"] | undefined, others: readonly Link[]): void {
+  lost(node: Member["node"], others: readonly Link[]): void {
     this.#survivors.set(node, new WeakSet(others));
   }
 
@@ -64,7 +64,7 @@ export class Positions {
   }
 
   /** Records a new link. Returns whether its node was at fault, because the worker went on without it. */
-  linked(node: Member["node"] | undefined, others: readonly Link[]): boolean {
+  linked(node: Member["node"], others: readonly Link[]): boolean {
     this.#hasLinked = true;
     const survivors = this.#survivors.get(node);
     this.#survivors.delete(node);

@@ -64,6 +64,6 @@ export class Returns {
   }
 
   #isReplaceable(link: Link, node: Node): boolean {
-    return link.isUnused && link.responsive && link.continues && !link.draining && this.#backlog.canResend(node);
+    return link.isUnused && link.responsive && !link.draining && this.#backlog.canResend(node);
   }
 }

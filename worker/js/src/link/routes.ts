@@ -2,7 +2,7 @@
 //
 // A message travels once through the receiver's own node, which shares its fate, and otherwise through two nodes.
 //
-// Invariant: a message is resent with its serial number, and only to a worker that drops copies by that number.
+// Invariant: a message is resent with its serial number, by which the receiver drops copies.
 
 import { frames } from "../wire/outbound.js";
 import { type Packet, withId } from "../wire/packet.js";
@@ -19,7 +19,6 @@ interface Route {
   /** Empty while no node reaches the worker. */
   links: Link[];
   serial: number;
-  dropsCopies: boolean;
 }
 
 interface Kept {
@@ -61,14 +60,14 @@ export class Routes {
     const { workers, preferred } = this.#cluster;
     for (const worker of workers) {
       if (worker === this.#id || this.#routes.has(worker)) continue;
-      this.#routes.set(worker, { links: [], serial: this.#sent, dropsCopies: this.#cluster.isRevised(worker) });
+      this.#routes.set(worker, { links: [], serial: this.#sent });
     }
     let hasChanged = false;
     for (const [worker, route] of this.#routes) {
       const usable = preferred.filter((link) => this.#cluster.reaches(link, worker));
       const own = usable.find((link) => this.#cluster.supervises(link, worker));
       const ranked = new Set([...route.links.filter((link) => usable.includes(link)), ...usable]);
-      const links = own ? [own] : [...ranked].slice(0, route.dropsCopies ? 2 : 1);
+      const links = own ? [own] : [...ranked].slice(0, 2);
       hasChanged ||= links.length !== route.links.length || links.some((link) => !route.links.includes(link));
       route.links = links;
       const isNeeded = usable.length > 0 || absent.has(worker) || this.#kept.some((kept) => kept.route === route);
@@ -84,7 +83,7 @@ export class Routes {
     route.serial++;
     this.#sent++;
     for (const link of route.links) link.send(frame);
-    if (route.dropsCopies) this.#keep(route, frame);
+    this.#keep(route, frame);
   }
 
   /** Sends a message that may arrive twice. A request can arrive before any node has listed its sender. */

@@ -25,22 +25,19 @@ export class SocketTransport implements Transport {
   }
 
   readonly isCarried = false;
-  readonly revision: number;
   readonly #socket: Socket;
   readonly #output: Output;
   readonly #bufferMax: number;
   readonly #pausedBy = new Set<object>();
   #listener: TransportListener | undefined;
   #ticks = 0;
-  #suspectTicks: number;
+  #suspectTicks = SUSPECT_TICKS;
   #responsive = true;
   #lastSign = 0;
   #dropped = 0;
   #silentTicksMax = SILENT_TICKS_MAX;
 
-  constructor(socket: Socket, revision: number, bufferMax: number) {
-    this.revision = revision;
-    this.#suspectTicks = SUSPECT_TICKS[revision >= 2 ? "revised" : "unrevised"];
+  constructor(socket: Socket, bufferMax: number) {
     this.#socket = socket;
     this.#output = new Output(socket);
     this.#bufferMax = bufferMax;

@@ -2,8 +2,8 @@
 
 import type { ErrorCode } from "../errors.js";
 
-/** A node that has been silent for this long is avoided. With revision 1 it pings only every 2 s. */
-export const SUSPECT_TICKS = { revised: 6, unrevised: 12 };
+/** A node that has been silent for this long is avoided: 1.5 s. */
+export const SUSPECT_TICKS = 6;
 
 export interface TransportListener {
   read(chunk: Buffer): void;
@@ -20,8 +20,6 @@ export interface TransportListener {
 
 export interface Transport {
   readonly isCarried: boolean;
-  /** The node's revision of the protocol. */
-  readonly revision: number;
   /** Whether the transport has not ended. It can end before `start`. */
   readonly isOpen: boolean;
   readonly responsive: boolean;

@@ -25,8 +25,6 @@ export interface Main {
 /** The process's worker. */
 export interface SiteWorker {
   readonly io: { readonly engine: { readonly opts: object } };
-  /** A node or a worker of version 0.3.0 gets pages without `Starling-Peer`. */
-  readonly worker: { readonly hasOlderNodes?: boolean };
 }
 
 export class Router {
@@ -84,15 +82,14 @@ export class Router {
 
   /** In a cluster of nodes a private port is open on all interfaces, whichever the application has requested. */
   #fromStranger({ host, port }: Address, args: unknown[]): boolean {
-    const [{ io, worker } = {}, { socket, url = "" }] = [this.#worker(), args[0] as IncomingMessage];
+    const [{ io } = {}, { socket, url = "" }] = [this.#worker(), args[0] as IncomingMessage];
     if (hasSetting("own_ports") && socket.localPort === port) return this.#fromEarlyConnection(args);
     const local = socket.localAddress?.replace(/^::ffff:/, "");
     const path = (io?.engine.opts as { path?: string } | undefined)?.path;
     const isEngines = path !== undefined && url.startsWith(path) && ENGINE_QUERY.test(url);
     const nodeUrl = isEngines && LOCALHOST.test(socket.remoteAddress ?? "") ? this.#nodeUrl : undefined;
     const isRestricted = isLoopback(host) || (isIP(host ?? "") > 0 && reachable(host) === host && host !== local);
-    const mayBeNode = worker && worker.hasOlderNodes !== false;
-    if (local && !isLoopback(local) && isRestricted && !mayBeNode) return Boolean(socket.destroy());
+    if (local && !isLoopback(local) && isRestricted) return Boolean(socket.destroy());
     if (!nodeUrl) return false;
     relay(nodeUrl, args);
     return true;

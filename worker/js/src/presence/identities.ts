@@ -63,7 +63,7 @@ export class Identities {
     const identity = this.of(socket);
     if (!identity) return;
     const connection = admittedConnection(socket);
-    if (!connection?.link.hasUsers) return;
+    if (!connection) return;
     connection.link.sendChange(frames.identify(connection.conn, socket.nsp.name, identity.user, identity.info));
   }
 }

@@ -21,6 +21,7 @@ const HEDGE_MS = 300;
 const RUNNING_MAX = 48;
 /** Per link. This includes the queries that another node has answered, or that have expired. */
 const UNANSWERED_MAX = 60;
+const NO_NODE = "cannot read the presence: no node is linked";
 
 type Result = Count | PresencePage;
 type Reply = { body: object };
@@ -95,7 +96,7 @@ export class Queries {
 
   /** Overload must not reject: in a `connection` handler that would end the process. */
   #expired({ limit }: Selection): Result | StarlingError {
-    if (!this.#links.some((link) => link.responsive))
+    if (!this.#cluster.links.some((link) => link.responsive))
       return new StarlingError("node_unreachable", "cannot read the presence: no node responds");
     return limit === undefined ? { sockets: 0, users: 0, complete: false } : { users: [], complete: false };
   }
@@ -118,13 +119,13 @@ export class Queries {
   };
 
   async #start(query: Query): Promise<void> {
-    const unsynced = this.#links.filter((link) => this.#stateOf(link).confirmed < link.changes);
+    const unsynced = this.#cluster.links.filter((link) => this.#stateOf(link).confirmed < link.changes);
     const needed = new Map(unsynced.map((link) => [link, link.changes]));
     if (unsynced.length > 0) {
       const syncs = unsynced.filter((link) => link.responsive).map((link) => this.#sync(link));
       await atMost(Math.min(SYNC_MS, (query.deadline - performance.now()) / 2), Promise.all(syncs));
     }
-    query.isStale = this.#links.some((link) => this.#stateOf(link).confirmed < (needed.get(link) ?? 0));
+    query.isStale = this.#cluster.links.some((link) => this.#stateOf(link).confirmed < (needed.get(link) ?? 0));
     this.#sendToNext(query);
   }
 
@@ -141,9 +142,10 @@ export class Queries {
   #sendToNext(query: Query): void {
     if (query.isSettled) return;
     clearTimeout(query.hedge);
-    const untried = this.#links.filter((link) => !query.tried.has(link));
+    const untried = this.#cluster.links.filter((link) => !query.tried.has(link));
     const failures = [...query.tried.values()];
-    if (untried.length === 0 && failures.every(Boolean)) return query.settle(failures[0] ?? this.#noNode());
+    if (untried.length === 0 && failures.every(Boolean))
+      return query.settle(failures[0] ?? new StarlingError("node_unreachable", NO_NODE));
     query.hedge = setTimeout(() => this.#sendToNext(query), HEDGE_MS);
     const [link] = untried
       .filter((each) => this.#stateOf(each).unanswered < UNANSWERED_MAX)
@@ -153,7 +155,7 @@ export class Queries {
 
   async #send(query: Query, link: Link): Promise<void> {
     const [state, { selection }] = [this.#stateOf(link), query];
-    const hasSilentNode = this.#links.some((each) => !each.responsive);
+    const hasSilentNode = this.#cluster.links.some((each) => !each.responsive);
     const left = query.deadline - performance.now() - PEERS_MS.min;
     const timeout = hasSilentNode ? PEERS_MS.min : Math.max(PEERS_MS.min, Math.min(PEERS_MS.max, left));
     const encode = selection.limit === undefined ? frames.count : frames.list;
@@ -186,16 +188,6 @@ export class Queries {
   #costOf(link: Link): number {
     const { unanswered, sent, confirmed } = this.#stateOf(link);
     return unanswered + (confirmed < sent ? UNANSWERED_MAX : 0) + (link.responsive ? 0 : 2 * UNANSWERED_MAX);
-  }
-
-  #noNode(): StarlingError {
-    return this.#cluster.isLinked
-      ? new StarlingError("unsupported", "count and presence need newer nodes: upgrade Starling")
-      : new StarlingError("node_unreachable", "cannot read the presence: no node is linked");
-  }
-
-  get #links(): Link[] {
-    return this.#cluster.links.filter((link) => link.hasUsers);
   }
 
   #stateOf(link: Link): LinkState {

@@ -94,7 +94,7 @@ export class Statuses {
       return (response as { body?: { accepted?: boolean } }).body?.accepted === true;
     };
     const group = this.#work.begin("ack");
-    for (let links = [source]; !this.#stopped; links = this.#cluster.preferred.filter((link) => link.hasUsers)) {
+    for (let links: readonly Link[] = [source]; !this.#stopped; links = this.#cluster.preferred) {
       if ((await Promise.all(links.map(isAcceptedBy))).includes(true)) break;
       await sleep(REPEAT_MS, undefined, { ref: false });
     }

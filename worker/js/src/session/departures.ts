@@ -43,7 +43,6 @@ export class Departures {
   /** `deferPark` returns the function that parks a socket in its present state. */
   add(connection: Connection, deferPark: (socket: Socket) => () => void): void {
     const { link, conn } = connection;
-    if (link.revision < 3) return;
     const ofLink = this.#links.get(link) ?? { all: new Map<number, Departure>(), awaited: new Set<number>() };
     this.#links.set(link, ofLink);
     const connected = connection.sockets.filter((it) => it.connected);

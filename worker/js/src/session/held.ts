@@ -34,7 +34,6 @@ export class HeldSessions {
     this.#reports = new Reports(cluster);
   }
 
-  /** Takes a new link whose node accepts reports. */
   addLink(link: Link): void {
     this.#reports.addLink(link);
   }
@@ -55,14 +54,6 @@ export class HeldSessions {
   /** Undefined if the cluster does not hold the socket's session. */
   claimOf(socket: Socket | undefined): number | undefined {
     return socket && this.#sessions.get(socket)?.claim;
-  }
-
-  /**
-   * Whether states may leave out the private id. An earlier release of this package takes it from there when it recovers
-   * a session, and only a node with revision 3 puts the right one into the CONNECT packet in its place.
-   */
-  get omitsPids(): boolean {
-    return this.#cluster.nodesHave(3);
   }
 
   /** Counts a join or a leave that was sent to the socket's node. */
@@ -116,12 +107,12 @@ export class HeldSessions {
 
   #park(socket: Socket, held: Held, state: string): void {
     this.#reports.forget(held, true);
-    const others = this.#cluster.preferred.filter((link) => link.revised && link !== connectionOf(socket).link);
+    const others = this.#cluster.preferred.filter((link) => link !== connectionOf(socket).link);
     const staying = others.filter((link) => !link.draining);
     const candidates = staying.length > 0 ? staying : others;
     const backup = state ? candidates[Math.floor(Math.random() * candidates.length)] : undefined;
     for (const { position, previous, packet } of held.emits)
-      backup?.sendNumbered(frames.at(position, frames.emit(0, held.id, previous, packet)));
+      backup?.send(frames.at(position, frames.emit(0, held.id, previous, packet)));
     // A node that has closed the connection keeps the socket until now.
     connectionOf(socket).link.noteChange();
     this.#cluster.sendPark(frames.park(socket.nsp.name, held.id, held, Buffer.from(state)));

@@ -172,5 +172,5 @@ function copyEmits({ id, emits }: Session, backup: Link, after: number): void {
     if (position <= after || bytes > COPY_BYTES_MAX) break;
   }
   for (const { position, previous, packet } of emits.slice(first))
-    backup.sendNumbered(frames.at(position, frames.emit(0, id, previous, packet)));
+    backup.send(frames.at(position, frames.emit(0, id, previous, packet)));
 }

@@ -35,7 +35,6 @@ export class Saver {
   readonly #reported = new Set<string>();
   #round = this.#saved.values();
   #timer: NodeJS.Timeout | undefined;
-  #omittedPids = true;
 
   constructor(held: HeldSessions, identities: Identities, properties: Properties | undefined, report: Report) {
     this.#held = held;
@@ -103,7 +102,7 @@ export class Saver {
     const state = {
       data: socket.data as unknown,
       issued: socket.handshake.issued,
-      pid: claim !== undefined && this.#held.omitsPids ? "" : privateIdOf(socket),
+      pid: claim === undefined ? privateIdOf(socket) : "",
       claim,
       id: connectionOf(socket).entry(socket.nsp.name)?.id === socket.id ? undefined : socket.id,
       numbers: numbers.length > 0 ? numbers : undefined,
@@ -131,8 +130,6 @@ export class Saver {
   }
 
   #step(): void {
-    if (this.#omittedPids !== this.#held.omitsPids) for (const saved of this.#saved.values()) saved.data = STALE;
-    this.#omittedPids = this.#held.omitsPids;
     for (let left = Math.ceil(this.#saved.size / STEPS); left > 0; left--) {
       const saved = this.#round.next().value ?? (this.#round = this.#saved.values()).next().value;
       if (!saved) return;

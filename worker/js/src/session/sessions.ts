@@ -13,7 +13,6 @@ import {
   discardSocket,
   hasMiddleware,
   overrideAdmission,
-  privateIdOf,
   setId,
   setPrivateId,
   setRecovered,
@@ -21,11 +20,8 @@ import {
 import type { Cluster } from "../link/cluster.js";
 import { Identities, type Identity } from "../presence/identities.js";
 import { takeRandom } from "../random.js";
-import { Adoption } from "../upgrade/adoption.js";
-import { digestCredentials } from "../upgrade/credentials.js";
-import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
 import type { Restoration } from "../wire/inbound.js";
-import { frames, REPLAY, SESSION } from "../wire/outbound.js";
+import { frames, SESSION } from "../wire/outbound.js";
 import { cleanUp } from "./forwarding.js";
 import { HeldSessions } from "./held.js";
 import { hookSockets } from "./hooks.js";
@@ -50,14 +46,11 @@ function newPid(): string {
   return bytes.toString("base64url");
 }
 
-const PID_LENGTH = newPid().length;
-
 export interface SessionOptions {
   cluster: Cluster;
   engine: Engine;
-  /** Present with `connectionStateRecovery`. */
-  recovery: LegacyRecovery | undefined;
-  recover: boolean;
+  /** Whether the server has `connectionStateRecovery`. */
+  hasRecovery: boolean;
   resume: boolean;
   /** `replays` is whether a room has a replay or, without a room, the namespace. */
   rules: { readonly hasReplay: boolean; replays(room: string | undefined): boolean };
@@ -82,7 +75,6 @@ export class Sessions {
   readonly held: HeldSessions;
   readonly saver: Saver;
   readonly #options: SessionOptions;
-  readonly #adoption: Adoption | undefined;
   readonly #properties: Properties | undefined;
   readonly #identities = new Identities();
   readonly #hookPlain = hookSockets();
@@ -98,13 +90,12 @@ export class Sessions {
     this.held = new HeldSessions(options.cluster);
     this.#properties = options.resume ? new Properties(options.report) : undefined;
     this.saver = new Saver(this.held, this.#identities, this.#properties, options.report);
-    this.#adoption =
-      options.recovery &&
-      new Adoption(options.cluster, options.recovery, (socket) => {
-        this.held.open(socket, 0);
-        this.saver.save(socket);
-      });
     this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close });
+  }
+
+  /** Whether the cluster holds the sessions of new sockets. */
+  get hasRecovery(): boolean {
+    return this.#options.hasRecovery;
   }
 
   /** `created` receives each socket before any middleware runs. */
@@ -123,10 +114,9 @@ export class Sessions {
         const connection: unknown = client.conn;
         if (!(connection instanceof Connection)) return stock.createSocket(client, auth);
         const entry = connection.entry(namespace.name);
-        // Without `auth`, socket.io does not look for a session among the workers.
-        const isForNode = entry?.from || (typeof auth.pid === "string" && auth.pid.length === PID_LENGTH);
-        const create = () => stock.createSocket(client, isForNode ? {} : auth);
-        const socket = await connection.withHeadOnly(() => this.#create(connection, auth, create));
+        // With `auth`, socket.io looks for a session in the application's adapter.
+        const lookup = entry?.from || this.hasRecovery ? {} : auth;
+        const socket = await connection.withHeadOnly(() => stock.createSocket(client, lookup));
         socket.handshake.auth = auth;
         if (entry) this.#prepare(socket, entry, created);
         return socket;
@@ -158,7 +148,7 @@ export class Sessions {
 
   /** Leaves the sessions of all later sockets to the application's adapter. */
   endRecovery(): void {
-    this.#options.recovery = undefined;
+    this.#options.hasRecovery = false;
   }
 
   identify(socket: Socket, identity: Identity): void {
@@ -170,13 +160,11 @@ export class Sessions {
   }
 
   /**
-   * Whether a JOIN could reach a node that does not have the socket, which would fail its next recovery. A node with
-   * revision 3 keeps a socket that it closes until PARK, but only if it has received its ADMIT.
+   * Whether a JOIN could reach a node that does not have the socket, which would fail its next recovery. A node keeps a
+   * socket that it closes until PARK, but only if it has received its ADMIT.
    */
   mayEndAnyTime(socket: Socket): boolean {
-    const isClosing = this.#options.engine.stopping && connectionOf(socket).link.revision < 3;
-    if (!isClosing && !this.#unconfirmed.has(socket)) return false;
-    return this.held.claimOf(socket) !== undefined && socket.rooms.has(socket.id);
+    return this.#unconfirmed.has(socket) && this.held.claimOf(socket) !== undefined && socket.rooms.has(socket.id);
   }
 
   /** The socket whose `emit` has caused the current broadcast, if the cluster holds its session. */
@@ -201,17 +189,8 @@ export class Sessions {
     this.#options.engine.remove(connectionOf(socket), "transport close");
   }
 
-  /** Nodes with revision 1 do not compare a client's credentials with those of its session, so the workers do. */
-  #create(connection: Connection, auth: Record<string, unknown>, create: () => Promise<Socket>): Promise<Socket> {
-    const { cluster, recovery, recover } = this.#options;
-    if (!recovery || !recover) return create();
-    const mayBeLegacy = !cluster.revised || (typeof auth.pid === "string" && auth.pid.length !== PID_LENGTH);
-    return recovery.createSocket(mayBeLegacy ? digestCredentials(auth, connection.request) : undefined, create);
-  }
-
   #prepare(socket: Socket, entry: Entry, created: (socket: Socket) => void): void {
-    const { cluster, recovery, resume } = this.#options;
-    const [connection, { from }] = [connectionOf(socket), entry];
+    const [{ hasRecovery, resume }, { from }] = [this.#options, entry];
     created(socket);
     this.#properties?.created(socket);
     Object.assign(entry, { socket, from: undefined });
@@ -219,22 +198,17 @@ export class Sessions {
     const restored = from && this.#restore(socket, entry.id, from);
     if (from) {
       claim = restored && (from.claim || restored.claim);
-    } else if (socket.recovered) {
-      const { pid, offset } = socket.handshake.auth;
-      recovery?.resume(connection, entry.namespace, String(pid), String(offset));
-      if (recovery) entry.flags = REPLAY;
-    } else {
+    } else if (!socket.recovered) {
       setId(socket, entry.id);
       if (this.#options.rules.hasReplay) entry.beforeAdmit = this.#announceRooms;
-      if (recovery && cluster.revised) {
+      if (hasRecovery) {
         claim = 0;
         setPrivateId(socket, newPid());
       }
     }
     if (from || socket.recovered) this.#restoredRooms.set(socket, new Set(namesOf(socket.rooms)));
     if (claim !== undefined) entry.flags = SESSION;
-    else recovery?.track(socket);
-    if (claim === undefined && !((resume || recovery) && connection.link.revised)) return this.#hookPlain(socket);
+    if (claim === undefined && !resume && !hasRecovery) return this.#hookPlain(socket);
     this.#hookSession(socket);
     const resumed = from?.claim === 0;
     const properties = resumed ? restored?.properties : undefined;
@@ -252,16 +226,14 @@ export class Sessions {
     drop(socket);
   }
 
-  /** Leaves the session to its user, and the node sends ENTER. With an older node, the session must end instead. */
+  /** Leaves the session to its user, and the node sends ENTER. */
   #decline(socket: Socket): void {
     const [connection, { name }] = [connectionOf(socket), socket.nsp];
     const entry = connection.entry(name);
     drop(socket);
     if (connection.readyState !== "open" || entry?.socket !== socket) return;
     connection.exit(name);
-    if (connection.link.hasUsers) return connection.link.send(frames.decline(connection.conn, name));
-    this.held.discard(name, entry.id, this.#entering.get(socket)!.claim!);
-    connection.close();
+    connection.link.send(frames.decline(connection.conn, name));
   }
 
   /** Runs the middleware for a trial or a verification. */
@@ -280,8 +252,7 @@ export class Sessions {
   #decode(from: Restoration): State {
     const state = decodeState(from.state.toString());
     // Its events would be missing from the session.
-    if (state.pid !== undefined && !this.#options.recovery)
-      throw new Error("this worker has no connectionStateRecovery");
+    if (state.pid !== undefined && !this.hasRecovery) throw new Error("this worker has no connectionStateRecovery");
     return state;
   }
 
@@ -315,7 +286,6 @@ export class Sessions {
     if (event === "connect") {
       this.#properties?.admitted(socket, properties);
       if (claim !== undefined) this.held.open(socket, claim);
-      else if (privateIdOf(socket)) this.#adoption?.add(socket);
       // The middleware of a resumed socket has seen the first handshake, which knows of no later sign-out.
       if (identity && (resumed || !this.#identities.of(socket))) this.#identities.set(socket, identity);
       this.#identities.send(socket);
@@ -367,7 +337,6 @@ export class Sessions {
         this.held.park(socket, FINAL_REASONS.includes(reason) ? "" : this.saver.encode(socket, rooms, identity));
       }
       this.held.forget(socket);
-      this.#adoption?.remove(socket);
       this.saver.forget(socket);
     }
   };

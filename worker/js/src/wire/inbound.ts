@@ -13,21 +13,16 @@ export interface NodeSettings {
   /** Whether the Redis bridge passes broadcasts to other servers. */
   redis?: boolean;
   history: string[];
-  /** Absent if the node does not take AWAIT_REPLAY. */
-  replay?: { events: string[]; rooms: string[]; retain?: string[] };
+  replay: { events: string[]; rooms: string[]; retain: string[] };
   recovery_window_ms?: number;
   /** The interval of the node's PING on this link. */
-  ping_ms?: number;
-  /** Whether the node takes TIMINGS. */
-  timings?: boolean;
-  /** Whether the node takes REPORT. */
-  reports?: boolean;
+  ping_ms: number;
   /** Whether the node carries this worker's links to other nodes. */
   carries?: boolean;
 }
 
 export interface Member {
-  node: string | number;
+  node: number;
   name: string;
   admin: string;
   /** The node's `server.admin_url`. */
@@ -41,12 +36,10 @@ export interface Listing {
   nodes: Member[];
   /** The workers that are linked to the node. */
   workers: string[];
-  /** Those of `workers` that have revision 2 of the protocol. */
-  revised?: string[];
   /** Those of `workers` that the node supervises. */
-  own?: string[];
-  guarded?: boolean;
-  draining?: boolean;
+  own: string[];
+  guarded: boolean;
+  draining: boolean;
   /** Only from the node that supervises this process. */
   limits?: { silence_ms: number; backlog_bytes: number };
 }
@@ -144,7 +137,6 @@ export type ConnectionFrame =
   | { kind: "closed"; conn: number; reason: string }
   | { kind: "joined" | "left"; conn: number; namespace: string; rooms: string[] }
   | { kind: "disconnected"; conn: number; namespace: string }
-  | { kind: "admitted"; conn: number; namespace: string; token: string }
   | { kind: "claim"; conn: number; key: string; namespace: string }
   | Moved;
 
@@ -233,8 +225,6 @@ function decodeFields(r: Reader): NodeFrame {
       const event = () => ({ offset: r.u64(), time: r.u64(), packet: r.packet() });
       return { kind: "history", request: r.u32(), body: r.json(), events: r.list(event) };
     }
-    case 16:
-      return { kind: "admitted", conn: r.u64(), namespace: r.str(), token: r.str() };
     case 17:
       return { kind: "ping" };
     case 18:

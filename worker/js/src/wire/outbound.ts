@@ -8,15 +8,17 @@ export const LOCAL = 2;
 export const SUBMIT = 4;
 export const RESUBMIT = 8;
 export const FOR_REPLAY = 16;
-/** The flags of `admit`, for a session that the workers have restored and for one that the cluster holds. */
-export const REPLAY = 1;
+/** The flag of `admit` for a session that the cluster holds. */
 export const SESSION = 2;
 /** The flag of `toAll` for frames that the home node applies too. */
 export const WITH_HOME = 2;
 /** The flags of `report`. */
 const QUIET = 1;
 const WITH_STATE = 2;
-const REVISION = 6;
+/** The keys of HELLO that never change. A node of 0.7.0 takes a worker without one of them for an older one. */
+const CONSTANT_KEYS = { revision: 6, pongs: true, probes: true, interest: true, replay: true, retain: true, seq: 0 };
+/** The field `seq` of BROADCAST and PUBLISH. A node of 0.7.0 appends a token to the event for any other value. */
+const NO_SEQ = 0;
 /** The size of the POSITION frame that `frames.at` prepends. */
 export const POSITION_BYTES = 13;
 
@@ -32,12 +34,6 @@ export interface Hello {
   machine: string | undefined;
   window: number;
   standby: boolean;
-  pongs: boolean;
-  probes: boolean;
-  interest: boolean;
-  replay: boolean;
-  retain: boolean;
-  seq: number;
   number: number;
   resume: boolean;
   recover: boolean;
@@ -64,7 +60,7 @@ export interface LinkHistory {
   visible: number;
   peers: string[];
   partial: boolean;
-  backlog?: Resumption;
+  backlog: Resumption;
 }
 
 /** Describes the operations that follow HELLO because the node has not confirmed them. */
@@ -97,7 +93,6 @@ export interface Publication {
   namespace: string;
   room: string;
   except: readonly string[];
-  seq: number;
   packet: Packet;
   /** With this, an empty room stands for the whole namespace. */
   isForReplay: boolean;
@@ -122,7 +117,7 @@ export const frames = {
   hello: (hello: Hello & LinkHistory) =>
     w
       .begin(65)
-      .json({ ...hello, revision: REVISION })
+      .json({ ...hello, ...CONSTANT_KEYS })
       .finish(),
   accept: (conn: number, headers: Headers, findings?: Findings) =>
     w.begin(66).u64(conn).json({ headers, findings }).finish(),
@@ -136,8 +131,8 @@ export const frames = {
   leave: (conn: number, namespace: string, rooms: readonly string[]) =>
     w.begin(71).u64(conn).str(namespace).strings(rooms).finish(),
   close: (conn: number) => w.begin(72).u64(conn).finish(),
-  broadcast: (target: Target, flags: number, seq: number, packet: Packet) =>
-    targeted(w.begin(73), target).u8(flags).u64(seq).packet(packet).finish(),
+  broadcast: (target: Target, flags: number, packet: Packet) =>
+    targeted(w.begin(73), target).u8(flags).u64(NO_SEQ).packet(packet).finish(),
   broadcastAck: (request: number, timeout: number, target: Target, flags: number, packet: Packet) =>
     targeted(w.begin(74).u32(request).u32(timeout), target).u8(flags).packet(packet).finish(),
   bulkJoin: (target: Target, flags: number, rooms: readonly string[]) =>
@@ -145,10 +140,10 @@ export const frames = {
   bulkLeave: (target: Target, flags: number, rooms: readonly string[]) =>
     targeted(w.begin(76), target).u8(flags).strings(rooms).finish(),
   bulkDisconnect: (target: Target, close: boolean) => targeted(w.begin(77), target).u8(Number(close)).finish(),
-  publish(request: number, flags: number, { number, namespace, room, except, seq, packet, isForReplay }: Publication) {
+  publish(request: number, flags: number, { number, namespace, room, except, packet, isForReplay }: Publication) {
     w.begin(78).u32(request).u64(number).str(namespace).str(room).strings(except);
     if (isForReplay) flags |= FOR_REPLAY;
-    return w.u8(flags).u64(seq).packet(packet).finish();
+    return w.u8(flags).u64(NO_SEQ).packet(packet).finish();
   },
   joinHistory: (request: number, conn: number, namespace: string, room: string, range: object) =>
     w.begin(79).u32(request).u64(conn).str(namespace).str(room).json(range).finish(),
@@ -167,11 +162,6 @@ export const frames = {
   relayToRedis: (namespace: string, args: unknown[]) => w.begin(81).str(`redis:${namespace}`).json(args).finish(),
   sync: (request: number) => w.begin(82).u32(request).finish(),
   syncConnection: (request: number, conn: number) => w.begin(106).u32(request).u64(conn).finish(),
-  replay(conn: number, namespace: string, packets: readonly Packet[]) {
-    w.begin(83).u64(conn).str(namespace).u32(packets.length);
-    for (const packet of packets) w.packet(packet);
-    return w.finish();
-  },
   credit: (bytes: number) => w.begin(84).u32(bytes).finish(),
   stop: (window: number) => w.begin(85).u32(window).finish(),
   ping: () => w.begin(86).finish(),
@@ -201,7 +191,6 @@ export const frames = {
   },
   /** It names no socket, and only takes up a position. */
   emptyPark: (): Buffer => frames.park("/", "", { claim: 0, last: 0, changes: 0 }, Buffer.alloc(0)),
-  adopt: (conn: number, namespace: string, pid: string) => w.begin(110).u64(conn).str(namespace).str(pid).finish(),
   profile: (profile: Profile) => w.begin(111).json(profile).finish(),
   timings: (report: object) => w.begin(107).json(report).finish(),
   dial: (link: number, node: number, bufferMax: number) => w.begin(114).u32(link).u32(node).u64(bufferMax).finish(),

@@ -39,11 +39,6 @@ export function argumentsOf({ text, attachments }: Packet): unknown[] {
   return payload;
 }
 
-/** Appends a last argument to an event. */
-export function withLastArgument({ text, attachments }: Packet, argument: string): Packet {
-  return { text: `${text.slice(0, -1)},${JSON.stringify(argument)}]`, attachments };
-}
-
 /** A copy that later changes to the application's buffers do not affect. */
 export function copyOf(packet: Packet): Packet {
   const { text, attachments } = packet;
