@@ -6,6 +6,8 @@
 //! - A length or count that exceeds the remaining input is an error before the caller sees it.
 //! - Every token consumes at least one byte, so reading always terminates.
 
+use rmp::{Marker, decode};
+
 use super::MsgPackError;
 
 /// The extension type that notepack 2.2 uses for all its extensions.
@@ -56,60 +58,44 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// Reads the next token. The formats within a family differ in the width of the field that follows: 1, 2, 4 or 8
-    /// bytes.
+    /// Reads the next token.
     pub(super) fn token(&mut self) -> Result<Token<'a>, MsgPackError> {
-        let [format] = *self.take_array()?;
-        Ok(match format {
-            0x00..=0x7F => Token::Unsigned(format.into()),
-            0x80..=0x8F => self.map(u64::from(format & 0x0F))?,
-            0x90..=0x9F => self.array(u64::from(format & 0x0F))?,
-            0xA0..=0xBF => self.text(u64::from(format & 0x1F))?,
-            0xC0 => Token::Nil,
-            0xC1 => return Err(MsgPackError::UnknownFormat),
-            0xC2 => Token::Bool(false),
-            0xC3 => Token::Bool(true),
-            0xC4..=0xC6 => {
-                let length = self.unsigned(1 << (format - 0xC4))?;
-                Token::Binary(self.take(length)?)
+        let marker = Marker::from_u8(*self.rest.first().ok_or(MsgPackError::Truncated)?);
+        let rest = &mut self.rest;
+        match marker {
+            Marker::Null => complete(decode::read_nil(rest)).map(|()| Token::Nil),
+            Marker::True | Marker::False => complete(decode::read_bool(rest)).map(Token::Bool),
+            Marker::FixPos(_) | Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 => {
+                complete(decode::read_int(rest)).map(Token::Unsigned)
             }
-            0xC7..=0xC9 => {
-                let length = self.unsigned(1 << (format - 0xC7))?;
-                match self.extension(length)? {
-                    (NOTEPACK, data) => Token::Binary(data),
-                    (TIMESTAMP, data) => timestamp(data)?,
-                    (kind, _) => return Err(MsgPackError::UnknownExtension { kind }),
-                }
+            Marker::FixNeg(_) | Marker::I8 | Marker::I16 | Marker::I32 | Marker::I64 => {
+                let value = complete(decode::read_int(rest))?;
+                Ok(u64::try_from(value).map_or(Token::Signed(value), Token::Unsigned))
             }
-            0xCA => Token::Float(f32::from_be_bytes(*self.take_array()?).into()),
-            0xCB => Token::Float(f64::from_be_bytes(*self.take_array()?)),
-            0xCC..=0xCF => Token::Unsigned(self.unsigned(1 << (format - 0xCC))?),
-            0xD0..=0xD3 => {
-                let value = self.signed(1 << (format - 0xD0))?;
-                u64::try_from(value).map_or(Token::Signed(value), Token::Unsigned)
+            Marker::F32 => complete(decode::read_f32(rest)).map(|value| Token::Float(value.into())),
+            Marker::F64 => complete(decode::read_f64(rest)).map(Token::Float),
+            Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
+                let length = complete(decode::read_str_len(rest))?;
+                str::from_utf8(self.take(length)?).map(Token::Text).map_err(|_| MsgPackError::Utf8)
             }
-            0xD4..=0xD8 => match self.extension(1 << (format - 0xD4))? {
-                (NOTEPACK, [_]) => Token::Nil,
-                (NOTEPACK, [a, b, c, d, e, f, g, h]) => {
-                    Token::Date(i64::from_be_bytes([*a, *b, *c, *d, *e, *f, *g, *h]))
-                }
-                (TIMESTAMP, data) => timestamp(data)?,
-                (kind, _) => return Err(MsgPackError::UnknownExtension { kind }),
-            },
-            0xD9..=0xDB => {
-                let length = self.unsigned(1 << (format - 0xD9))?;
-                self.text(length)?
+            Marker::Bin8 | Marker::Bin16 | Marker::Bin32 => {
+                let length = complete(decode::read_bin_len(rest))?;
+                self.take(length).map(Token::Binary)
             }
-            0xDC..=0xDD => {
-                let count = self.unsigned(2 << (format - 0xDC))?;
-                self.array(count)?
+            Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+                let count = complete(decode::read_array_len(rest))?.into();
+                self.check_remaining(count).map(|()| Token::Array(count))
             }
-            0xDE..=0xDF => {
-                let count = self.unsigned(2 << (format - 0xDE))?;
-                self.map(count)?
+            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+                let count = complete(decode::read_map_len(rest))?.into();
+                self.check_remaining(2 * count).map(|()| Token::Map(count))
             }
-            0xE0..=0xFF => Token::Signed(i8::from_be_bytes([format]).into()),
-        })
+            Marker::Ext8 | Marker::Ext16 | Marker::Ext32 => self.extension(false),
+            Marker::FixExt1 | Marker::FixExt2 | Marker::FixExt4 | Marker::FixExt8 | Marker::FixExt16 => {
+                self.extension(true)
+            }
+            Marker::Reserved => Err(MsgPackError::UnknownFormat),
+        }
     }
 
     /// The key of the next entry of a map.
@@ -142,50 +128,31 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn text(&mut self, length: u64) -> Result<Token<'a>, MsgPackError> {
-        std::str::from_utf8(self.take(length)?).map(Token::Text).map_err(|_| MsgPackError::Utf8)
-    }
-
-    fn array(&self, count: u64) -> Result<Token<'a>, MsgPackError> {
-        self.check_remaining(count).map(|()| Token::Array(count))
-    }
-
-    fn map(&self, count: u64) -> Result<Token<'a>, MsgPackError> {
-        self.check_remaining(2 * count).map(|()| Token::Map(count))
-    }
-
     /// Fails unless the remaining input is long enough for that many values.
     fn check_remaining(&self, values: u64) -> Result<(), MsgPackError> {
         if values <= self.rest.len() as u64 { Ok(()) } else { Err(MsgPackError::Truncated) }
     }
 
-    /// The type of an extension and its data.
-    fn extension(&mut self, length: u64) -> Result<(u8, &'a [u8]), MsgPackError> {
-        let [kind] = *self.take_array()?;
-        Ok((kind, self.take(length)?))
+    /// notepack writes `undefined` and dates in the formats of fixed size, and an `ArrayBuffer` in the others.
+    fn extension(&mut self, is_fixed: bool) -> Result<Token<'a>, MsgPackError> {
+        let head = complete(decode::read_ext_meta(&mut self.rest))?;
+        match (head.typeid.cast_unsigned(), self.take(head.size)?) {
+            (NOTEPACK, data) if !is_fixed => Ok(Token::Binary(data)),
+            (NOTEPACK, [_]) => Ok(Token::Nil),
+            (NOTEPACK, &[a, b, c, d, e, f, g, h]) => Ok(Token::Date(i64::from_be_bytes([a, b, c, d, e, f, g, h]))),
+            (TIMESTAMP, data) => timestamp(data),
+            (kind, _) => Err(MsgPackError::UnknownExtension { kind }),
+        }
     }
 
-    fn unsigned(&mut self, width: u64) -> Result<u64, MsgPackError> {
-        Ok(self.take(width)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    fn take(&mut self, length: u32) -> Result<&'a [u8], MsgPackError> {
+        self.rest.split_off(..length as usize).ok_or(MsgPackError::Truncated)
     }
+}
 
-    fn signed(&mut self, width: u32) -> Result<i64, MsgPackError> {
-        let above = u64::BITS - 8 * width;
-        Ok((self.unsigned(width.into())? << above).cast_signed() >> above)
-    }
-
-    fn take(&mut self, length: u64) -> Result<&'a [u8], MsgPackError> {
-        let length = usize::try_from(length).map_err(|_| MsgPackError::Truncated)?;
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or(MsgPackError::Truncated)?;
-        self.rest = rest;
-        Ok(taken)
-    }
-
-    fn take_array<const N: usize>(&mut self) -> Result<&'a [u8; N], MsgPackError> {
-        let (taken, rest) = self.rest.split_first_chunk().ok_or(MsgPackError::Truncated)?;
-        self.rest = rest;
-        Ok(taken)
-    }
+/// A read of the type that the marker names can fail only at the end of the input.
+fn complete<T, E>(read: Result<T, E>) -> Result<T, MsgPackError> {
+    read.map_err(|_| MsgPackError::Truncated)
 }
 
 /// Decodes a timestamp extension: 32-bit seconds; or 30-bit nanoseconds and 34-bit seconds; or 32-bit nanoseconds and
