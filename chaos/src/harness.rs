@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use fastrand::Rng;
 
 use crate::cluster::{Cluster, ReplicaSet};
 use crate::early;
 use crate::load::Load;
 use crate::network::Network;
 use crate::record::Entry;
-use crate::rng::Rng;
 use crate::round::{Fault, Round, Rounds};
 use crate::round_state::{Door, Manner};
 
@@ -98,7 +98,7 @@ impl Harness {
                 Skipped(format!("these nodes keep {copies} copies of a message, not {}", options.copies)).into()
             );
         }
-        let (rooms, rng) = (options.load.names(), Rng::new(options.seed));
+        let (rooms, rng) = (options.load.names(), Rng::with_seed(options.seed));
         let rounds = Rounds::new(options.load, options.manner, options.pause_max, &record)?;
         let test = Harness { cluster, rng, rooms, rounds, false_suspicions: 0, endpoint: None, starts: 0 };
         Ok((test, formed))

@@ -37,13 +37,13 @@ pub(crate) async fn run(args: KillArgs) -> Result<bool> {
         let replica_sets = harness.replica_sets().await?;
         let role = ROLES[turn as usize % ROLES.len()];
         let (victim, what) = choose(&mut harness, &replica_sets, role)?;
-        sleep(Duration::from_millis(harness.rng.between(200, 2000))).await;
+        sleep(Duration::from_millis(harness.rng.u64(200..2000))).await;
         // Wait first: delivery is guaranteed only if the cluster is healthy when it loses a node.
         harness.wait_healthy().await?;
         let at = clock::now_ns();
         round.state.mark(&format!("kill -9 {what}"));
         harness.cluster.kill(victim).await?;
-        let dead = harness.rng.between(2000, 4000);
+        let dead = harness.rng.u64(2000..4000);
         sleep(Duration::from_millis(dead)).await;
         harness.start_node(victim, &round)?;
         let what = format!("killed {what}, down for {dead} ms");
@@ -59,7 +59,7 @@ pub(crate) fn choose(
     replica_sets: &BTreeMap<String, ReplicaSet>,
     role: &str,
 ) -> Result<(usize, String)> {
-    let room = harness.rng.pick(&harness.rooms).cloned().context("there are no rooms")?;
+    let room = harness.rng.choice(&harness.rooms).cloned().context("there are no rooms")?;
     let ReplicaSet { owner, replica, witness } = replica_sets[&room];
     let victim = match role {
         "owner" => owner,

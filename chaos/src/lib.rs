@@ -35,7 +35,6 @@ mod ports;
 mod publisher;
 mod reconnects;
 mod record;
-mod rng;
 mod roll;
 mod round;
 mod round_state;

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use fastrand::Rng;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 use crate::connection::{Connection, ConnectionError};
 use crate::http;
 use crate::packet::{Packet, Refusal, Reply, publish, request};
 use crate::record::Event;
-use crate::rng::Rng;
 use crate::round_state::{Door, Phase, RoundState};
 
 /// The reply timeout. It exceeds the 5 s for which a node waits for a room's owner.
@@ -71,7 +71,8 @@ pub(crate) async fn run(config: Publisher, round: Rc<RoundState>) {
         pending_count: open,
         connected: false,
     };
-    let (mut attempt, mut failed, mut rng) = (0, 0, Rng::from_name(&state.config.name));
+    let (mut attempt, mut failed, mut rng) =
+        (0, 0, Rng::with_seed(crc32fast::hash(state.config.name.as_bytes()).into()));
     loop {
         let Some(endpoint) = state.round.endpoint(state.config.home, attempt) else { return };
         let serving = async {

@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use fastrand::Rng;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::record::{Event, Recorder};
-use crate::rng::Rng;
 use crate::tls::Trust;
 
 /// The phase of a round, which determines what clients do.
@@ -44,7 +44,7 @@ impl Manner {
             Manner::Quick => quick,
             Manner::Official => {
                 let base = (1_000 << failed.min(3)).min(5_000);
-                Duration::from_millis(rng.between(base / 2, base * 3 / 2).min(5_000))
+                Duration::from_millis(rng.u64(base / 2..base * 3 / 2).min(5_000))
             }
         }
     }

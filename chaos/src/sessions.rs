@@ -63,7 +63,7 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
         let mut round = harness.begin(|_, _| true).await?;
         start(&mut round, args.clients, &balancer, &harness.rooms).await?;
         let replica_sets = harness.replica_sets().await?;
-        sleep(Duration::from_millis(harness.rng.between(200, 2_000))).await;
+        sleep(Duration::from_millis(harness.rng.u64(200..2_000))).await;
         // Wait first: delivery is guaranteed only if the cluster is healthy when it loses a node.
         harness.wait_healthy().await?;
         balancer.prefer(None);

@@ -36,7 +36,7 @@ pub(crate) async fn run(args: StopArgs) -> Result<bool> {
         let role = ROLES[turn as usize % ROLES.len()];
         let (victim, what) = choose(&mut harness, &replica_sets, role)?;
         let length = args.lengths.get(turn as usize % args.lengths.len().max(1)).copied().unwrap_or(1_000);
-        sleep(Duration::from_millis(harness.rng.between(200, 2000))).await;
+        sleep(Duration::from_millis(harness.rng.u64(200..2000))).await;
         harness.wait_healthy().await?;
         let at = clock::now_ns();
         round.state.mark(&format!("SIGSTOP {what}"));

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::time::Duration;
 
+use fastrand::Rng;
 use tokio::time::{Instant, interval_at, sleep, sleep_until};
 
 use crate::connection::{Connection, ConnectionError};
 use crate::packet::{Packet, Refusal, Reply, request};
 use crate::record::{Event, Position};
-use crate::rng::Rng;
 use crate::round_state::{Door, Phase, RoundState};
 
 /// The timeout of a join.
@@ -75,7 +75,8 @@ pub(crate) async fn run(config: Subscriber, round: Rc<RoundState>) {
         connected: false,
     };
     let (leave_signal, leaves_early) = (state.round.leave_signal.clone(), state.config.leaves_early);
-    let (mut attempt, mut failed, mut rng) = (0, 0, Rng::from_name(&state.config.name));
+    let (mut attempt, mut failed, mut rng) =
+        (0, 0, Rng::with_seed(crc32fast::hash(state.config.name.as_bytes()).into()));
     loop {
         state.begin();
         let Some(endpoint) = state.round.endpoint(state.config.home, attempt) else { return };

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytesize::ByteSize;
+use fastrand::Rng;
 use tokio::process::Command;
 
 use super::plan::LARGE;
 use super::publish::EVENT;
-use crate::rng::Rng;
 
 /// Messages are damaged only in the segments that begin within this many of the oldest bytes.
 const DAMAGED_BYTES: usize = 16 << 20;
@@ -58,10 +58,10 @@ impl Disk {
         for file in files(&self.0).iter().filter(|file| has_extension(file, "bodies")) {
             let mut bytes = fs::read(file)?;
             for _ in 0..FLIPS_PER_SEGMENT {
-                let from = usize::try_from(rng.between(0, bytes.len() as u64))?;
+                let from = rng.usize(..bytes.len().max(1));
                 let is_own = |at: &usize| sequence_at(&bytes[*at..]).is_some_and(|sequence| sequence % LARGE == node);
                 let Some(at) = (from..bytes.len()).find(is_own) else { break };
-                bytes[at] ^= 1 << rng.between(0, 8);
+                bytes[at] ^= 1 << rng.u64(0..8);
                 flips += 1;
             }
             fs::write(file, &bytes)?;
@@ -78,12 +78,12 @@ impl Disk {
         let mut all = files(&self.0.join("history"));
         all.retain(|file| length(file) > 0 && !has_extension(file, "bodies"));
         let (logs, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|file| has_extension(file, "log"));
-        let spared = rng.between(0, 3);
+        let spared = rng.u64(0..3);
         for (_, group) in (0..).zip([logs, others]).filter(|(number, _)| *number != spared) {
-            let file = rng.pick(&group).context("the store has no file to damage")?;
+            let file = rng.choice(&group).context("the store has no file to damage")?;
             let mut bytes = fs::read(file)?;
-            let at = usize::try_from(rng.between(0, bytes.len() as u64))?;
-            bytes[at] ^= 1 << rng.between(0, 8);
+            let at = rng.usize(..bytes.len());
+            bytes[at] ^= 1 << rng.u64(0..8);
             fs::write(file, bytes)?;
             println!("    flipped byte {at} of {}", file.display());
         }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
+use fastrand::Rng;
 
 use super::action::{Action, Change};
-use crate::rng::Rng;
 
 /// The number of nodes at the start and after a scale down.
 pub(super) const SMALL: usize = 3;
@@ -109,7 +109,7 @@ pub(super) struct Planner {
 
 impl Planner {
     pub(super) fn new(seed: u64) -> Planner {
-        Planner { rng: Rng::new(seed), nodes: SMALL }
+        Planner { rng: Rng::with_seed(seed), nodes: SMALL }
     }
 
     /// Random steps. Kinds are drawn without replacement for as long as a remaining one is possible.
@@ -118,7 +118,7 @@ impl Planner {
         while steps.len() < count {
             let possible: Vec<Kind> =
                 unused.iter().copied().filter(|kind: &Kind| kind.is_possible_with(self.nodes)).collect();
-            match self.rng.pick(&possible) {
+            match self.rng.choice(&possible) {
                 Some(&kind) => {
                     unused.retain(|other| *other != kind);
                     steps.push(self.step(kind));
@@ -210,7 +210,7 @@ impl Planner {
     }
 
     fn full_disk(&mut self, all: &[usize]) -> Change {
-        let full = &all[..self.rng.pick(&[1, 2, all.len()]).copied().unwrap_or(1)];
+        let full = &all[..self.rng.choice([1, 2, all.len()]).unwrap_or(1)];
         // With more full disks, the cluster may refuse a deletion.
         let delete = (full.len() == 1).then(|| self.delete());
         let free = [self.wait(2, 8), Action::Free(full.to_vec())];
@@ -222,7 +222,7 @@ impl Planner {
     }
 
     fn wait(&mut self, from_seconds: u64, to_seconds: u64) -> Action {
-        Action::Wait(Duration::from_millis(self.rng.between(from_seconds * 1_000, to_seconds * 1_000)))
+        Action::Wait(Duration::from_millis(self.rng.u64(from_seconds * 1_000..to_seconds * 1_000)))
     }
 
     fn delete(&mut self) -> Action {
@@ -230,11 +230,11 @@ impl Planner {
     }
 
     fn coin(&mut self) -> bool {
-        self.rng.between(0, 2) == 1
+        self.rng.bool()
     }
 
     fn seed(&mut self) -> u64 {
-        self.rng.between(0, u64::MAX)
+        self.rng.u64(..)
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytesize::ByteSize;
+use fastrand::Rng;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +22,6 @@ use super::plan::{LARGE, SMALL, Step};
 use super::publish::Publisher;
 use super::read::{ReadBack, Reader};
 use super::workload::Workload;
-use crate::rng::Rng;
 
 /// A crash of several nodes may lose what was acknowledged in this time before it: 250 ms, and a margin for busy machines.
 const UNWRITTEN: Duration = Duration::from_millis(500);
@@ -168,19 +168,19 @@ impl Trial {
                 }
             }
             Action::FlipBodies(which, seed) => {
-                let mut rng = Rng::new(*seed);
+                let mut rng = Rng::with_seed(*seed);
                 let flips = which.iter().map(|node| nodes.disk(*node).flip_bodies(*node, &mut rng));
                 let flips = flips.sum::<Result<usize>>()?;
                 ensure!(flips > 0, "found no message to damage");
                 println!("    flipped {flips} bits");
             }
-            Action::FlipIndex(node, seed) => nodes.disk(*node).flip_index(&mut Rng::new(*seed))?,
+            Action::FlipIndex(node, seed) => nodes.disk(*node).flip_index(&mut Rng::with_seed(*seed))?,
             Action::AwaitRepairs => println!("    {} messages repaired", nodes.repaired().await?),
             Action::Fill(which) => which.iter().try_for_each(|node| nodes.set_full(*node, true))?,
             Action::Free(which) => which.iter().try_for_each(|node| nodes.set_full(*node, false))?,
             Action::Delete(seed) => {
-                let (mut rng, mut rooms) = (Rng::new(*seed), (0..self.workload.rooms()).collect::<Vec<_>>());
-                rooms.sort_by_cached_key(|_| rng.between(0, u64::MAX));
+                let (mut rng, mut rooms) = (Rng::with_seed(*seed), (0..self.workload.rooms()).collect::<Vec<_>>());
+                rooms.sort_by_cached_key(|_| rng.u64(..));
                 rooms.truncate(rooms.len().div_ceil(DELETED_ROOMS).min(DELETED_ROOMS));
                 publisher.delete(rooms.into_iter()).await?;
             }

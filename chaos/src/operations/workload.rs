@@ -3,12 +3,12 @@
 //! Invariant: a body is a function of its room and sequence number. It is a slice of one random text, so making a body
 //! is a copy and checking it is a comparison, also in a debug build.
 
-use crate::rng::Rng;
+use fastrand::Rng;
 
 /// The default number of rooms.
 const ROOMS: usize = 1_000;
 /// The number of positions in the random text at which a body can start.
-const STARTS: u64 = 1 << 20;
+const STARTS: usize = 1 << 20;
 /// The body size of most messages published after the initial history.
 const SMALL_BODY: usize = 200;
 /// After the initial history, one message in `body_bytes / LARGE_BYTES_PER_MESSAGE` has a full-size body. That adds
@@ -31,9 +31,9 @@ impl Workload {
         const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let messages = history_bytes / body_bytes;
         let rooms = rooms.unwrap_or(messages.clamp(1, ROOMS));
-        let mut rng = Rng::new(0);
-        let letter = |_| char::from(rng.pick(LETTERS).copied().unwrap_or(b'A'));
-        let text = (0..STARTS + body_bytes as u64).map(letter).collect();
+        let mut rng = Rng::with_seed(0);
+        let letter = |_| char::from(rng.choice(LETTERS).copied().unwrap_or(b'A'));
+        let text = (0..STARTS + body_bytes).map(letter).collect();
         Workload { rooms, fill_messages: messages.max(rooms), body_bytes, text }
     }
 
@@ -61,9 +61,9 @@ impl Workload {
 
     /// The body of a message. It needs no escaping in JSON.
     pub(super) fn body(&self, room: usize, sequence: usize) -> &str {
-        let mut rng = Rng::new((room as u64) << 32 ^ sequence as u64);
-        let start = usize::try_from(rng.between(0, STARTS)).unwrap_or(0);
-        let large = rng.between(0, (self.body_bytes / LARGE_BYTES_PER_MESSAGE) as u64) == 0;
+        let mut rng = Rng::with_seed((room as u64) << 32 ^ sequence as u64);
+        let start = rng.usize(..STARTS);
+        let large = rng.usize(..(self.body_bytes / LARGE_BYTES_PER_MESSAGE).max(1)) == 0;
         let length = if large || self.is_fill(room, sequence) { self.body_bytes } else { SMALL_BODY };
         &self.text[start..start + length]
     }
