@@ -1,20 +1,18 @@
-//! Reads the links and headings of the project's Markdown pages.
-//!
-//! Invariant: only the syntax that the pages use is read: inline links, `#` headings, and the sources of HTML images.
+//! Reads the links and headings of the project's Markdown pages, with the parser that mdBook uses.
 
-/// The lines outside code blocks, with their numbers.
-fn prose(page: &str) -> impl Iterator<Item = (usize, &str)> {
-    let mut is_code = false;
-    (1..).zip(page.lines()).filter(move |(_, line)| {
-        let is_fence = line.trim_start().starts_with("```");
-        is_code ^= is_fence;
-        !is_code && !is_fence
-    })
+use pulldown_cmark::{Event, Options, Parser, Tag};
+
+/// The events of a page, each with its first line and its source.
+pub(crate) fn events(page: &str) -> impl Iterator<Item = (usize, Event<'_>, &str)> {
+    let line_ends: Vec<usize> = page.match_indices('\n').map(|(at, _)| at).collect();
+    let events = Parser::new_ext(page, Options::ENABLE_TABLES).into_offset_iter();
+    events.map(move |(event, range)| (1 + line_ends.partition_point(|end| *end < range.start), event, &page[range]))
 }
 
-/// The text of each heading, with its line.
+/// The source text of each heading, with its line.
 pub(crate) fn headings(page: &str) -> impl Iterator<Item = (usize, &str)> {
-    prose(page).filter_map(|(at, line)| Some((at, line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')?)))
+    let headings = events(page).filter(|(_, event, _)| matches!(event, Event::Start(Tag::Heading { .. })));
+    headings.map(|(line, _, source)| (line, source.trim_start_matches('#').trim()))
 }
 
 /// The anchor that GitHub and mdBook give a heading.
@@ -34,14 +32,17 @@ pub(crate) struct Link {
 /// The links and images of the page at `path`, except those to other sites.
 pub(crate) fn links(path: &str, page: &str) -> Vec<Link> {
     let mut links = Vec::new();
-    for (line, text) in prose(page) {
-        let outside_code: String = text.split('`').step_by(2).collect();
-        for (start, end) in [("](", ')'), (" src=\"", '"'), (" srcset=\"", '"')] {
-            let targets = outside_code.split(start).skip(1).filter_map(|rest| rest.split(end).next());
-            for target in targets.filter(|target| !target.contains(':')) {
-                let (file, anchor) = target.split_once('#').map_or((target, None), |(file, to)| (file, Some(to)));
-                links.push(Link { line, path: resolve(path, file), anchor: anchor.map(str::to_owned) });
-            }
+    for (line, event, _) in events(page) {
+        let mut targets = Vec::new();
+        if let Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) = &event {
+            targets.push(&**dest_url);
+        } else if let Event::Html(html) | Event::InlineHtml(html) = &event {
+            let values = [" src=\"", " srcset=\""].into_iter().flat_map(|start| html.split(start).skip(1));
+            targets.extend(values.filter_map(|rest| rest.split('"').next()));
+        }
+        for target in targets.into_iter().filter(|target| !target.contains(':')) {
+            let (file, anchor) = target.split_once('#').map_or((target, None), |(file, to)| (file, Some(to)));
+            links.push(Link { line, path: resolve(path, file), anchor: anchor.map(str::to_owned) });
         }
     }
     links

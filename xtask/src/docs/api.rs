@@ -4,6 +4,7 @@
 
 use crate::{compat, markdown, run};
 use anyhow::{Context, Result, ensure};
+use pulldown_cmark::{Event, Tag};
 
 /// The start of a package's lines in the list of exports, and its page.
 const PAGES: [(&str, &str); 3] = [
@@ -33,7 +34,9 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 /// The exports, members and parameters that no code span or code block of the page has. A line is
 /// `[/ENTRY] EXPORT: MEMBER…`, or `[/ENTRY]: CONDITION…` for an entry point.
 fn missing_names(lines: &[&str], page: &str) -> Vec<String> {
-    let code: Vec<&str> = page.split("```").enumerate().flat_map(code_words).collect();
+    let code =
+        markdown::events(page).filter(|(_, it, _)| matches!(it, Event::Code(_) | Event::Start(Tag::CodeBlock(_))));
+    let code: Vec<&str> = code.flat_map(|(_, _, source)| words(source)).collect();
     let mut missing = Vec::new();
     for (subject, members) in lines.iter().filter_map(|line| line.split_once(':')) {
         let members = if subject.contains(' ') { members.replace("(value)", "") } else { String::new() };
@@ -43,18 +46,19 @@ fn missing_names(lines: &[&str], page: &str) -> Vec<String> {
     missing
 }
 
-/// The words in the code of one part of a page that was split at its fences. The odd parts are code blocks.
-fn code_words((index, part): (usize, &str)) -> Vec<&str> {
-    if index % 2 == 1 { words(part).collect() } else { part.split('`').skip(1).step_by(2).flat_map(words).collect() }
-}
-
 /// The headings in backticks whose section has no code block.
 fn calls_without_example(page: &str) -> Vec<&str> {
-    let headings: Vec<(usize, &str)> = markdown::headings(page).chain([(usize::MAX, "")]).collect();
-    let has_block = |from, to| page.lines().take(to).skip(from).any(|line| line.starts_with("```"));
-    let sections = headings.iter().zip(&headings[1..]);
-    let bare = sections.filter(|((from, heading), (to, _))| heading.starts_with('`') && !has_block(*from, *to));
-    bare.map(|((_, heading), _)| *heading).collect()
+    let (mut bare, mut call) = (Vec::new(), None);
+    for (_, event, source) in markdown::events(page) {
+        if let Event::Start(Tag::Heading { .. }) = event {
+            bare.extend(call);
+            call = Some(source.trim_start_matches('#').trim()).filter(|heading| heading.starts_with('`'));
+        } else if let Event::Start(Tag::CodeBlock(_)) = event {
+            call = None;
+        }
+    }
+    bare.extend(call);
+    bare
 }
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 //!
 //! Invariant: a block without one of the marks that CONTRIBUTING.md lists is ignored.
 
+use crate::markdown;
 use anyhow::{Result, bail, ensure};
+use pulldown_cmark::{CodeBlockKind, Event, Tag};
 
 /// A marked block of a page.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,25 +32,19 @@ pub(super) enum Kind {
 /// The marked blocks of a page, in order.
 pub(super) fn parse(page: &str) -> Result<Vec<Block>> {
     let mut blocks = Vec::new();
-    let mut lines = (1..).zip(page.lines());
-    while let Some((line, opening)) = lines.next() {
-        let content = opening.trim_start();
-        if let Some(command) = content.strip_prefix("<!-- test: ").and_then(|rest| rest.strip_suffix(" -->")) {
-            blocks.push(Block { line, kind: Kind::Commands, text: format!("{command}\n") });
-        }
-        let Some(info) = content.strip_prefix("```") else { continue };
-        let indent = &opening[..opening.len() - content.len()];
-        let mut text = String::new();
-        loop {
-            let Some((_, next)) = lines.next() else { bail!("the block opened on line {line} is never closed") };
-            if next.trim_start().starts_with("```") {
-                break;
+    let mut events = markdown::events(page);
+    while let Some((line, event, source)) = events.next() {
+        if let Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) = event {
+            ensure!(source.trim_end().ends_with("```"), "the block opened on line {line} is never closed");
+            let content = events.by_ref().take_while(|(_, event, _)| matches!(event, Event::Text(_)));
+            let text = content.map(|(_, _, source)| source).collect();
+            if let Some(mark) = info.split_whitespace().nth(1) {
+                blocks.push(Block { line, kind: kind(mark)?, text });
             }
-            text.push_str(next.strip_prefix(indent).unwrap_or(next));
-            text.push('\n');
-        }
-        if let Some(mark) = info.split_whitespace().nth(1) {
-            blocks.push(Block { line, kind: kind(mark)?, text });
+        } else if let Event::Html(html) = event
+            && let Some(command) = html.trim().strip_prefix("<!-- test: ").and_then(|rest| rest.strip_suffix(" -->"))
+        {
+            blocks.push(Block { line, kind: Kind::Commands, text: format!("{command}\n") });
         }
     }
     Ok(blocks)

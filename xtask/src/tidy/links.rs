@@ -4,6 +4,7 @@
 
 use super::{File, Finding};
 use crate::markdown::{self, Link};
+use std::collections::BTreeSet;
 
 /// The page that lists all pages, and so becomes the site's table of contents.
 pub(crate) const INDEX: &str = "docs/README.md";
@@ -12,16 +13,20 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
     let find = |path: &str| files.iter().find(|file| file.path == path);
     let listed = find(INDEX).map(|index| markdown::links(INDEX, &index.text)).unwrap_or_default();
     let mut findings = Vec::new();
-    for page in files.iter().filter(|file| file.path.ends_with(".md")) {
+    let pages = || files.iter().filter(|file| file.path.ends_with(".md"));
+    let anchors: BTreeSet<(&str, String)> = pages()
+        .flat_map(|page| markdown::headings(&page.text).map(|(_, text)| (&*page.path, markdown::anchor(text))))
+        .collect();
+    for page in pages() {
         if page.path.starts_with("docs/") && page.path != INDEX && !listed.iter().any(|link| link.path == page.path) {
             findings.push(Finding::of(&page.path, format!("list this page in {INDEX}")));
         }
         for Link { line, path, anchor } in markdown::links(&page.path, &page.text) {
-            let has =
-                |target: &File, to: &str| markdown::headings(&target.text).any(|(_, h)| markdown::anchor(h) == to);
             let what = match (find(&path), anchor) {
                 (None, _) if !path.ends_with(".png") => format!("the link leads to no file: {path}"),
-                (Some(target), Some(to)) if !has(target, &to) => format!("{path} has no heading for #{to}"),
+                (Some(_), Some(to)) if !anchors.contains(&(&path, to.clone())) => {
+                    format!("{path} has no heading for #{to}")
+                }
                 _ => continue,
             };
             findings.push(Finding::at(&page.path, line, what));
