@@ -7,4 +7,5 @@ pub(crate) mod durable;
 pub(crate) mod file_watch;
 pub(crate) mod git_ignore;
 pub(crate) mod key_file;
+pub(crate) mod text;
 pub(crate) mod tls_pair;

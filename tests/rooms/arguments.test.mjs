@@ -127,7 +127,7 @@ test("an export is imported however it was saved", async (t) => {
     assert.equal(history("export", "--data-dir", name).stdout.split("\n")[2], text.split("\n")[2], name);
   }
   writeFileSync(file, Buffer.from(`\ufeff${readFileSync(file, "utf8")}`, "utf16le"));
-  assert.match(history("import", file, "--data-dir", "wide").stderr, /UTF-16/);
+  assert.match(history("import", file, "--data-dir", "wide").stderr, /saved\.jsonl.* line 1 is not UTF-8 text/);
 });
 
 test("relayed numbers stay numbers, and a refusal names the missing permission", async (t) => {

@@ -56,11 +56,10 @@ impl JourneySettings {
 
 fn read_table(file: &Path, scenario: &str, peak: u32) -> Result<Table, UsageError> {
     let invalid = |reason: String| UsageError::File { file: file.to_owned(), reason };
-    let bytes = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
-    let (text, is_guess) = input::decode_spreadsheet(&bytes).map_err(|reason| invalid(reason.to_owned()))?;
-    if is_guess {
-        eprintln!("warning: {} is not UTF-8, and is read as Windows-1252", file.display());
-    }
+    let text = input::read_text(file).map_err(|error| {
+        let format = if error.kind() == std::io::ErrorKind::InvalidData { ", in the CSV format" } else { "" };
+        invalid(format!("{error}{format}"))
+    })?;
     let table = Table::parse(&text, scenario).map_err(invalid)?;
     if table.columns().is_empty() {
         eprintln!("warning: the journey uses no column of {}, whose first row must name them", file.display());

@@ -69,7 +69,7 @@ impl WorkerArgs {
 /// The file cannot be read or the key is too short.
 pub(crate) fn read_key(file: &Path) -> anyhow::Result<Vec<u8>> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read the key in {}", file.display()))?;
-    let key = bytes.strip_prefix(crate::util::input::BOM.as_bytes()).unwrap_or(&bytes).trim_ascii().to_vec();
+    let key = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).trim_ascii().to_vec();
     anyhow::ensure!(key.len() >= KEY_BYTES_MIN, "the key in {} is shorter than {KEY_BYTES_MIN} bytes", file.display());
     Ok(key)
 }

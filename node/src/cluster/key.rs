@@ -18,7 +18,7 @@ use mesh::{ClusterKey, ClusterKeys, NodeId};
 
 use crate::{
     config::{previous_of, read_key_file},
-    files::{file_watch, key_file::BOM},
+    files::file_watch,
     shard::context::Context,
     state::NodeState,
 };
@@ -41,18 +41,7 @@ pub(crate) fn read(path: &Path) -> Result<ClusterKeys, String> {
 }
 
 fn key(path: &Path) -> Result<ClusterKey, String> {
-    let mut bytes = read_key_file(path)?;
-    // Nodes of version 0.1.0 use a byte order mark as part of the key. Dropping it would split a cluster during its
-    // upgrade.
-    let saved = file_watch::read(path)?;
-    if saved.starts_with(BOM) {
-        static WARNED: std::sync::Once = std::sync::Once::new();
-        WARNED.call_once(|| {
-            let file = path.display();
-            tracing::warn!(%file, "the cluster key starts with a byte order mark (BOM); every node's copy must have it");
-        });
-        bytes = saved.trim_ascii().to_vec();
-    }
+    let bytes = read_key_file(path)?;
     ClusterKey::from_bytes(&bytes).map_err(|error| format!("{} is not a valid cluster key: {error}", path.display()))
 }
 

@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::files::key_file::without_bom;
+use crate::files::{key_file::without_bom, text};
 
 /// Shortest key in bytes, after white space around it was removed.
 pub const KEY_BYTES_MIN: usize = 32;
@@ -24,12 +24,15 @@ const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// # Errors
 /// A message that names the file and why it is not a usable key.
 pub fn read_key_file(path: &Path) -> Result<Vec<u8>, String> {
-    let key = read_trimmed(path)?;
+    let key = without_bom(&read(path)?).trim_ascii().to_vec();
+    if key.iter().filter(|byte| **byte == 0).count() > key.len() / 3 {
+        return Err(format!("{} has too many zero bytes for a key; if it is UTF-16, save it as UTF-8", path.display()));
+    }
     check_key(&key).map_err(|why| format!("{} {why}", path.display()))?;
     Ok(key)
 }
 
-fn read_trimmed(path: &Path) -> Result<Vec<u8>, String> {
+fn read(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
@@ -37,7 +40,7 @@ fn read_trimmed(path: &Path) -> Result<Vec<u8>, String> {
     if bytes.len() as u64 > KEY_FILE_BYTES_MAX {
         return Err(format!("{} is too long for a key", path.display()));
     }
-    Ok(without_bom(&bytes).map_err(|why| format!("{} {why}", path.display()))?.trim_ascii().to_vec())
+    Ok(bytes)
 }
 
 /// Checks that a key is long and varied enough.
@@ -71,8 +74,8 @@ pub(crate) fn previous_of(path: &Path) -> Option<PathBuf> {
 /// # Errors
 /// A message that names the file and the cause.
 pub fn read_password_file(path: &Path) -> Result<String, String> {
-    let password =
-        String::from_utf8(read_trimmed(path)?).map_err(|_| format!("{} is not UTF-8 text", path.display()))?;
+    let bytes = read(path)?;
+    let password = text::decode(&bytes).map_err(|why| format!("{}: {why}", path.display()))?.trim_ascii().to_owned();
     if password.is_empty() { Err(format!("{} is empty", path.display())) } else { Ok(password) }
 }
 

@@ -586,6 +586,26 @@ fn a_key_is_trimmed_and_must_be_long_and_varied() {
 }
 
 #[test]
+fn a_key_stays_bytes_and_a_password_is_text() {
+    const TEXT: &str = "Schlüssel-0123456789abcdef0123456789";
+    let read = |bytes: &[u8]| read_key_file(key_file(bytes).path());
+    let password = |bytes: &[u8]| read_password_file(key_file(bytes).path());
+    // The first two are also valid UTF-16.
+    for start in [[0xff, 0xfe], [0xfe, 0xff], [0, 0x80]] {
+        let binary: Vec<u8> = start.into_iter().chain(100..140).collect();
+        assert_eq!(read(&binary).unwrap(), binary);
+    }
+    let marked = format!("\u{feff}{TEXT}\r\n");
+    assert_eq!(read(marked.as_bytes()).unwrap(), TEXT.as_bytes());
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(order).collect();
+        assert!(read(&wide).unwrap_err().contains("UTF-16") && read(&wide[2..]).unwrap_err().contains("UTF-16"));
+        assert_eq!(password(&wide).unwrap(), TEXT);
+    }
+    assert!(password(b"K\xf6ln").unwrap_err().contains("line 1 is not UTF-8 text"));
+}
+
+#[test]
 fn a_world_readable_secret_is_a_warning() {
     let key = key_file(b"0123456789abcdef0123456789abcdef");
     let load = || from_file(&format!("[cluster]\nkey_file = \"{}\"", key.path().display())).unwrap();

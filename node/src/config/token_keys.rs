@@ -18,7 +18,11 @@ use serde::Deserialize;
 
 use crate::{
     config::{Algorithm, Jwt, KeySet, check_key, previous_of, read_key_file},
-    files::key_file::{BOM, read_pem, read_text},
+    files::{
+        file_watch,
+        key_file::{read_pem, without_bom},
+        text,
+    },
 };
 
 /// The keys that verify tokens.
@@ -73,7 +77,7 @@ impl Keys {
     pub(crate) fn reread(jwt: &Jwt) -> Result<LoadedKeys, String> {
         let algorithm = jwt.algorithm;
         if let Some(KeySet::File(path)) = &jwt.jwks {
-            return LoadedKeys::in_set(&read_text(path)?, algorithm, &path.display().to_string());
+            return LoadedKeys::in_set(&file_watch::read(path)?, algorithm, &path.display().to_string());
         }
         let Some(path) = &jwt.key_file else {
             return Ok(LoadedKeys { keys: Keys { algorithm, keys: None }, problem: None });
@@ -138,9 +142,10 @@ impl Keys {
 
 impl LoadedKeys {
     /// Parses a JSON Web Key Set. `source` names it in messages.
-    pub(crate) fn in_set(text: &[u8], algorithm: Algorithm, source: &str) -> Result<LoadedKeys, String> {
-        let set: Set = serde_json::from_slice(text.strip_prefix(BOM).unwrap_or(text))
-            .map_err(|error| format!("{source} is not a JSON Web Key Set: {error}"))?;
+    pub(crate) fn in_set(bytes: &[u8], algorithm: Algorithm, source: &str) -> Result<LoadedKeys, String> {
+        let json = text::decode(bytes).map_err(|why| format!("{source}: {why}"))?;
+        let set: Set =
+            serde_json::from_str(&json).map_err(|error| format!("{source} is not a JSON Web Key Set: {error}"))?;
         let (mut keys, mut problem) = (Vec::new(), None);
         for jwk in set.keys.iter().filter_map(|jwk| Jwk::deserialize(jwk).ok()) {
             let Some(bytes) = jwk.bytes_for(algorithm) else { continue };
@@ -197,7 +202,7 @@ fn of_file(path: &Path, algorithm: Algorithm) -> Result<Vec<Key>, String> {
     let (name, algorithm_name) = (path.display(), algorithm.as_str());
     let keys = if algorithm.is_symmetric() {
         // A public key is known to everyone, so it must never be accepted as the secret.
-        if let Some(kind) = public_key::recognize(&read_text(path)?) {
+        if let Some(kind) = public_key::recognize(without_bom(&file_watch::read(path)?)) {
             return Err(format!(
                 "{name} holds {kind}, and {algorithm_name} needs a secret; is auth.jwt.algorithm another one?"
             ));

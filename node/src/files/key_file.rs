@@ -1,7 +1,7 @@
 //! Reads files with keys and certificates in the forms in which editors and shells save them.
 //!
-//! A UTF-8 byte order mark is skipped. UTF-16, which PowerShell's `>` writes, is refused with an error that names the
-//! encoding. No error contains a key.
+//! Invariant: a secret key stays bytes, because it may be binary, and because the programs that share it read bytes. No
+//! error contains a key.
 
 use std::path::Path;
 
@@ -10,34 +10,9 @@ use crate::files::file_watch;
 /// The UTF-8 byte order mark.
 pub(crate) const BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// Returns the content of a file without its byte order mark.
-///
-/// # Errors
-/// The content is UTF-16. The message continues a sentence that begins with the file's name.
-pub(crate) fn without_bom(content: &[u8]) -> Result<&[u8], &'static str> {
-    if is_utf16(content) {
-        return Err("is saved as UTF-16; save it as UTF-8");
-    }
-    Ok(content.strip_prefix(BOM).unwrap_or(content))
-}
-
-/// Whether the content starts with ASCII text in UTF-16. A byte order mark alone is no proof, since a random secret may
-/// begin with those bytes.
-fn is_utf16(content: &[u8]) -> bool {
-    const UNITS: usize = 8;
-    let text = [b"\xff\xfe", b"\xfe\xff"].iter().find_map(|mark| content.strip_prefix(*mark)).unwrap_or(content);
-    let Some(start) = text.get(..2 * UNITS) else { return false };
-    let is_text = |byte: u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
-    [(0, 1), (1, 0)].iter().any(|&(low, high)| start.chunks(2).all(|unit| is_text(unit[low]) && unit[high] == 0))
-}
-
-/// Reads a small text file, such as a set of keys.
-///
-/// # Errors
-/// A sentence that names the file and the cause.
-pub(crate) fn read_text(path: &Path) -> Result<Vec<u8>, String> {
-    let content = file_watch::read(path)?;
-    without_bom(&content).map(<[u8]>::to_vec).map_err(|why| format!("{} {why}", path.display()))
+/// Returns the content without a UTF-8 byte order mark.
+pub(crate) fn without_bom(content: &[u8]) -> &[u8] {
+    content.strip_prefix(BOM).unwrap_or(content)
 }
 
 /// Reads a PEM file and normalizes its line ends and indentation. Binary content is returned unchanged.
@@ -45,12 +20,14 @@ pub(crate) fn read_text(path: &Path) -> Result<Vec<u8>, String> {
 /// # Errors
 /// A sentence that names the file and the cause.
 pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
-    let content = read_text(path)?;
+    let content = file_watch::read(path)?;
     if is_der(&content) {
         return Ok(content);
     }
+    // Comments between the blocks may be in any encoding. An invalid byte within a block fails as base64.
+    let (text, ..) = encoding_rs::UTF_8.decode(&content);
     // Keys that went through JSON or an environment variable have `\n` as two characters.
-    let text = String::from_utf8_lossy(&content).replace("\\r", "\r").replace("\\n", "\n");
+    let text = text.replace("\\r", "\r").replace("\\n", "\n");
     // Concatenated files have a byte order mark in the middle.
     let lines = text.split(['\r', '\n']).map(|line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}'));
     Ok(lines
@@ -97,18 +74,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn utf16_is_recognized_in_both_byte_orders_with_or_without_a_mark() {
-        for text in ["a secret of some length", "\u{feff}a secret of some length"] {
-            for order in [u16::to_le_bytes, u16::to_be_bytes] {
-                let content: Vec<u8> = text.encode_utf16().flat_map(order).collect();
-                assert!(without_bom(&content).unwrap_err().contains("UTF-16"));
-            }
-        }
-        let binary: Vec<u8> = [0xff, 0xfe].into_iter().chain(100..140).collect();
-        assert_eq!(without_bom(&binary), Ok(&binary[..]));
-    }
-
-    #[test]
     fn every_way_to_save_a_pem_file_reads_the_same() {
         let clean = "-----BEGIN X-----\nAAAA\n-----END X-----\n";
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -116,6 +81,11 @@ mod tests {
         for text in line_ends.into_iter().chain([format!("\u{feff}{clean}"), clean.trim().to_owned()]) {
             std::fs::write(file.path(), &text).unwrap();
             assert_eq!(read_pem(file.path()).unwrap(), clean.as_bytes(), "{text:?}");
+        }
+        let wide: Vec<u8> = format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [wide, [b"friendlyName: K\xf6ln\n", clean.as_bytes()].concat()] {
+            std::fs::write(file.path(), &bytes).unwrap();
+            assert!(read_pem(file.path()).unwrap().ends_with(clean.as_bytes()), "{bytes:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, Read};
 
 use serde::de::IgnoredAny;
 
-use crate::files::key_file::{BOM, without_bom};
+use crate::files::key_file::BOM;
 
 /// The size limit of the first record, which is the header. It is low, so that an unrelated large file is not read into
 /// memory.
@@ -30,8 +30,6 @@ pub(crate) struct Records<R> {
 pub(crate) enum RecordError {
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
-    #[error("{0}")]
-    Encoding(&'static str),
     #[error("line {0} {1}")]
     Line(u64, &'static str),
 }
@@ -39,7 +37,6 @@ pub(crate) enum RecordError {
 impl<R: BufRead> Records<R> {
     pub(crate) fn new(mut input: R) -> Result<Records<R>, RecordError> {
         let start = input.fill_buf()?;
-        without_bom(start).map_err(RecordError::Encoding)?;
         let line_end = if start.contains(&b'\r') && !start.contains(&b'\n') { b'\r' } else { b'\n' };
         if start.starts_with(BOM) {
             input.consume(BOM.len());
@@ -64,7 +61,8 @@ impl<R: BufRead> Records<R> {
             return Err(RecordError::Line(number, "is cut short"));
         }
         self.bytes_max = RECORD_BYTES_MAX;
-        let text = String::from_utf8(record).map_err(|_| RecordError::Line(number, "is not UTF-8 text"))?;
+        let text = String::from_utf8(record)
+            .map_err(|_| RecordError::Line(number, "is not UTF-8 text; save the file as UTF-8"))?;
         Ok(Some((number, text)))
     }
 

@@ -143,7 +143,7 @@ fn a_file_is_read_in_the_encodings_and_line_ends_of_common_editors() {
     }
     assert!(read(b"[log]\n# Gr\xfc\xdfe\n").unwrap_err().contains("line 2 is not UTF-8"));
     let unmarked: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    assert!(read(&unmarked).unwrap_err().contains("UTF-16"));
+    assert!(read(&unmarked).unwrap_err().contains("line 1 is not UTF-8 text"));
 }
 
 #[test]
