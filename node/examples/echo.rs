@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use starling::{
     app,
-    config::{self, HostInfo, Size, Sources},
+    config::{HostInfo, NodeConfig, Size, Sources},
     handler::{Ack, Admission, Args, Event, Handled, Handler, Handshake, Layer, Message, Refused, Socket},
 };
 
@@ -67,9 +67,8 @@ fn main() -> anyhow::Result<()> {
     let settings = SETTINGS.iter().chain(COMPRESSION.iter().filter(|_| large));
     let environment = settings.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
     let facts = HostInfo { host_name: "echo".to_owned(), cores: 1 };
-    let loaded = config::load(&Sources { file: None, environment, flags: Vec::new(), facts });
-    let mut loaded = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?;
-    let config = &mut loaded.config;
+    let loaded = NodeConfig::load(&Sources { file: None, environment, flags: Vec::new(), facts }, "");
+    let mut config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?;
     let engine = std::env::args().any(|argument| argument == "--engine");
     if engine {
         config.socketio.path = "/engine.io/".to_owned();
@@ -85,5 +84,5 @@ fn main() -> anyhow::Result<()> {
         config.server.listen.set_port(port);
         config.server.admin_listen.set_port(0);
     }
-    app::serve_with(loaded, Echo(if engine { Layer::EngineIo } else { Layer::SocketIo }))
+    app::serve_with(config, Echo(if engine { Layer::EngineIo } else { Layer::SocketIo }))
 }

@@ -84,9 +84,7 @@ const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(20);
 const SAVE_ATTEMPTS: u32 = 250;
 
-/// Runs a node until SIGTERM or SIGINT. On SIGHUP, a configuration that was loaded from sources is reloaded.
-///
-/// `config` is a [`NodeConfig`], a [`Loaded`](crate::config::Loaded) or a [`Config`](crate::config::Config).
+/// Runs a node until SIGTERM or SIGINT. On SIGHUP, it reads the configuration's sources again.
 ///
 /// # Errors
 /// The node could not start, or could not stop cleanly. The message explains what to do.

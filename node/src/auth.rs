@@ -28,7 +28,7 @@ use crate::{
         identity::{Grant, Identity},
     },
     config::{
-        Algorithm, Auth, Config, Jwt, KeySet,
+        Algorithm, Auth, Jwt, KeySet, NodeConfig,
         token_keys::{Keys, LoadedKeys, Unverified},
     },
     files::file_watch,
@@ -164,7 +164,7 @@ impl Authenticator {
     ///
     /// # Errors
     /// A message that explains why a key file is unusable.
-    pub(crate) fn new(config: &Config, names: Names, metrics: Arc<Metrics>) -> Result<Authenticator, String> {
+    pub(crate) fn new(config: &NodeConfig, names: Names, metrics: Arc<Metrics>) -> Result<Authenticator, String> {
         let auth = config.auth.clone();
         let keys = if auth.jwt.is_on() { Some(ArcSwap::from_pointee(Keys::read(&auth.jwt)?)) } else { None };
         let issuer = match &auth.jwt.jwks {
@@ -208,7 +208,7 @@ impl Authenticator {
     }
 
     /// Applies a reloaded configuration to future checks. Connected clients are unaffected.
-    pub(crate) fn reconfigure(&self, config: &Config) {
+    pub(crate) fn reconfigure(&self, config: &NodeConfig) {
         self.auth.store(Arc::new(config.auth.clone()));
         self.rooms_max.store(config.limits.rooms_per_socket, Ordering::Relaxed);
         self.token_bytes_max.store(config.limits.connect_bytes.bytes(), Ordering::Relaxed);

@@ -53,10 +53,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::admin_client::AdminArgs;
 use crate::app::ApplicationExit;
-use crate::config::{Loaded, NodeConfig, Problem, check_path};
-
-/// Runs a node until it stops. Returns an error if the node could not start or failed.
-pub type Serve = fn(Loaded) -> Result<(), anyhow::Error>;
+use crate::config::{NodeConfig, Problem, check_path};
 
 /// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -354,8 +351,10 @@ struct ExplainArgs {
 }
 
 /// Runs the command given on this process's command line. Usage errors exit with code 2.
-pub fn run(serve: Serve) -> ExitCode {
-    run_with("", |config| serve(config.into_loaded()))
+///
+/// The commands `serve` and `start` pass their configuration to `serve`, which runs the node until it stops.
+pub fn run(serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> ExitCode {
+    run_with("", serve)
 }
 
 /// Like [`run`], with configuration keys that the program sets. Every command that loads the configuration applies

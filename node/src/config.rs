@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - A loaded configuration is complete and validated. No reader validates it again.
-//! - Every key is defined once, in [`KEYS`]. Parsing, `config show`, `config env` and the example file derive from it.
+//! - Every key is defined once, in `KEYS`. Parsing, `config show`, `config env` and the example file derive from it.
 //! - A key that this version does not implement is refused as unknown. No key is accepted and then ignored.
 //! - All problems are reported together, one per line, and loading has no side effects.
 
@@ -52,14 +52,16 @@ mod workers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use crate::net::url::Url;
-pub(crate) use admin::ADMIN_UI_NAMESPACE;
-pub use admin::{Admin, ApiKey, Role, read_api_key};
+pub(crate) use admin::{ADMIN_UI_NAMESPACE, read_api_key};
+pub use admin::{Admin, ApiKey, Role};
+use advertise::Advertise;
+#[cfg(test)]
+pub(crate) use auth::Audiences;
 pub use auth::{Algorithm, Auth, Jwt, KeySet};
 pub(crate) use backend::EnumSet;
 pub use backend::{Backend, Webhooks};
@@ -67,10 +69,11 @@ pub(crate) use balance::Balancing;
 pub use bridge::{Bridge, BridgeMode, Channel, Commands, Redis, RedisUrl};
 pub(crate) use cluster_secret::{ClusterSecret, SECRET_VARIABLES};
 pub(crate) use http_options::{HttpOptions, Replies};
-pub(crate) use key::nearest;
-pub use key::{KEYS, Key};
+use key::Key;
+pub(crate) use key::{KEYS, nearest};
 pub(crate) use launch::{AdapterMode, HeldKey, Launch};
 pub use limits::Limits;
+pub use loading::{Loaded, load};
 pub(crate) use move_sessions::MoveSessions;
 pub(crate) use namespace::RECOVERY_WINDOW;
 pub use namespace::{Access, Class, HistoryRule, Namespace, Recovery, Relay, RoomRule};
@@ -79,47 +82,12 @@ pub use origins::Origins;
 pub(crate) use origins::canonical_origin;
 pub use problem::{Code, Origin, Problem};
 pub(crate) use reload::{changes, merge_reloadable};
-pub use render::{environment, environment_json, example, show, show_json};
+pub(crate) use render::{environment, environment_json, example};
 pub(crate) use replay::Replay;
-pub use secret::{KEY_BYTES_MIN, read_key_file, read_password_file};
-pub(crate) use secret::{check_key, previous_of};
+pub(crate) use secret::{check_key, previous_of, read_key_file, read_password_file};
 pub use source::{File, Flag, HostInfo, Sources};
 pub(crate) use value::check_path;
 pub use value::{LogFormat, Minority, Networks, Raw, Size, StoreKind, Transports};
-pub(crate) use workers::{KeyRole, KeyRow};
-
-/// The keys that a program can set as fields. [`NodeConfig`] has every key, and this struct gains no more.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Config {
-    /// Development mode, with permissive defaults: there is no configuration file, and clients are served on loopback
-    /// only.
-    pub development: bool,
-    /// The `[server]` section.
-    pub server: Server,
-    /// The `[socketio]` section.
-    pub socketio: SocketIo,
-    /// The `[admin]` section.
-    pub admin: Admin,
-    /// The `[cluster]` section.
-    pub cluster: Cluster,
-    /// The `[store]` section.
-    pub store: Store,
-    /// The `[auth]` section.
-    pub auth: Auth,
-    /// The `[backend]` section.
-    pub backend: Backend,
-    /// The `[limits]` section.
-    pub limits: Limits,
-    /// The `[bridge]` section.
-    pub bridge: Bridge,
-    /// The `[drain]` section.
-    pub drain: Drain,
-    /// The `[log]` section.
-    pub log: Log,
-    /// Every `[[namespace]]`, in file order. Empty only in development mode, where every namespace exists and allows
-    /// everything.
-    pub namespaces: Vec<Namespace>,
-}
 
 /// `[server]`: listeners, threads and allowed browser origins.
 #[derive(Clone, Debug, PartialEq)]
@@ -132,6 +100,8 @@ pub struct Server {
     pub demo: bool,
     /// Path on the client port that responds like `/readyz`.
     pub health_path: Option<String>,
+    /// Path on the client port that responds like `/livez`.
+    pub(crate) liveness_path: Option<String>,
     /// Origins of other sites whose pages may connect.
     pub allowed_origins: Origins,
     /// Networks whose `X-Forwarded-*` headers are trusted.
@@ -142,6 +112,18 @@ pub struct Server {
     pub shards: usize,
     /// TLS on the client port.
     pub tls: TlsFiles,
+    /// Further certificates of the client port.
+    pub(crate) certificates: Vec<TlsFiles>,
+    /// The certificate of the admin port.
+    pub(crate) admin_tls: TlsFiles,
+    /// Where workers reach the admin port, if not at `admin_listen`.
+    pub(crate) admin_url: Option<Url>,
+    /// The application that receives the requests which the client port does not serve itself.
+    pub(crate) upstream: Option<Url>,
+    /// How long a request waits for the application.
+    pub(crate) upstream_wait: Duration,
+    /// Whether clients share connections to the application.
+    pub(crate) upstream_pool: bool,
 }
 
 /// `server.tls`: the certificate files of the client port. Set both or neither.
@@ -179,6 +161,8 @@ pub struct SocketIo {
     pub transports: Transports,
     /// Whether clients of Socket.IO 1 and 2 are served too.
     pub allow_eio3: bool,
+    /// The patterns of the cookies that are no credentials of a recoverable session.
+    pub(crate) recovery_ignored_cookies: Vec<String>,
     /// Prefix of the built-in events, `room:` by default.
     pub builtin_prefix: String,
     /// Whether the client bundle is served below `path`.
@@ -194,10 +178,16 @@ pub struct Cluster {
     pub ordinal: u16,
     /// UDP address of the mesh.
     pub mesh_listen: SocketAddr,
+    /// TCP address of the worker port.
+    pub(crate) worker_listen: Option<SocketAddr>,
     /// Address that peers dial, if it differs from `mesh_listen`.
-    pub advertise: Option<SocketAddr>,
+    pub(crate) advertise: Option<Advertise>,
     /// `HOST:PORT` of nodes to join. Host names are resolved again periodically.
     pub seeds: Vec<String>,
+    /// The smallest number of nodes with which the cluster is meant to run; 0 if unknown.
+    pub(crate) expected_nodes: u16,
+    /// This node's failure zone; empty for none.
+    pub(crate) zone: String,
     /// File with the key that all nodes share. The mesh runs only if this is set.
     pub key_file: Option<PathBuf>,
     /// How long the room members of an unreachable node stay listed in presence.
@@ -205,6 +195,8 @@ pub struct Cluster {
     /// How this node handles publishes while it is on the minority side of a partition, for rooms that the majority may
     /// still serve.
     pub minority: Minority,
+    pub(crate) move_sessions: MoveSessions,
+    pub(crate) balance: Balancing,
 }
 
 /// `[store]`: recent history on disk or in memory.
@@ -216,6 +208,8 @@ pub struct Store {
     pub dir: PathBuf,
     /// Limit on live payload bytes. The oldest history is evicted first.
     pub max_bytes: Size,
+    /// The patterns of the namespaces whose publishes are acknowledged only when they are on disk.
+    pub(crate) sync_namespaces: Vec<String>,
     /// Default history retention per room.
     pub history: History,
 }
@@ -252,37 +246,11 @@ pub struct Log {
     pub filter: String,
 }
 
-impl Config {
-    /// Whether this node runs the mesh, which it does if it has a cluster key.
-    pub fn is_clustered(&self) -> bool {
-        self.cluster.key_file.is_some()
-    }
-}
-
-/// A validated configuration and the origin of each value.
-#[derive(Clone, Debug)]
-pub struct Loaded {
-    /// The configuration values.
-    pub config: Config,
-    /// The origin of each value by key path, such as `namespace[0].name`. Keys that are absent have their default.
-    pub origins: BTreeMap<String, Origin>,
-    /// Problems that do not prevent the node from starting.
-    pub warnings: Vec<Problem>,
-    /// The sources to read again on reload. `None` if a program built the configuration, which is then never reloaded.
-    pub sources: Option<Sources>,
-}
-
-impl From<Config> for Loaded {
-    fn from(config: Config) -> Loaded {
-        Loaded { config, origins: BTreeMap::new(), warnings: Vec::new(), sources: None }
-    }
-}
-
-/// Reads and validates a configuration. The only inputs are `sources` and the key files that they name.
-///
-/// # Errors
-/// Every problem found, in this order: file, environment, flags, cross-key rules. The caller prints one line per
-/// problem and exits with code 78. Warnings alone are not an error.
-pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
-    NodeConfig::load(sources, "").map(NodeConfig::into_loaded)
+/// `[compression]`
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Compression {
+    /// Whether messages are compressed for clients that support it.
+    pub(crate) enabled: bool,
+    /// Smaller messages are sent uncompressed.
+    pub(crate) threshold: Size,
 }

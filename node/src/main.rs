@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    starling::cli::run_with("", starling::app::serve)
+    starling::cli::run(starling::app::serve)
 }

@@ -37,7 +37,7 @@ mod tests;
 pub(crate) mod value_log;
 
 use crate::config::{
-    Access, Class, Config, History, HistoryRule, Namespace, RECOVERY_WINDOW, Recovery, Relay, RoomRule,
+    Access, Class, History, HistoryRule, Namespace, NodeConfig, RECOVERY_WINDOW, Recovery, Relay, RoomRule,
     namespace_table::Namespaces,
     pattern::{Fit, Pattern, Rank},
 };
@@ -139,7 +139,7 @@ struct Compiled {
 
 impl Policy {
     /// Compiles the policy of a validated configuration.
-    pub(crate) fn new(config: &Config) -> Policy {
+    pub(crate) fn new(config: &NodeConfig) -> Policy {
         Policy {
             development: config.development,
             history: config.store.history.clone(),

@@ -21,7 +21,7 @@ use sha2::Sha256;
 
 use super::{Shared, refusal::ApiError};
 use crate::{
-    config::{HeldKey, KeyRole, KeyRow, Role, read_api_key},
+    config::{ApiKey, HeldKey, Role, read_api_key},
     files::file_watch,
     metrics::Metrics,
     net::http_syntax::is_forwarding,
@@ -32,7 +32,7 @@ type KeyDigest = [u8; 32];
 /// The stored form of one API key.
 #[derive(Clone, PartialEq)]
 struct StoredKey {
-    role: KeyRole,
+    role: Role,
     /// The digest that identifies the key.
     digest: KeyDigest,
     /// The derived key that signs Admin UI session tokens.
@@ -41,7 +41,7 @@ struct StoredKey {
 
 /// The API keys of the admin port.
 pub(crate) struct Keys {
-    files: ArcSwap<Vec<KeyRow>>,
+    files: ArcSwap<Vec<ApiKey>>,
     held: Vec<StoredKey>,
     /// Computes key digests, with a random secret that is private to this process.
     hasher: Hmac<Sha256>,
@@ -50,20 +50,14 @@ pub(crate) struct Keys {
 
 /// The caller's role. `None` if the request has no valid API key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct CallerRole(Option<KeyRole>);
+pub(super) struct CallerRole(Option<Role>);
 
 impl Keys {
-    /// Reads the keys from their files. The list may be empty.
+    /// Reads the keys from their files. The list may be empty. `held` are the keys that have no file.
     ///
     /// # Errors
     /// A message that names the unusable file and the reason.
-    #[cfg(test)]
-    pub(crate) fn read(files: &[crate::config::ApiKey]) -> Result<Keys, String> {
-        Keys::from_rows(&files.iter().map(KeyRow::from).collect::<Vec<_>>(), &[])
-    }
-
-    /// As [`Keys::read`], and also for the keys of workers and those that have no file.
-    pub(crate) fn from_rows(files: &[KeyRow], held: &[HeldKey]) -> Result<Keys, String> {
+    pub(crate) fn read(files: &[ApiKey], held: &[HeldKey]) -> Result<Keys, String> {
         let mut secret = [0; 64];
         getrandom::fill(&mut secret).map_err(|error| format!("cannot read random bytes from the system: {error}"))?;
         let hasher = Hmac::new(&secret.into());
@@ -77,7 +71,7 @@ impl Keys {
     ///
     /// # Errors
     /// As for [`Keys::read`]. The previous keys stay in use.
-    pub(crate) fn set_files(&self, files: &[KeyRow]) -> Result<(), String> {
+    pub(crate) fn set_files(&self, files: &[ApiKey]) -> Result<(), String> {
         let known = self.load_files(files)?;
         // Store `files` and `known` in an order that makes a request between the two stores fail authentication rather
         // than skip it.
@@ -101,12 +95,12 @@ impl Keys {
         Ok(changed)
     }
 
-    fn load_files(&self, files: &[KeyRow]) -> Result<Vec<StoredKey>, String> {
+    fn load_files(&self, files: &[ApiKey]) -> Result<Vec<StoredKey>, String> {
         let read = files.iter().map(|file| self.stored(file.role, &read_api_key(&file.key_file)?));
         read.chain(self.held.iter().cloned().map(Ok)).collect()
     }
 
-    fn stored(&self, role: KeyRole, key: &[u8]) -> Result<StoredKey, String> {
+    fn stored(&self, role: Role, key: &[u8]) -> Result<StoredKey, String> {
         Ok(StoredKey { role, digest: self.digest(key), signer: signature(key, TOKEN_CONTEXT).ok_or("cannot sign")? })
     }
 
@@ -120,17 +114,17 @@ impl Keys {
     }
 
     /// The highest role of `key`, or `None` if the key is unknown.
-    fn role_of(&self, key: &[u8]) -> Option<KeyRole> {
+    fn role_of(&self, key: &[u8]) -> Option<Role> {
         let given = self.hasher.clone().chain_update(key);
         let known = self.known.load();
         let fits = known.iter().filter(|known| given.clone().verify_slice(&known.digest).is_ok());
-        fits.map(|known| known.role).max_by_key(|role| role.api_role().map(|role| role as u8))
+        Role::highest(fits.map(|known| known.role))
     }
 
     /// Issues a session token, so that a web page need not store the key itself. It is valid until `until_s` (Unix
     /// seconds) on every node that has the key. `None` if the key is unknown.
     pub(crate) fn issue_token(&self, key: &[u8], until_s: u64) -> Option<String> {
-        self.role_of(key)?.api_role()?;
+        self.role_of(key).filter(|role| role.includes(Role::Read))?;
         let signed = signature(&signature(key, TOKEN_CONTEXT)?, until_s.to_string().as_bytes())?;
         Some(format!("{until_s}.{}", URL_SAFE_NO_PAD.encode(signed)))
     }
@@ -145,12 +139,8 @@ impl Keys {
         let is_signer = |known: &&StoredKey| {
             hmac(&known.signer).is_some_and(|signer| signer.chain_update(until).verify_slice(&signed).is_ok())
         };
-        self.known
-            .load()
-            .iter()
-            .filter(is_signer)
-            .filter_map(|known| known.role.api_role())
-            .max_by_key(|role| *role as u8)
+        Role::highest(self.known.load().iter().filter(is_signer).map(|known| known.role))
+            .filter(|role| role.includes(Role::Read))
     }
 
     fn are_required(&self) -> bool {
@@ -177,7 +167,7 @@ pub(super) async fn guard(Extract(state): Extract<Shared>, mut request: Request,
     } else if let Err(refusal) = check_loopback(&state, &request) {
         return refusal.into_response();
     } else {
-        CallerRole(Some(KeyRole::Admin))
+        CallerRole(Some(Role::Admin))
     };
     request.extensions_mut().insert(caller_role);
     let mut response = next.run(request).await;
@@ -195,18 +185,14 @@ impl CallerRole {
     /// A caller without a valid key.
     pub(super) const NONE: CallerRole = CallerRole(None);
 
-    /// Fails unless the caller may open a worker link.
-    pub(super) fn require_worker(self) -> Result<(), ApiError> {
-        if matches!(self.0, Some(KeyRole::Worker | KeyRole::Admin)) { Ok(()) } else { Err(self.refusal("worker")) }
-    }
     /// Returns the caller's role, or a refusal if that role does not include `role`.
     pub(super) fn require(self, role: Role) -> Result<Role, ApiError> {
-        self.0.and_then(KeyRole::api_role).filter(|has| has.includes(role)).ok_or_else(|| self.refusal(role.as_str()))
+        self.0.filter(|has| has.includes(role)).ok_or_else(|| self.refusal(role.as_str()))
     }
 
     /// The refusal of a call that needs this role.
     fn refusal(self, role: &str) -> ApiError {
-        let Some(has) = self.0.map(KeyRole::as_str) else {
+        let Some(has) = self.0.map(Role::as_str) else {
             return ApiError::unauthorized("send one of the keys of admin.keys: Authorization: Bearer KEY");
         };
         let message = format!("this call needs a key with the role {role}, and yours has the role {has}");
@@ -279,7 +265,6 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::config::ApiKey;
 
     const READ: &str = "a key for those who look, 32 bytes";
     const ADMIN: &str = "a key for those who rule, 32 bytes";
@@ -292,8 +277,8 @@ mod tests {
             fs::write(&key_file, key.replace(' ', "_") + "\n").unwrap();
             ApiKey { role, key_file }
         });
-        let keys = Keys::read(&[read.clone(), admin]).unwrap();
-        let role = |key: &str| keys.role_of(key.replace(' ', "_").as_bytes()).and_then(KeyRole::api_role);
+        let keys = Keys::read(&[read.clone(), admin], &[]).unwrap();
+        let role = |key: &str| keys.role_of(key.replace(' ', "_").as_bytes());
         assert_eq!((role(READ), role(ADMIN)), (Some(Role::Read), Some(Role::Admin)));
         assert_eq!((role(""), role("a key"), role(&READ[1..])), (None, None, None));
         assert_eq!(keys.reload(), Ok(false));
@@ -312,7 +297,7 @@ mod tests {
         let key = ADMIN.replace(' ', "_");
         fs::write(&key_file, &key).unwrap();
         let file = ApiKey { role: Role::Admin, key_file };
-        let [here, elsewhere] = [(); 2].map(|()| Keys::read(std::slice::from_ref(&file)).unwrap());
+        let [here, elsewhere] = [(); 2].map(|()| Keys::read(std::slice::from_ref(&file), &[]).unwrap());
         let token = here.issue_token(key.as_bytes(), 1_000).unwrap();
         assert!(!token.contains(&key) && here.issue_token(&key.as_bytes()[1..], 1_000).is_none());
         assert_eq!(elsewhere.role_of_token(&token, 999), Some(Role::Admin));

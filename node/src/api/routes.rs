@@ -209,7 +209,7 @@ impl Call {
 
     /// Returns the role under which the caller may make this call.
     fn authorize(&self, caller: &Caller) -> Result<Role, ApiError> {
-        let is_open = OPEN_TO_WORKERS.contains(&self.name) && caller.role.require_worker().is_ok();
+        let is_open = OPEN_TO_WORKERS.contains(&self.name) && caller.role.require(Role::Worker).is_ok();
         if is_open { Ok(self.role) } else { caller.role.require(self.role) }
     }
 

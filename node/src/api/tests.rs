@@ -109,7 +109,7 @@ pub(super) fn state(loopback: bool) -> State {
         rebalance: Arc::new(FakeRebalance),
         stop: Arc::new(FakeStop::default()),
         rights: Arc::new(FakeRights),
-        keys: Arc::new(Keys::read(&[]).unwrap()),
+        keys: Arc::new(Keys::read(&[], &[]).unwrap()),
         taps: Arc::new(Semaphore::new(TAPS_MAX)),
         loopback,
         refresh: Arc::new(|| ()),

@@ -28,7 +28,7 @@ use super::{
     serve::{Encryption, accept_all},
 };
 use crate::{
-    config::{HeldKey, KeyRole, NodeConfig},
+    config::{HeldKey, NodeConfig, Role},
     files::tls_pair::provider,
     logging::log_limit::warn_limited,
     metrics::ApiResult,
@@ -49,12 +49,12 @@ pub(crate) struct WorkerPort {
 impl WorkerPort {
     /// Binds the port. `None` if the node has no secret.
     pub(crate) fn bind(config: &NodeConfig) -> anyhow::Result<Option<WorkerPort>> {
-        let (Some(secret), Some(address)) = (config.secret(), config.worker_listen) else { return Ok(None) };
+        let (Some(secret), Some(address)) = (config.secret(), config.cluster.worker_listen) else { return Ok(None) };
         let listener = dual_stack::listen(address).with_context(|| {
             format!("cannot listen on {address} for other instances; STARLING_CLUSTER=NAME:PORT selects other ports")
         })?;
-        let held = secret.keys(KeyRole::Worker);
-        let keys = Keys::from_rows(&[], &held).map_err(|why| anyhow!(why))?;
+        let held = secret.keys(Role::Worker);
+        let keys = Keys::read(&[], &held).map_err(|why| anyhow!(why))?;
         Ok(Some(WorkerPort { listener, acceptor: acceptor(&held)?, keys }))
     }
 
@@ -71,7 +71,7 @@ pub(super) fn has_key(node: &Node, request: &Request) -> bool {
     let settings = node.context().settings();
     let (Some(secret), Some(given)) = (settings.config.secret(), bearer(request.headers())) else { return false };
     // The time that a comparison of digests takes reveals nothing about the key.
-    secret.keys(KeyRole::Worker).iter().any(|key| Sha256::digest(&key.text) == Sha256::digest(given))
+    secret.keys(Role::Worker).iter().any(|key| Sha256::digest(&key.text) == Sha256::digest(given))
 }
 
 /// Also guards the probes and metrics, which the admin port serves to every caller.

@@ -17,6 +17,7 @@ use super::{
     worker_port,
 };
 use crate::{
+    config::Role,
     links::{
         directory::{self, Port, WorkersReport},
         session,
@@ -75,7 +76,7 @@ fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {
 }
 
 fn check_caller(state: &Shared, request: &Request) -> Result<(), ApiError> {
-    request.extensions().get().copied().unwrap_or(CallerRole::NONE).require_worker()?;
+    request.extensions().get().copied().unwrap_or(CallerRole::NONE).require(Role::Worker)?;
     if !state.node.context().settings().config.workers.enabled {
         return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
     }

@@ -20,7 +20,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
     api::Keys,
-    config::{KeyRow, NodeConfig, Problem, Sources, changes, merge_reloadable, preflight},
+    config::{NodeConfig, Problem, Sources, changes, merge_reloadable, preflight},
     metrics::ReloadResult,
     platform,
     runtime::{
@@ -72,7 +72,7 @@ impl ConfigReloader {
     /// Creates the reloader of a node that has just started. Without a file there is nothing to reload.
     pub(crate) fn new(context: &NodeState, api_keys: Arc<Keys>, set_filter: SetFilter) -> ConfigReloader {
         let settings = context.settings();
-        let sources = settings.config.sources.clone().filter(|sources| sources.file.is_some());
+        let sources = Some(settings.config.sources.clone()).filter(|sources| sources.file.is_some());
         ConfigReloader { sources, set_filter, api_keys }
     }
 
@@ -128,7 +128,7 @@ impl ConfigReloader {
         config.sources.clone_from(&found.sources);
         // Run all fallible steps before applying the rest.
         preflight::descriptors(&config, &found.origins).map_err(|why| vec![why.to_string()])?;
-        self.api_keys.set_files(&KeyRow::of(&config)).map_err(|why| vec![format!("admin.keys: {why}")])?;
+        self.api_keys.set_files(&config.admin.keys).map_err(|why| vec![format!("admin.keys: {why}")])?;
         if config.log.filter != before.config.log.filter {
             (self.set_filter)(&config.log.filter).map_err(|why| vec![why])?;
         }

@@ -38,7 +38,7 @@ use crate::{
         shard_thread::{self, SavedSlots},
     },
     cluster::key,
-    config::{Config, NodeConfig, StoreKind, preflight},
+    config::{NodeConfig, StoreKind, preflight},
     extensions::redis,
     net::dual_stack,
     platform,
@@ -257,7 +257,7 @@ fn cluster_keys(config: &NodeConfig) -> anyhow::Result<Option<ClusterKeys>> {
 }
 
 /// Whether client publishes are forwarded to the Redis bridge.
-fn publishes_to_bridge(config: &Config) -> bool {
+fn publishes_to_bridge(config: &NodeConfig) -> bool {
     config.bridge.redis.url.is_some() && config.bridge.redis.mode.tells()
 }
 

@@ -169,7 +169,11 @@ fn a_set_without_a_usable_key_replaces_the_previous_one() {
 
 #[test]
 fn attack_wrong_audience_and_issuer() {
-    let wanted = Jwt { audience: Some("chat".into()), issuer: Some("us".into()), ..jwt(Algorithm::Hs256) };
+    let wanted = Jwt {
+        audience: crate::config::Audiences(vec!["chat".into()]),
+        issuer: Some("us".into()),
+        ..jwt(Algorithm::Hs256)
+    };
     let verified = |more: Value| verify_token(&signed(&with(&more)), &ours(), &wanted, NOW_MS).map(|_| ());
     assert_eq!(verified(json!({"aud": "chat", "iss": "us"})), Ok(()));
     assert_eq!(verified(json!({"aud": ["mail", "chat"], "iss": "us"})), Ok(()));

@@ -45,7 +45,7 @@ pub(super) fn load(arguments: RunArgs, overrides: &str) -> Result<NodeConfig, Ve
     }
     // The remaining values depend on the configured ones.
     let configured = NodeConfig::load_for(Some(launch.clone()), &sources, overrides)?;
-    if configured.upstream.is_none() {
+    if configured.server.upstream.is_none() {
         launch.defaults.push(flag(RUN, "workers.serve_http", "true"));
     }
     if let Some(port) = port {

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     api::{RevokeReport, RevokeRequest},
     auth::{self, BadToken, issuer::Issuer},
-    config::{Config, Flag, Jwt, KeySet, NodeConfig, Raw, token_keys::Keys},
+    config::{Flag, Jwt, KeySet, NodeConfig, Raw, token_keys::Keys},
     logging::terminal::{printable, printable_json},
     runtime::{self, clock},
 };
@@ -142,12 +142,12 @@ fn mint(arguments: &Mint, overrides: &str) -> Result<(), Exit> {
 }
 
 /// Checks a token as a node with this configuration would, except for revocations.
-fn check(token: &str, keys: &Keys, config: &Config, now_ms: u64) -> Result<(), BadToken> {
+fn check(token: &str, keys: &Keys, config: &NodeConfig, now_ms: u64) -> Result<(), BadToken> {
     let token = auth::within_limit(token, config.limits.connect_bytes.bytes())?;
     auth::verify_token(token, keys, &config.auth.jwt, now_ms).map(drop)
 }
 
-fn claims(arguments: &Mint, config: &Config, now: u64, random: [u8; 12]) -> Value {
+fn claims(arguments: &Mint, config: &NodeConfig, now: u64, random: [u8; 12]) -> Value {
     let name = URL_SAFE_NO_PAD.encode(random);
     let mut claims = Map::new();
     let mut put = |name: &str, value: Value| claims.insert(name.to_owned(), value);
@@ -157,7 +157,7 @@ fn claims(arguments: &Mint, config: &Config, now: u64, random: [u8; 12]) -> Valu
     put("jti", json!(name));
     let (jwt, rooms, caps) = (&config.auth.jwt, &arguments.rooms, &arguments.capabilities);
     let more = [
-        ("aud", jwt.audience.as_ref().map(|audience| json!(audience))),
+        ("aud", jwt.audiences().next().map(|audience| json!(audience))),
         ("iss", jwt.issuer.as_ref().map(|issuer| json!(issuer))),
         ("info", arguments.info.clone()),
         ("rooms", (!rooms.is_empty()).then(|| json!(rooms))),

@@ -29,21 +29,28 @@ impl Default for ApiKey {
 }
 
 choice! {
-    /// The permissions of an API key. Each role includes those before it.
+    /// The permissions of an API key.
     Role {
         /// Allows queries.
         Read = "read",
         /// Also allows publishing and emitting to clients.
         Publish = "publish",
-        /// Also allows changing room membership and history, and operating the cluster.
-        Admin = "admin"
+        /// Also allows changing room membership and history, operating the cluster, and a worker's link.
+        Admin = "admin",
+        /// Allows a worker's link, and nothing else.
+        Worker = "worker"
     }
 }
 
 impl Role {
     /// Whether this role includes `other`.
     pub fn includes(self, other: Role) -> bool {
-        self as u8 >= other as u8
+        self == other || matches!((self, other), (Role::Admin, _) | (Role::Publish, Role::Read))
+    }
+
+    /// The role of a key that is listed several times. Any role of the HTTP API wins over that of a worker.
+    pub(crate) fn highest(roles: impl Iterator<Item = Role>) -> Option<Role> {
+        roles.max_by_key(|role| (role.includes(Role::Read), *role as u8))
     }
 }
 
@@ -51,7 +58,7 @@ impl Role {
 ///
 /// # Errors
 /// A message that names the file and the cause. It never contains the key.
-pub fn read_api_key(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn read_api_key(path: &Path) -> Result<Vec<u8>, String> {
     let key = read_key_file(path)?;
     let sendable = key.iter().all(u8::is_ascii_graphic);
     if sendable { Ok(key) } else { Err(format!("{} holds bytes that no HTTP header can carry", path.display())) }

@@ -7,8 +7,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::{
-    NodeConfig, Raw,
-    value::{Setting, quote, word},
+    Raw,
+    value::{Setting, word},
 };
 
 /// The readings of the configured text; at least one exists.
@@ -16,13 +16,24 @@ use super::{
 pub(crate) struct Advertise {
     with_port: Option<SocketAddr>,
     bare: Option<IpAddr>,
+    /// The port of `bare`. Loading sets it after it has read all keys.
+    mesh_port: u16,
 }
 
 impl Advertise {
+    pub(super) fn with_mesh_port(self, mesh_port: u16) -> Advertise {
+        Advertise { mesh_port, ..self }
+    }
+
+    /// The likelier reading.
+    pub(crate) fn address(self) -> Option<SocketAddr> {
+        self.readings().next()
+    }
+
     /// The addresses that the text can mean, the likelier one first.
-    pub(crate) fn readings(self, mesh_port: u16) -> impl Iterator<Item = SocketAddr> {
-        let mut readings = [self.bare.map(|ip| SocketAddr::new(ip, mesh_port)), self.with_port];
-        if self.with_port.is_some_and(|address| address.port() == mesh_port) {
+    pub(crate) fn readings(self) -> impl Iterator<Item = SocketAddr> {
+        let mut readings = [self.bare.map(|ip| SocketAddr::new(ip, self.mesh_port)), self.with_port];
+        if self.with_port.is_some_and(|address| address.port() == self.mesh_port) {
             readings.reverse();
         }
         readings.into_iter().flatten()
@@ -38,51 +49,25 @@ impl Setting for Advertise {
             || text.rsplit_once(':').and_then(|(host, port)| Some(SocketAddr::new(ip(host)?, port.parse().ok()?)));
         match (SocketAddr::read(raw).ok().or_else(split), ip(&text)) {
             (None, None) => Err("needs an IP address, with or without a port, such as \"10.0.0.7\"".to_owned()),
-            (with_port, bare) => Ok(Advertise { with_port, bare }),
+            (with_port, bare) => Ok(Advertise { with_port, bare, mesh_port: 0 }),
         }
     }
 
     fn literal(&self) -> String {
-        let bare = self.bare.map(|ip| quote(&ip.to_string()));
-        bare.unwrap_or_else(|| self.with_port.literal())
-    }
-}
-
-/// The value of the key. It is stored as it was written, and shown as the address that loading derives from it when the
-/// mesh port is known.
-pub(super) struct Advertised(Option<Advertise>);
-
-impl Advertised {
-    pub(super) fn of(config: &NodeConfig) -> Advertised {
-        let derived = config.cluster.advertise.map(|address| Advertise { with_port: Some(address), bare: None });
-        Advertised(derived.or(config.advertise))
-    }
-
-    pub(super) fn store(self, config: &mut NodeConfig) {
-        config.advertise = self.0;
-    }
-}
-
-impl Setting for Advertised {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        Setting::read(raw).map(Advertised)
-    }
-
-    fn literal(&self) -> String {
-        self.0.literal()
+        self.address().literal()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{Sources, load};
+    use crate::config::{NodeConfig, Sources};
 
     #[test]
     fn the_port_is_optional_and_so_are_the_brackets() {
         let advertised = |text: &str| {
             let environment = vec![("STARLING_CLUSTER__ADVERTISE".to_owned(), text.to_owned())];
-            let loaded = load(&Sources { environment, ..Sources::of_text(None) }).ok()?;
-            loaded.config.cluster.advertise.map(|address| address.to_string())
+            let loaded = NodeConfig::load(&Sources { environment, ..Sources::of_text(None) }, "").ok()?;
+            loaded.cluster.advertise?.address().map(|address| address.to_string())
         };
         for (text, address) in [
             ("10.0.0.7", "10.0.0.7:3002"),

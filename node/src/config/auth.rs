@@ -5,8 +5,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use super::Url;
 use super::value::{Raw, Setting, choice, text};
-use super::{Config, Url};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -32,10 +32,7 @@ pub struct Jwt {
     pub key_file: Option<PathBuf>,
     /// A JSON Web Key Set (RFC 7517, 5).
     pub jwks: Option<KeySet>,
-    /// The accepted `aud`, or the first of several. [`Jwt::audiences`] returns all of them.
-    pub audience: Option<String>,
-    /// The accepted values of the `aud` claim other than `audience`.
-    pub other_audiences: Vec<String>,
+    pub(crate) audience: Audiences,
     /// The claim that holds the user's name.
     pub user_claim: String,
     /// The required `iss` claim.
@@ -72,8 +69,7 @@ impl Default for Auth {
             algorithm: Algorithm::Hs256,
             key_file: None,
             jwks: None,
-            audience: None,
-            other_audiences: Vec::new(),
+            audience: Audiences(Vec::new()),
             user_claim: "sub".to_owned(),
             issuer: None,
             max_lifetime: 30 * DAY,
@@ -90,24 +86,13 @@ impl Jwt {
 
     /// Every accepted `aud`. A token must name at least one of them.
     pub fn audiences(&self) -> impl Iterator<Item = &str> {
-        self.audience.iter().chain(&self.other_audiences).map(String::as_str)
+        self.audience.0.iter().map(String::as_str)
     }
 }
 
-/// The value of `auth.jwt.audience`: one string or a list. It is stored in two fields of [`Jwt`].
-pub(super) struct Audiences(Vec<String>);
-
-impl Audiences {
-    pub(super) fn of(config: &Config) -> Audiences {
-        Audiences(config.auth.jwt.audiences().map(str::to_owned).collect())
-    }
-
-    pub(super) fn store(self, config: &mut Config) {
-        let mut names = self.0.into_iter();
-        config.auth.jwt.audience = names.next();
-        config.auth.jwt.other_audiences = names.collect();
-    }
-}
+/// The value of `auth.jwt.audience`: one string or a list.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Audiences(pub(crate) Vec<String>);
 
 impl Setting for Audiences {
     fn read(raw: &Raw) -> Result<Self, String> {

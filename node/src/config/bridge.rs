@@ -32,6 +32,8 @@ pub struct Redis {
     pub mode: BridgeMode,
     /// Namespaces that are bridged; empty means all.
     pub namespaces: Vec<String>,
+    /// The channels of python-socketio's `RedisManager` that are bridged in worker mode.
+    pub(crate) python_channels: Vec<String>,
     /// The commands that Redis publishers may run, in addition to publishing.
     pub commands: Commands,
     /// Channels of plain JSON messages.
@@ -62,6 +64,7 @@ impl Default for Redis {
             prefix: "socket.io".to_owned(),
             mode: BridgeMode::In,
             namespaces: Vec::new(),
+            python_channels: vec!["socketio".to_owned(), "flask-socketio".to_owned()],
             commands: Commands::default(),
             channels: Vec::new(),
         }

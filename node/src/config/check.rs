@@ -21,7 +21,7 @@ use super::defaults::ordinal_of;
 use super::secret::{is_world_readable, read_key_file};
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
-use super::{Code, Drain, KeyRow, NodeConfig, Origin, Problem, Size};
+use super::{Advertise, Code, Drain, NodeConfig, Origin, Problem, Role, Size};
 use crate::config::ADMIN_UI_NAMESPACE;
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
@@ -146,7 +146,7 @@ impl Checker<'_> {
         if let Some(path) = &self.config.server.health_path {
             self.url_path("server.health_path", path, "for example \"/healthz\"");
         }
-        if let Some(path) = &self.config.liveness_path {
+        if let Some(path) = &self.config.server.liveness_path {
             self.url_path("server.liveness_path", path, "for example \"/starling-live\"");
         }
         let prefix = &socketio.builtin_prefix;
@@ -216,15 +216,15 @@ impl Checker<'_> {
                 "set it to a file with the same 32 random bytes on every node",
             );
         }
-        if self.config.expected_nodes > 1 && !self.config.has_mesh() {
+        if self.config.cluster.expected_nodes > 1 && !self.config.has_mesh() {
             let message = "\"cluster.expected_nodes\" needs \"cluster.key_file\": without it the node runs alone";
             self.refuse(Code::Cluster, "cluster.expected_nodes", message, MAKE_A_KEY);
         }
-        if self.config.worker_listen.is_some() && self.config.secret().is_none() {
+        if self.config.cluster.worker_listen.is_some() && self.config.secret().is_none() {
             let message = "\"cluster.worker_listen\" has no effect without `starling start` and STARLING_SECRET";
             self.refuse(Code::Ignored, "cluster.worker_listen", message, "");
         }
-        let zone = &self.config.zone;
+        let zone = &self.config.cluster.zone;
         if zone.len() > ZONE_BYTES_MAX || !zone.bytes().all(|byte| byte.is_ascii_graphic()) {
             let message = format!("\"cluster.zone\" needs at most {ZONE_BYTES_MAX} ASCII characters, without spaces");
             self.refuse(Code::Cluster, "cluster.zone", message, "");
@@ -234,8 +234,10 @@ impl Checker<'_> {
             let message = format!("the node name {} does not end in its number", quote(&cluster.node));
             self.refuse(Code::Cluster, "cluster.node", message, "set cluster.ordinal, unique in the cluster");
         }
-        if let Some(advertise) =
-            cluster.advertise.filter(|address| address.ip().is_unspecified() || address.port() == 0)
+        if let Some(advertise) = cluster
+            .advertise
+            .and_then(Advertise::address)
+            .filter(|address| address.ip().is_unspecified() || address.port() == 0)
         {
             let message = format!("\"cluster.advertise\" = \"{advertise}\" is not an address that others can dial");
             self.refuse(Code::Cluster, "cluster.advertise", message, "");
@@ -249,7 +251,7 @@ impl Checker<'_> {
         if !self.config.admin.ui {
             return;
         }
-        if self.config.admin.keys.is_empty() {
+        if !self.config.admin.keys.iter().any(|key| key.role.includes(Role::Read)) {
             let message = "\"admin.ui\" = true needs a key: the client port is open to all clients";
             self.refuse(Code::Conflict, "admin.ui", message, "write an [[admin.keys]]");
         }
@@ -260,7 +262,7 @@ impl Checker<'_> {
     }
 
     fn api_keys(&mut self) {
-        for (number, key) in KeyRow::of(self.config).iter().enumerate() {
+        for (number, key) in self.config.admin.keys.iter().enumerate() {
             let path = self.nearest(&format!("admin.keys[{number}]"), "key_file");
             match read_api_key(&key.key_file) {
                 Ok(_) => self.warn_if_world_readable(&path, &key.key_file),

@@ -10,7 +10,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mesh::{ClusterKey, ClusterKeys, KeyError};
 use ring::hmac;
 
-use super::{Code, HeldKey, KeyRole, Problem, Sources, check_key, environment::items_of, read_password_file};
+use super::{Code, HeldKey, Problem, Role, Sources, check_key, environment::items_of, read_password_file};
 
 /// The variables that hold the secret or lead to it. The application inherits neither.
 pub(crate) const SECRET_VARIABLES: [&str; 2] = ["STARLING_SECRET", "STARLING_SECRET_FILE"];
@@ -65,7 +65,7 @@ impl ClusterSecret {
     }
 
     /// The API keys with this role: the one in use, and the other accepted one or else the same again.
-    pub(crate) fn keys(&self, role: KeyRole) -> [HeldKey; 2] {
+    pub(crate) fn keys(&self, role: Role) -> [HeldKey; 2] {
         let secrets = [&self.used, self.accepted.as_ref().unwrap_or(&self.used)];
         secrets.map(|secret| HeldKey { role, text: derive(secret, role.as_str()) })
     }

@@ -6,7 +6,7 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 
-use super::{Code, Flag, HeldKey, KeyRole, KeyRow, Launch, NodeConfig, Problem, Raw, Sources, launch::LaunchCommand};
+use super::{Code, Flag, HeldKey, Launch, NodeConfig, Problem, Raw, Role, Sources, launch::LaunchCommand};
 
 pub(crate) const START: &str = "starling start";
 pub(crate) const RUN: &str = "starling run";
@@ -50,11 +50,11 @@ pub(crate) fn load_start(
     // The remaining values depend on the configured ones.
     let configured = NodeConfig::load_for(Some(launch.clone()), sources, overrides)?;
     launch.keep_stored_number(&configured);
-    if configured.upstream.is_none() {
+    if configured.server.upstream.is_none() {
         launch.defaults.push(flag(START, "workers.serve_http", "true"));
     }
     if !has_open_admin_port(&configured) {
-        for role in [KeyRole::Admin, KeyRole::Worker] {
+        for role in [Role::Admin, Role::Worker] {
             match configured.secret() {
                 Some(secret) => launch.keys.extend(secret.keys(role)),
                 None => launch.keys.push(generate_key(role)?),
@@ -71,10 +71,10 @@ pub(crate) fn flag(name: &'static str, path: &'static str, value: &str) -> Flag 
 fn has_open_admin_port(config: &NodeConfig) -> bool {
     config.is_set_by_operator("server.admin_listen")
         && config.server.admin_listen.ip().is_loopback()
-        && KeyRow::of(config).is_empty()
+        && config.admin.keys.is_empty()
 }
 
-fn generate_key(role: KeyRole) -> Result<HeldKey, Vec<Problem>> {
+fn generate_key(role: Role) -> Result<HeldKey, Vec<Problem>> {
     let mut random = [0; 32];
     getrandom::fill(&mut random)
         .map_err(|error| vec![Problem::new(Code::Value, format!("cannot generate a key: {error}"))])?;

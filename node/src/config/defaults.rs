@@ -2,35 +2,49 @@
 //!
 //! Invariants: an explicitly set value is never changed here. Without a file, the defaults listen on loopback only.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{
-    Admin, Auth, Backend, Bridge, Cluster, Config, Drain, History, HostInfo, Limits, Log, LogFormat, Minority,
-    Networks, NodeConfig, Origins, Server, Size, SocketIo, Store, StoreKind, TlsFiles, Transports,
+    Admin, Auth, Backend, Balancing, Bridge, Cluster, Compression, Drain, History, Limits, Log, LogFormat, Minority,
+    MoveSessions, Networks, NodeConfig, Origins, Replay, Server, Size, SocketIo, Sources, Store, StoreKind, TlsFiles,
+    Transports, workers::Workers,
 };
 
 const MIB: u64 = 1 << 20;
+/// The cookies of Engine.IO, and of common analytics services and load balancers. They change without a sign-in.
+const IGNORED_COOKIES: &str = "io _ga _ga_* _gid _gat* _gcl_* _fbp _fbc _uet* _clck _clsk _hj* _pk_* _dd_s __hs* ajs_* \
+    amp_* AMP_* mp_* ph_* OptanonConsent __stripe_* __cf* _cfuvid cf_clearance AWSALB* AWSELB* GCLB ARRAffinity* \
+    ApplicationGatewayAffinity* INGRESSCOOKIE SERVERID";
 
 fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// The configuration with every key at its default.
-pub(super) fn defaults(host: &HostInfo) -> Config {
-    Config {
+/// The configuration with every key at its default for the host of `sources`, which are not yet applied.
+pub(super) fn defaults(sources: &Sources) -> NodeConfig {
+    let host = &sources.facts;
+    NodeConfig {
         development: false,
         server: Server {
             listen: loopback(3000),
             admin_listen: loopback(3001),
             demo: false,
             health_path: None,
+            liveness_path: None,
             allowed_origins: Origins::default(),
             trusted_proxies: Networks::default(),
             proxy_protocol: false,
             shards: host.cores.clamp(1, 64),
             tls: TlsFiles::default(),
+            certificates: Vec::new(),
+            admin_tls: TlsFiles::default(),
+            admin_url: None,
+            upstream: None,
+            upstream_wait: Duration::from_secs(15),
+            upstream_pool: true,
         },
         socketio: SocketIo {
             path: "/socket.io/".to_owned(),
@@ -41,6 +55,7 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
             max_payload: Size(1_000_000),
             transports: Transports { polling: true, websocket: true },
             allow_eio3: false,
+            recovery_ignored_cookies: IGNORED_COOKIES.split_whitespace().map(str::to_owned).collect(),
             builtin_prefix: "room:".to_owned(),
             serve_client: true,
         },
@@ -49,16 +64,22 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
             node: host.host_name.clone(),
             ordinal: 0,
             mesh_listen: loopback(3002),
+            worker_listen: None,
             advertise: None,
             seeds: Vec::new(),
+            expected_nodes: 0,
+            zone: String::new(),
             key_file: None,
             presence_ghost: Duration::from_secs(10),
             minority: Minority::Serve,
+            move_sessions: MoveSessions::Auto,
+            balance: Balancing::Never,
         },
         store: Store {
             kind: StoreKind::Sled,
             dir: PathBuf::from("./starling-data"),
             max_bytes: Size(512 * MIB),
+            sync_namespaces: Vec::new(),
             history: History { size: 1_000, ttl: Duration::from_secs(600) },
         },
         auth: Auth::default(),
@@ -73,6 +94,14 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
         },
         namespaces: Vec::new(),
         log: Log { format: LogFormat::Text, filter: "info".to_owned() },
+        compression: Compression { enabled: false, threshold: Size(1 << 10) },
+        workers: Workers::default(),
+        replay: Replay::default(),
+        launch: None,
+        origins: BTreeMap::new(),
+        warnings: Vec::new(),
+        sources: sources.clone(),
+        overrides: String::new(),
     }
 }
 
@@ -80,9 +109,9 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
 pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) {
     let is_production = has_file || config.launch.as_ref().is_some_and(|launch| launch.production);
     let keeps_limits = config.is_start();
-    let NodeConfig { base: config, origins, workers, upstream, .. } = config;
+    let origins = &config.origins;
     let unset = |path: &str| !origins.contains_key(path);
-    if workers.enabled {
+    if config.workers.enabled {
         config.limits.suit_workers(config.socketio.max_payload, origins);
         config.limits.follow_heartbeat(&config.socketio, origins);
     }
@@ -95,7 +124,8 @@ pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) 
     if config.development {
         if unset("server.demo") {
             // The page needs the built-in events, which workers replace.
-            config.server.demo = config.socketio.serve_client && upstream.is_none() && !workers.enabled;
+            config.server.demo =
+                config.socketio.serve_client && config.server.upstream.is_none() && !config.workers.enabled;
         }
         // A browser sends cookies with requests from any page, so cookie authentication must not allow every origin.
         if unset("server.allowed_origins") && config.auth.cookie.is_none() {

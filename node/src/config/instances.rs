@@ -90,9 +90,10 @@ impl NodeConfig {
 
     /// Sets the defaults of an instance's number and name. The name ends in the number, as host names may be equal.
     pub(super) fn apply_number(&mut self) {
-        let (Some(instance), Some(sources)) = (self.instance(), &self.sources) else { return };
+        let Some(instance) = self.instance() else { return };
         let number = if self.origins.contains_key("cluster.ordinal") { self.cluster.ordinal } else { instance.number };
-        let letters = sources.facts.host_name.chars().filter(|it| it.is_ascii_alphanumeric() || "-._".contains(*it));
+        let letters =
+            self.sources.facts.host_name.chars().filter(|it| it.is_ascii_alphanumeric() || "-._".contains(*it));
         let host: String = letters.take(HOST_BYTES_MAX).collect();
         if !self.origins.contains_key("cluster.node") {
             self.cluster.node = format!("{host}-{number}");

@@ -1,6 +1,6 @@
 //! The tables of configuration keys: each key's path, description, setter and getter.
 //!
-//! To add a key, add a field with its default to [`NodeConfig`], and one line to [`KEYS`]. Add its bounds, if any, to
+//! To add a key, add a field with its default to its section, and one line to [`KEYS`]. Add its bounds, if any, to
 //! the checks. Then run `starling config init > node/starling.toml`. Parsing, `config show`, the example file and the
 //! environment variable derive from that line.
 //!
@@ -15,32 +15,23 @@
 mod macros;
 mod notes;
 
-use std::marker::PhantomData;
-
 pub(super) use self::notes::{Diagnostics, Entry};
-use super::advertise::Advertised;
-use super::auth::Audiences;
 use super::bridge::Channel;
 use super::namespace::{Namespace, RoomRule};
 use super::value::Setting;
-use super::workers::KeyRow;
-use super::{Config, NodeConfig, TlsFiles};
+use super::{ApiKey, NodeConfig, TlsFiles};
 
-/// One key of a table that is read into a `V`. `T` has no effect, and remains so that programs can name `Key<Config>`.
-pub struct Key<T: 'static = Config, V: 'static = NodeConfig> {
+/// One key of a table that is read into a `V`.
+pub(crate) struct Key<V: 'static = NodeConfig> {
     /// Dotted path, for example `store.history.size`.
-    pub path: &'static str,
+    pub(crate) path: &'static str,
     /// The description for the example file and `config env`. Lines are separated by `\n`.
-    pub doc: &'static str,
+    pub(super) doc: &'static str,
     /// Whether the key is a repeated table instead of a value.
-    pub repeats: bool,
+    pub(super) repeats: bool,
     pub(super) set: fn(&mut V, &Entry, &mut Diagnostics),
     pub(super) show: fn(&V) -> Rendered,
-    table: PhantomData<fn(T)>,
 }
-
-/// A key that is read into a `V`.
-pub(super) type KeyOf<V> = Key<Config, V>;
 
 /// The value of a key, rendered as text.
 #[derive(Clone, Debug)]
@@ -62,38 +53,38 @@ pub(super) struct Line {
 /// A row of a repeated table.
 pub(super) trait Row: Default + 'static {
     /// The keys of a row. A repeated table comes last.
-    const KEYS: &'static [KeyOf<Self>];
+    const KEYS: &'static [Key<Self>];
 }
 
-impl Row for KeyRow {
-    const KEYS: &'static [KeyOf<KeyRow>] = API_KEY_KEYS;
+impl Row for ApiKey {
+    const KEYS: &'static [Key<ApiKey>] = API_KEY_KEYS;
 }
 
 impl Row for TlsFiles {
-    const KEYS: &'static [KeyOf<TlsFiles>] = CERTIFICATE_KEYS;
+    const KEYS: &'static [Key<TlsFiles>] = CERTIFICATE_KEYS;
 }
 
 impl Row for Namespace {
-    const KEYS: &'static [KeyOf<Namespace>] = NAMESPACE_KEYS;
+    const KEYS: &'static [Key<Namespace>] = NAMESPACE_KEYS;
 }
 
 impl Row for Channel {
-    const KEYS: &'static [KeyOf<Channel>] = CHANNEL_KEYS;
+    const KEYS: &'static [Key<Channel>] = CHANNEL_KEYS;
 }
 
 impl Row for RoomRule {
-    const KEYS: &'static [KeyOf<RoomRule>] = ROOM_KEYS;
+    const KEYS: &'static [Key<RoomRule>] = ROOM_KEYS;
 }
 
-impl<T, V> Key<T, V> {
+impl<V> Key<V> {
     /// The environment variable that sets this key.
-    pub fn variable(&self) -> String {
+    pub(super) fn variable(&self) -> String {
         format!("STARLING_{}", self.path.replace('.', "__").to_uppercase())
     }
 }
 
 /// Renders every key of `target`.
-pub(super) fn lines<T>(keys: &'static [KeyOf<T>], target: &T) -> Vec<Line> {
+pub(super) fn lines<T>(keys: &'static [Key<T>], target: &T) -> Vec<Line> {
     keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target) }).collect()
 }
 
@@ -105,12 +96,12 @@ fn show_rows<R: Row>(rows: &[R]) -> Rendered {
     Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row)).collect())
 }
 
-pub(super) fn find<T>(keys: &'static [KeyOf<T>], path: &str) -> Option<&'static KeyOf<T>> {
+pub(super) fn find<T>(keys: &'static [Key<T>], path: &str) -> Option<&'static Key<T>> {
     keys.iter().find(|key| key.path == path)
 }
 
 /// Whether `path` is a section, or a table inside one, that holds keys.
-pub(super) fn is_section<T>(keys: &[KeyOf<T>], path: &str) -> bool {
+pub(super) fn is_section<T>(keys: &[Key<T>], path: &str) -> bool {
     keys.iter().any(|key| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
@@ -124,7 +115,7 @@ pub(super) const OTHER_NAMES: [(&str, &str); 5] = [
 ];
 
 /// Suggests the key that an unknown path probably means, in its shortest unambiguous form.
-pub(super) fn suggestion<T>(keys: &[KeyOf<T>], unknown: &str) -> Option<String> {
+pub(super) fn suggestion<T>(keys: &[Key<T>], unknown: &str) -> Option<String> {
     let unknown = unknown.to_lowercase().replace('-', "_");
     let renamed =
         OTHER_NAMES.iter().find(|(other, path)| *other == unknown && keys.iter().any(|key| key.path == *path));
@@ -150,13 +141,13 @@ const SIMILAR: f64 = 0.85;
 
 keys! {
     /// Every key of this version.
-    pub KEYS: NodeConfig {
+    pub(crate) KEYS: NodeConfig {
         server.listen: "Address of the client port. A non-loopback address requires an explicit [auth].";
         server.admin_listen: "Address of the admin port: probes, metrics and the HTTP API. On a non-loopback address the API requires \
              a key\n(admin.keys).";
         server.demo: "Serve the demo chat page at `/`. Default: true only on loopback, without a configuration file or workers.";
         server.health_path: "Path on the client port that responds like /readyz, such as \"/healthz\", for platforms that probe only that port.";
-        server.liveness_path in liveness_path: "Path on the client port that responds like /livez. Unlike `health_path`, it does not depend on the application.";
+        server.liveness_path: "Path on the client port that responds like /livez. Unlike `health_path`, it does not depend on the application.";
         server.allowed_origins: "Origins of other sites and apps that may connect: \"https://chat.example.com\", \"https://*.example.com\",\n\"capacitor://localhost\", or \"*\" for all. Pages of the same host and clients without Origin may always connect.";
         server.trusted_proxies: "Networks of proxies whose X-Forwarded-For, -Proto and -Host headers are trusted, such as \
              \"10.0.0.0/8\".\nThese headers are ignored from all other addresses.";
@@ -166,14 +157,14 @@ keys! {
         server.tls.cert: "PEM file with the certificate chain of the client port, which then accepts only TLS.\nA changed file is \
              reloaded within seconds; open connections are not affected.";
         server.tls.key: "PEM file with the private key of the certificate.";
-        server.admin_tls.cert in admin_tls.cert: "PEM file with the certificate chain of the admin port, which then accepts both TLS and plain HTTP.";
-        server.admin_tls.key in admin_tls.key: "PEM file with the private key of that certificate.";
-        server.admin_url in admin_url: "URL at which workers reach this node's admin port, such as that of a TLS proxy for this node alone.\n\
+        server.admin_tls.cert: "PEM file with the certificate chain of the admin port, which then accepts both TLS and plain HTTP.";
+        server.admin_tls.key: "PEM file with the private key of that certificate.";
+        server.admin_url: "URL at which workers reach this node's admin port, such as that of a TLS proxy for this node alone.\n\
             Workers whose own URL has another scheme use the address of `admin_listen`.";
-        server.upstream in upstream: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
+        server.upstream: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
             that it does not serve itself.";
-        server.upstream_wait in upstream_wait: "How long a request waits while server.upstream is unreachable, or while no worker serves HTTP.";
-        server.upstream_pool in upstream_pool: "Clients share connections to the application. Otherwise each client's connection gets its own, which is the default of `starling start` and `run`.";
+        server.upstream_wait: "How long a request waits while server.upstream is unreachable, or while no worker serves HTTP.";
+        server.upstream_pool: "Clients share connections to the application. Otherwise each client's connection gets its own, which is the default of `starling start` and `run`.";
 
         admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\". Sign in with a key of \
              admin.keys.";
@@ -186,7 +177,7 @@ keys! {
         socketio.max_payload: "Largest message, including all attachments.";
         socketio.transports: "Transports that are offered: \"polling\", \"websocket\" or both.";
         socketio.allow_eio3: "Also serve Socket.IO 1 and 2 clients (Engine.IO v3), including JSONP polling.";
-        socketio.recovery_ignored_cookies in recovery_ignored_cookies: "Cookies that may change without keeping a client from recovering its session, as patterns.\n\
+        socketio.recovery_ignored_cookies: "Cookies that may change without keeping a client from recovering its session, as patterns.\n\
             The default has those of common analytics services and load balancers. Give every node the same setting.";
         socketio.builtin_prefix: "Prefix of the built-in events join, leave, publish and history.";
         socketio.serve_client: "Serve the stock client bundle below `path`.";
@@ -197,13 +188,13 @@ keys! {
         cluster.node: "Name of this node, unique in the cluster. Default: the host name.";
         cluster.ordinal: "Number of this node, unique in the cluster. Default: a trailing `-N` of the name, or under `start` a drawn one.";
         cluster.mesh_listen: "UDP address for traffic between nodes.";
-        cluster.worker_listen in worker_listen: "TCP address for other instances' processes and for emitters. It needs STARLING_SECRET.\n\
+        cluster.worker_listen: "TCP address for other instances' processes and for emitters. It needs STARLING_SECRET.\n\
             Default: the port after that of `mesh_listen`.";
-        cluster.advertise via Advertised: "IP address at which other nodes reach this node, if it differs from `mesh_listen`. The port is optional.";
+        cluster.advertise: "IP address at which other nodes reach this node, if it differs from `mesh_listen`. The port is optional.";
         cluster.seeds: "Nodes to join, as HOST:PORT. Host names are resolved again periodically.";
-        cluster.expected_nodes in expected_nodes: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\
+        cluster.expected_nodes: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\
             until it reaches a majority of the cluster, or a node that already serves. 0: it serves alone after 10 s.";
-        cluster.zone in zone: "Failure zone of this node, such as \"eu-west-1a\". While every node has one, the owner, replica and\n\
+        cluster.zone: "Failure zone of this node, such as \"eu-west-1a\". While every node has one, the owner, replica and\n\
             witness of a room are in different zones, if there are enough.";
         cluster.key_file: "File with the key that all nodes share, at least 32 bytes. Without it the node runs alone.\nA file with \
              the same name plus `.previous` holds a second accepted key, for rotation.";
@@ -211,16 +202,16 @@ keys! {
              presence.";
         cluster.minority: "How the minority side of a partition handles publishes: \"serve\" accepts them, and the histories are \
              merged\nafterwards; \"read_only\" refuses them with `no_quorum`. Use the same value on all nodes.";
-        cluster.move_sessions in move_sessions: "Whether a new session moves to the node that receives its WebSocket, which runs the application's\n\
+        cluster.move_sessions: "Whether a new session moves to the node that receives its WebSocket, which runs the application's\n\
             guards a second time: \"auto\", \"always\" (also with `allowRequest` or a possible one-time ticket) or \"never\".";
-        cluster.balance in balance: "When clients move to other nodes without a command: \"never\"; \"backlog\", if a process's backlog grows\n\
+        cluster.balance: "When clients move to other nodes without a command: \"never\"; \"backlog\", if a process's backlog grows\n\
             beyond the ping timeout (the default of `starling start`); or \"even\", also at a lasting wait and after a scale-out.";
 
         store.kind: "Where recent history is stored: \"sled\" (on disk) or \"memory\" (lost on restart).";
         store.dir: "Directory of the embedded store.";
         store.max_bytes: "Maximum size of the store's files, most of which is history. The oldest history is evicted first.\nA \
              store in memory is limited to a quarter of `limits.memory_bytes`.";
-        store.sync_namespaces in sync_namespaces: "Namespaces whose stored messages are acknowledged only after a sync to disk, such as\n\
+        store.sync_namespaces: "Namespaces whose stored messages are acknowledged only after a sync to disk, such as\n\
             \"/orders\", or \"/*\" for all. A power cut then loses none of them. Use the same value on all nodes.";
         store.history.size: "Maximum number of messages retained per room.";
         store.history.ttl: "Maximum age of retained messages.";
@@ -236,7 +227,7 @@ keys! {
              the same\nname plus `.previous` holds further accepted keys. Changed files are reloaded within seconds.";
         auth.jwt.jwks: "A JSON Web Key Set instead of key_file: a file, or the issuer's URL. A token that names its key \
              (`kid`)\nis verified with that key only.";
-        auth.jwt.audience via Audiences: "The audience (`aud`) that tokens must name, or a list of which they must name one. If unset, a token with `aud` is refused.";
+        auth.jwt.audience: "The audience (`aud`) that tokens must name, or a list of which they must name one. If unset, a token with `aud` is refused.";
         auth.jwt.issuer: "The issuer (`iss`) that tokens must name.";
         auth.jwt.user_claim: "The claim that holds the user's name.";
         auth.jwt.max_lifetime: "Longest accepted token lifetime. Revocations are retained for the same time.";
@@ -302,7 +293,7 @@ keys! {
         bridge.redis.mode: "\"in\": messages from Redis reach clients here. \"out\": messages from clients are published to \
              Redis.\n\"both\": servers with the Redis adapter and this cluster act as one system.";
         bridge.redis.namespaces: "Namespaces that are bridged. Empty: all that exist.";
-        bridge.redis.python_channels in python_channels: "Channels of python-socketio's RedisManager that are bridged in worker mode.";
+        bridge.redis.python_channels: "Channels of python-socketio's RedisManager that are bridged in worker mode.";
         bridge.redis.commands: "Commands that Redis publishers may run on clients, in addition to emitting: \"join\", \"leave\", \
              \"disconnect\".";
 
@@ -346,9 +337,9 @@ keys! {
             events. The socket then gets no replay. At most 5s.";
         replay.rooms: "Limits the replay to these rooms, as patterns such as \"chat:*\". Without any, it applies to all\n\
             rooms, and to broadcasts to a whole namespace.";
-    [[server.certificates in certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\
+    [[server.certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\
          All others get that of server.tls. Repeat the table for more.";
-    [[admin.keys via KeyRow]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
+    [[admin.keys]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
          loopback only and needs no key.";
     [[bridge.redis.channels]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \
          with `data`.\nRepeat the table for more channels.";
@@ -376,7 +367,7 @@ keys! {
 
 keys! {
     /// Every key of an `[[admin.keys]]`.
-    API_KEY_KEYS: KeyRow {
+    API_KEY_KEYS: ApiKey {
         role: "Permissions of the key: \"read\" (queries), \"publish\" (also publish and emit), \"admin\"\n\
             (everything), or \"worker\" (a worker link and nothing else).";
         key_file: "File with the key: one line of at least 32 characters. A changed file is reloaded within seconds.";

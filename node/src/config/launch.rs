@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Flag, HttpOptions, KeyRole, NodeConfig, Origin, Problem, Sources, defaults, instances::Instance, key::Diagnostics,
+    Flag, HttpOptions, NodeConfig, Origin, Problem, Role, Sources, defaults, instances::Instance, key::Diagnostics,
     source,
 };
 use crate::net::address;
@@ -96,7 +96,7 @@ impl AdapterMode {
 /// A key of the admin port that exists only in memory.
 #[derive(Clone)]
 pub(crate) struct HeldKey {
-    pub(crate) role: KeyRole,
+    pub(crate) role: Role,
     pub(crate) text: String,
 }
 
@@ -121,7 +121,7 @@ impl NodeConfig {
     }
 
     /// The held key that the supervisor passes to a caller with this role.
-    pub(crate) fn held_key(&self, role: KeyRole) -> Option<&str> {
+    pub(crate) fn held_key(&self, role: Role) -> Option<&str> {
         self.held_keys().iter().find(|key| key.role == role).map(|key| key.text.as_str())
     }
 
@@ -146,7 +146,7 @@ impl NodeConfig {
     /// Whether a caller may be the proxy that stood before the application already. The node does not trust its
     /// forwarding headers, but leaves them to the application.
     pub(crate) fn is_presumed_proxy(&self, caller: IpAddr) -> bool {
-        let has_file = || self.sources.as_ref().is_some_and(|sources| sources.file.is_some());
+        let has_file = || self.sources.file.is_some();
         match &self.launch {
             Some(_) if self.origins.contains_key("server.trusted_proxies") => false,
             Some(launch) if launch.production => !address::is_public(caller),
@@ -162,8 +162,7 @@ impl NodeConfig {
 
     /// What the operator has configured, without dependent defaults or validation.
     pub(super) fn unchecked(sources: &Sources, overrides: &str) -> NodeConfig {
-        let (mut config, mut set) =
-            (NodeConfig::with_defaults(defaults::defaults(&sources.facts)), Diagnostics::default());
+        let (mut config, mut set) = (defaults::defaults(sources), Diagnostics::default());
         source::apply(sources, overrides, &mut config, &mut set);
         NodeConfig { origins: set.origins, ..config }
     }
@@ -179,6 +178,6 @@ impl NodeConfig {
         let unset = launch.defaults.iter().chain(&launch.adopted).filter(|flag| !set.origins.contains_key(flag.path));
         let flags = sources.flags.iter().chain(unset).cloned().collect();
         let loaded = NodeConfig::build(Some(launch), &Sources { flags, ..sources.clone() }, overrides)?;
-        Ok(NodeConfig { sources: Some(sources.clone()), ..loaded })
+        Ok(NodeConfig { sources: sources.clone(), ..loaded })
     }
 }

@@ -1,8 +1,8 @@
-//! Builds a [`NodeConfig`] from its sources, or from what a program has loaded.
+//! Builds a [`NodeConfig`] from its sources.
 
 use super::{
-    Launch, Loaded, NodeConfig, Problem, Sources, check, defaults, instances, key::Diagnostics, mistaken_variable,
-    source, spelling,
+    Launch, NodeConfig, Problem, Sources, check, defaults, instances, key::Diagnostics, mistaken_variable, source,
+    spelling,
 };
 
 impl NodeConfig {
@@ -23,14 +23,14 @@ impl NodeConfig {
         sources: &Sources,
         overrides: &str,
     ) -> Result<NodeConfig, Vec<Problem>> {
-        let mut config = NodeConfig { launch, ..NodeConfig::with_defaults(defaults::defaults(&sources.facts)) };
+        let mut config = NodeConfig { launch, overrides: overrides.to_owned(), ..defaults::defaults(sources) };
         let mut diagnostics = Diagnostics::default();
         let is_readable = source::apply(sources, overrides, &mut config, &mut diagnostics);
         let Diagnostics { origins, mut problems } = diagnostics;
-        config = NodeConfig { origins, sources: Some(sources.clone()), overrides: overrides.to_owned(), ..config };
+        config.origins = origins;
         spelling::normalize(&mut config);
         let mesh_port = config.cluster.mesh_listen.port();
-        config.cluster.advertise = config.advertise.and_then(|advertise| advertise.readings(mesh_port).next());
+        config.cluster.advertise = config.cluster.advertise.map(|advertise| advertise.with_mesh_port(mesh_port));
         defaults::apply_dependent_defaults(&mut config, sources.file.is_some());
         config.apply_number();
         problems.extend(instances::warn_if_ignored(&config, sources));
@@ -47,23 +47,28 @@ impl NodeConfig {
     }
 }
 
-/// The fields of the [`Config`] stay as the program left them. The other keys come from [`Loaded::sources`], or have
-/// their defaults if there are none. No file is read and nothing is validated.
-impl<T: Into<Loaded>> From<T> for NodeConfig {
-    fn from(loaded: T) -> NodeConfig {
-        let Loaded { config: base, origins, warnings, sources } = loaded.into();
-        let mut config = NodeConfig::with_defaults(base.clone());
-        if let Some(sources) = &sources {
-            source::apply(sources, "", &mut config, &mut Diagnostics::default());
-        }
-        NodeConfig { base, origins, warnings, sources, ..config }
+/// The result of [`load`].
+#[doc(hidden)]
+pub struct Loaded {
+    pub config: NodeConfig,
+}
+
+/// [`NodeConfig::load`] in the form that the echo example of 0.7.0 uses.
+#[doc(hidden)]
+pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
+    NodeConfig::load(sources, "").map(|config| Loaded { config })
+}
+
+impl From<Loaded> for NodeConfig {
+    fn from(loaded: Loaded) -> NodeConfig {
+        loaded.config
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{KEYS, Size, changes, load, merge_reloadable, node_config::Compression};
+    use crate::config::{Compression, KEYS, Size, changes, merge_reloadable};
 
     const FILE: &str =
         "limits.per_ip = 1\ncompression.threshold = '2KiB'\n[[namespace]]\nname = '/file'\npresence = true";
@@ -114,21 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reload_applies_only_the_reloadable_keys_outside_config() {
+    fn a_reload_applies_only_the_reloadable_overrides() {
         let running = with_overrides(Some(FILE), "");
         let found = with_overrides(Some(FILE), "compression.enabled = true\ncluster.zone = 'a'");
         let merged = merge_reloadable(&running, &found).unwrap();
         assert_eq!(changes(&running, &merged), ["compression.enabled = true"]);
         assert_eq!(changes(&merged, &found), ["cluster.zone = \"a\""]);
-    }
-
-    #[test]
-    fn a_conversion_keeps_the_changes_of_the_program_and_the_keys_outside_config() {
-        let mut loaded = load(&Sources::of_text(Some(FILE))).unwrap();
-        loaded.config.limits.per_ip = 7;
-        let from_config = NodeConfig::from(loaded.config.clone());
-        let from_loaded = NodeConfig::from(loaded.clone());
-        assert_eq!((&*from_loaded, from_loaded.compression.threshold), (&loaded.config, Size(2 << 10)));
-        assert_eq!((&*from_config, from_config.compression.threshold), (&loaded.config, Size(1 << 10)));
     }
 }

@@ -7,7 +7,7 @@
 
 use std::{cmp::Reverse, collections::HashMap};
 
-use super::{ADMIN_UI_NAMESPACE, Config, Namespace, pattern::Pattern};
+use super::{ADMIN_UI_NAMESPACE, Namespace, NodeConfig, pattern::Pattern};
 
 /// A lookup table from a namespace name to one `T` per `[[namespace]]` entry.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Namespaces<T> {
 }
 
 impl<T> Namespaces<T> {
-    pub(crate) fn new(config: &Config, compile: impl Fn(&Namespace) -> T) -> Namespaces<T> {
+    pub(crate) fn new(config: &NodeConfig, compile: impl Fn(&Namespace) -> T) -> Namespaces<T> {
         let (mut patterns, exact): (Vec<_>, Vec<_>) = config.namespaces.iter().partition(|entry| entry.is_pattern());
         patterns.sort_by_cached_key(|entry| (Reverse(Pattern::new(&entry.name).rank()), entry.name.clone()));
         Namespaces {

@@ -40,6 +40,9 @@ impl NodeConfig {
 
     /// The files of each configured chain and its key.
     pub(crate) fn certificate_files(&self) -> impl Iterator<Item = (&Path, &Path)> {
-        [&self.server.tls, &self.admin_tls].into_iter().chain(&self.certificates).filter_map(|files| files.paths())
+        [&self.server.tls, &self.server.admin_tls]
+            .into_iter()
+            .chain(&self.server.certificates)
+            .filter_map(|files| files.paths())
     }
 }

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, fs};
 
 use crate::{
-    config::{Config, NodeConfig, Origin, StoreKind},
+    config::{NodeConfig, Origin, StoreKind},
     platform,
 };
 
@@ -24,7 +24,7 @@ pub(crate) struct PreflightError {
 ///
 /// # Errors
 /// `limits.connections` is set explicitly and exceeds the open file limit.
-pub(crate) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -> Result<(), PreflightError> {
+pub(crate) fn descriptors(config: &NodeConfig, origins: &BTreeMap<String, Origin>) -> Result<(), PreflightError> {
     check_file_limit(
         platform::raise_open_file_limit().unwrap_or(u64::MAX),
         config.limits.connections as u64,
@@ -96,7 +96,7 @@ fn has_volume(config: &NodeConfig) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Sources, load};
+    use crate::config::Sources;
 
     #[test]
     fn only_an_explicit_connection_limit_must_fit_the_file_limit() {
@@ -118,8 +118,8 @@ mod tests {
                 set("CLUSTER__KEY_FILE", &key.display().to_string()),
                 set("STORE__DIR", &dir.path().display().to_string()),
             ];
-            let loaded = load(&Sources { environment, ..Sources::of_text(None) });
-            NodeConfig::from(loaded.unwrap_or_else(|problems| panic!("{problems:?}")))
+            let loaded = NodeConfig::load(&Sources { environment, ..Sources::of_text(None) }, "");
+            loaded.unwrap_or_else(|problems| panic!("{problems:?}"))
         };
         assert_eq!(volume(&config("gw-0")), Ok(()));
         claim_volume(&config("gw-1"));

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Auth, Code, Config, Jwt, KEYS, Log, Namespace, NodeConfig, Problem, Server, SocketIo, Store, check,
+    Auth, Cluster, Code, Jwt, KEYS, Log, Namespace, NodeConfig, Problem, Server, SocketIo, Store, check,
     key::{Line, Rendered, lines},
 };
 
@@ -18,12 +18,13 @@ use super::{
 /// # Errors
 /// The merged configuration is invalid, even if `found` as a whole is valid and a restart would apply it.
 pub(crate) fn merge_reloadable(running: &NodeConfig, found: &NodeConfig) -> Result<NodeConfig, Vec<Problem>> {
-    let new = found.base.clone();
+    let new = found.clone();
     let (socketio, jwt) = (running.socketio.clone(), running.auth.jwt.clone());
-    let base = Config {
+    let config = NodeConfig {
         server: Server {
             allowed_origins: new.server.allowed_origins,
             trusted_proxies: new.server.trusted_proxies,
+            upstream_wait: new.server.upstream_wait,
             ..running.server.clone()
         },
         socketio: SocketIo {
@@ -33,7 +34,17 @@ pub(crate) fn merge_reloadable(running: &NodeConfig, found: &NodeConfig) -> Resu
             ..new.socketio
         },
         admin: super::Admin { ui: running.admin.ui, ..new.admin },
-        store: Store { history: new.store.history, ..running.store.clone() },
+        cluster: Cluster {
+            expected_nodes: new.cluster.expected_nodes,
+            move_sessions: new.cluster.move_sessions,
+            balance: new.cluster.balance,
+            ..running.cluster.clone()
+        },
+        store: Store {
+            history: new.store.history,
+            sync_namespaces: new.store.sync_namespaces,
+            ..running.store.clone()
+        },
         auth: Auth {
             jwt: Jwt { algorithm: jwt.algorithm, key_file: jwt.key_file, jwks: jwt.jwks, ..new.auth.jwt },
             ..running.auth.clone()
@@ -42,19 +53,9 @@ pub(crate) fn merge_reloadable(running: &NodeConfig, found: &NodeConfig) -> Resu
         drain: new.drain,
         log: Log { format: running.log.format, ..new.log },
         namespaces: namespaces(&running.namespaces, new.namespaces),
-        ..running.base.clone()
-    };
-    let config = NodeConfig {
-        base,
-        expected_nodes: found.expected_nodes,
-        move_sessions: found.move_sessions,
-        balance: found.balance,
-        sync_namespaces: found.sync_namespaces.clone(),
-        recovery_ignored_cookies: found.recovery_ignored_cookies.clone(),
-        upstream_wait: found.upstream_wait,
-        compression: found.compression.clone(),
-        workers: running.workers.merge_reloadable(&found.workers),
-        origins: found.origins.clone(),
+        compression: new.compression,
+        workers: running.workers.merge_reloadable(&new.workers),
+        origins: new.origins,
         ..running.clone()
     };
     let mut problems = takeovers(&running.namespaces, &config.namespaces);

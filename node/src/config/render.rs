@@ -9,20 +9,10 @@ use serde_json::{Map, Value, json};
 
 use super::defaults::defaults;
 use super::key::{Line, Rendered, lines};
-use super::{ApiKey, Channel, HostInfo, KEYS, Key, Loaded, Namespace, NodeConfig, Origin, Role, RoomRule, TlsFiles};
-
-/// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
-pub fn show(loaded: &Loaded, origin: bool) -> String {
-    NodeConfig::from(loaded.clone()).show(origin)
-}
-
-/// The effective configuration as a JSON object from path to `{value, origin}`. Sizes and durations are strings.
-pub fn show_json(loaded: &Loaded) -> Value {
-    NodeConfig::from(loaded.clone()).show_json()
-}
+use super::{ApiKey, Channel, HostInfo, KEYS, Key, Namespace, NodeConfig, Origin, Role, RoomRule, Sources, TlsFiles};
 
 impl NodeConfig {
-    /// As [`show`].
+    /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
     pub(crate) fn show(&self, origin: bool) -> String {
         let pieces = toml_lines(lines(KEYS, self));
         let width = pieces.iter().map(|piece| piece.text.chars().count()).max().unwrap_or(0);
@@ -34,7 +24,7 @@ impl NodeConfig {
         })
     }
 
-    /// As [`show_json`].
+    /// The effective configuration as a JSON object from path to `{value, origin}`. Sizes and durations are strings.
     pub(crate) fn show_json(&self) -> Value {
         let pieces = toml_lines(lines(KEYS, self)).into_iter().filter(|piece| piece.kind == Kind::Value);
         let entry = |piece: TomlLine| {
@@ -46,7 +36,7 @@ impl NodeConfig {
 }
 
 /// The example file: every key with its description and default. All but the required lines are commented out.
-pub fn example() -> String {
+pub(crate) fn example() -> String {
     let header = "# Starling configuration: every key with its default. Remove the leading # of a line to change it.\n# \
          Environment variables (STARLING_SECTION__KEY) override this file, and flags override both.\n# Durations and \
          sizes are strings with a unit: \"25s\", \"64KiB\". An unknown key is an error.\n\n";
@@ -57,7 +47,7 @@ pub fn example() -> String {
     config.namespaces = vec![namespace];
     config.admin.keys = vec![key];
     config.bridge.redis.channels = vec![Channel { name: "news".to_owned(), ..Channel::default() }];
-    config.certificates = vec![TlsFiles::default()];
+    config.server.certificates = vec![TlsFiles::default()];
     let body = layout(&toml_lines(lines(KEYS, &config)), |piece| {
         let doc: String = piece.doc.lines().map(|line| format!("# {line}\n")).collect();
         let is_needed = piece.kind == Kind::Section || ["namespace[0]", "namespace[0].name"].contains(&&*piece.path);
@@ -67,7 +57,7 @@ pub fn example() -> String {
 }
 
 /// Every configuration environment variable, with its description and default.
-pub fn environment() -> String {
+pub(crate) fn environment() -> String {
     let row = |(key, literal): (&Key, String)| {
         let doc: String = key.doc.lines().map(|line| format!("# {line}\n")).collect();
         format!("{doc}{}={}\n", key.variable(), word(&literal))
@@ -76,7 +66,7 @@ pub fn environment() -> String {
 }
 
 /// Every configuration environment variable, as a JSON list of `{variable, key, default, meaning}`.
-pub fn environment_json() -> Value {
+pub(crate) fn environment_json() -> Value {
     let row = |(key, literal): (&Key, String)| {
         let default = json_of(&literal);
         json!({ "variable": key.variable(), "key": key.path, "default": default, "meaning": key.doc })
@@ -95,7 +85,8 @@ fn variables() -> impl Iterator<Item = (&'static Key, String)> {
 
 /// The defaults for an example host, so that the output does not depend on this machine.
 fn typical() -> NodeConfig {
-    defaults(&HostInfo { host_name: "starling-0".to_owned(), cores: 2 }).into()
+    let facts = HostInfo { host_name: "starling-0".to_owned(), cores: 2 };
+    defaults(&Sources { file: None, environment: Vec::new(), flags: Vec::new(), facts })
 }
 
 /// Converts a TOML literal to environment syntax: no quotes, and lists separated by commas.
@@ -115,7 +106,7 @@ fn origin_of(origins: &BTreeMap<String, Origin>, path: &str) -> String {
 /// One line of a rendered TOML file.
 struct TomlLine {
     kind: Kind,
-    /// The key path with row indexes, as in `Loaded::origins`.
+    /// The key path with row indexes, as in `NodeConfig::origins`.
     path: String,
     doc: &'static str,
     literal: String,

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use crate::files::{key_file::without_bom, text};
 
 /// Shortest key in bytes, after white space around it was removed.
-pub const KEY_BYTES_MIN: usize = 32;
+pub(crate) const KEY_BYTES_MIN: usize = 32;
 
 /// Minimum number of distinct bytes in a key. A random key has more, whether it is hexadecimal, base64 or raw.
 const DIFFERENT_BYTES_MIN: usize = 8;
@@ -23,7 +23,7 @@ const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 ///
 /// # Errors
 /// A message that names the file and why it is not a usable key.
-pub fn read_key_file(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>, String> {
     let key = without_bom(&read(path)?).trim_ascii().to_vec();
     if key.iter().filter(|byte| **byte == 0).count() > key.len() / 3 {
         return Err(format!("{} has too many zero bytes for a key; if it is UTF-16, save it as UTF-8", path.display()));
@@ -73,7 +73,7 @@ pub(crate) fn previous_of(path: &Path) -> Option<PathBuf> {
 ///
 /// # Errors
 /// A message that names the file and the cause.
-pub fn read_password_file(path: &Path) -> Result<String, String> {
+pub(crate) fn read_password_file(path: &Path) -> Result<String, String> {
     let bytes = read(path)?;
     let password = text::decode(&bytes).map_err(|why| format!("{}: {why}", path.display()))?.trim_ascii().to_owned();
     if password.is_empty() { Err(format!("{} is empty", path.display())) } else { Ok(password) }

@@ -4,13 +4,13 @@
 
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
-use super::Config;
+use super::NodeConfig;
 
 /// The crates of this workspace that log.
 const OWN_TARGETS: [&str; 4] = ["starling", "mesh", "persistence", "protocol"];
 
 /// Rewrites `socketio.path` and `log.filter`.
-pub(super) fn normalize(config: &mut Config) {
+pub(super) fn normalize(config: &mut NodeConfig) {
     let path = &mut config.socketio.path;
     if path.starts_with('/') && !path.ends_with('/') {
         path.push('/');

@@ -3,6 +3,7 @@
 mod reference;
 mod spellings;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -22,14 +23,26 @@ fn sources(text: Option<&str>) -> Sources {
     Sources { file, environment: Vec::new(), flags: Vec::new(), facts: host_info() }
 }
 
+fn load(sources: &Sources) -> Result<NodeConfig, Vec<Problem>> {
+    NodeConfig::load(sources, "")
+}
+
+/// The values of a configuration without their sources, for comparisons.
+fn values(config: &NodeConfig) -> String {
+    format!(
+        "{:#?}",
+        NodeConfig { origins: BTreeMap::new(), warnings: Vec::new(), sources: sources(None), ..config.clone() }
+    )
+}
+
 /// Loads a file, and adds the required namespace if the text has none.
-fn from_file(text: &str) -> Result<Loaded, Vec<String>> {
+fn from_file(text: &str) -> Result<NodeConfig, Vec<String>> {
     let text =
         if text.contains("namespace]") { text.to_owned() } else { format!("{text}\n[[namespace]]\nname = \"/\"\n") };
     load(&sources(Some(&text))).map_err(|problems| lines(&problems))
 }
 
-fn from_environment(name: &str, value: &str) -> Result<Loaded, Vec<String>> {
+fn from_environment(name: &str, value: &str) -> Result<NodeConfig, Vec<String>> {
     let mut sources = sources(None);
     sources.environment.push((name.to_owned(), value.to_owned()));
     load(&sources).map_err(|problems| lines(&problems))
@@ -380,12 +393,12 @@ fn outside_development_a_namespace_must_be_configured() {
         public.environment.push((name.to_owned(), value.to_owned()));
     }
     assert_eq!(lines(&load(&public).unwrap_err()), [expected]);
-    assert!(load(&sources(None)).unwrap().config.namespaces.is_empty());
+    assert!(load(&sources(None)).unwrap().namespaces.is_empty());
 }
 
 #[test]
 fn a_namespace_denies_everything_by_default() {
-    let config = from_file("[[namespace]]\nname = \"/\"").unwrap().config;
+    let config = from_file("[[namespace]]\nname = \"/\"").unwrap();
     assert_eq!(config.namespaces, [Namespace { name: "/".to_owned(), ..Namespace::default() }]);
     let Namespace { allow_join, allow_publish, allow_history, allow_presence, allow_broadcast, .. } =
         config.namespaces[0];
@@ -401,9 +414,9 @@ const TWO_NAMESPACES: &str = "[[namespace]]\nname = \"/\"\nallow_join = \"anonym
 #[test]
 fn namespaces_and_room_rules_are_read_with_their_origins() {
     let loaded = from_file(TWO_NAMESPACES).unwrap();
-    let [first, second] = &loaded.config.namespaces[..] else { panic!("two namespaces") };
+    let [first, second] = &loaded.namespaces[..] else { panic!("two namespaces") };
     assert_eq!((first.allow_join, first.relay, first.presence), (Access::Anonymous, Relay::SenderRooms, true));
-    let store = &loaded.config.store.history;
+    let store = &loaded.store.history;
     assert_eq!(first.history.within(store), History { size: 50, ttl: store.ttl });
     let inbox = &first.rooms[0];
     assert_eq!((inbox.allow_join, inbox.allow_publish), (None, Some(Access::Authenticated)));
@@ -468,9 +481,9 @@ fn flags_win_over_the_environment_and_the_environment_over_the_file() {
     sources.flags.push(Flag { name: "--listen", path: "server.listen", raw: Raw::Word("127.0.0.1:30".to_owned()) });
     let loaded = load(&sources).unwrap();
     let port = |address: SocketAddr| address.port();
-    assert_eq!(port(loaded.config.server.listen), 30);
-    assert_eq!(port(loaded.config.server.admin_listen), 20);
-    assert_eq!(port(loaded.config.cluster.mesh_listen), 3);
+    assert_eq!(port(loaded.server.listen), 30);
+    assert_eq!(port(loaded.server.admin_listen), 20);
+    assert_eq!(port(loaded.cluster.mesh_listen), 3);
     assert_eq!(loaded.origins["server.listen"].to_string(), "flag --listen");
     assert_eq!(loaded.origins["server.admin_listen"].to_string(), "environment STARLING_SERVER__ADMIN_LISTEN");
     assert_eq!(loaded.origins["cluster.mesh_listen"].to_string(), "s.toml:5:1");
@@ -480,22 +493,22 @@ fn flags_win_over_the_environment_and_the_environment_over_the_file() {
 #[test]
 fn only_variables_with_two_underscores_are_configuration_and_empty_ones_are_not_set() {
     for (name, value) in [("STARLING_PORT", "tcp://10.0.0.1"), ("STARLING_SERVER__LISTEN", ""), ("OTHER__THING", "1")] {
-        assert_eq!(from_environment(name, value).unwrap().config, load(&sources(None)).unwrap().config, "{name}");
+        assert_eq!(values(&from_environment(name, value).unwrap()), values(&load(&sources(None)).unwrap()), "{name}");
     }
 }
 
 #[test]
 fn the_environment_reaches_nested_keys_and_lists() {
-    assert_eq!(from_environment("STARLING_STORE__HISTORY__TTL", "90s").unwrap().config.store.history.ttl.as_secs(), 90);
-    let websocket = from_environment("STARLING_SOCKETIO__TRANSPORTS", "websocket").unwrap().config.socketio.transports;
+    assert_eq!(from_environment("STARLING_STORE__HISTORY__TTL", "90s").unwrap().store.history.ttl.as_secs(), 90);
+    let websocket = from_environment("STARLING_SOCKETIO__TRANSPORTS", "websocket").unwrap().socketio.transports;
     assert_eq!(websocket, Transports { polling: false, websocket: true });
     let origins = from_environment("STARLING_SERVER__ALLOWED_ORIGINS", "https://a.example, http://b:81").unwrap();
-    assert_eq!(origins.config.server.allowed_origins.exact.len(), 2);
+    assert_eq!(origins.server.allowed_origins.exact.len(), 2);
 }
 
 #[test]
 fn without_a_file_a_node_uses_development_defaults_on_loopback() {
-    let config = load(&sources(None)).unwrap().config;
+    let config = load(&sources(None)).unwrap();
     assert!(config.development && config.server.demo && config.server.allowed_origins.any && config.auth.anonymous);
     for address in [config.server.listen, config.server.admin_listen, config.cluster.mesh_listen] {
         assert!(address.ip().is_loopback(), "{address}");
@@ -506,7 +519,7 @@ fn without_a_file_a_node_uses_development_defaults_on_loopback() {
 
 #[test]
 fn a_development_node_with_workers_serves_no_demo() {
-    let config = from_environment("STARLING_WORKERS__ENABLED", "true").unwrap().config;
+    let config = from_environment("STARLING_WORKERS__ENABLED", "true").unwrap();
     assert!(config.development && !config.server.demo);
 }
 
@@ -517,7 +530,7 @@ fn a_public_address_with_token_keys_requires_a_token() {
         let key = key.path().display();
         format!("[server]\nlisten = \"0.0.0.0:3000\"\n[auth]\njwt = {{key_file = \"{key}\"}}\n{more}")
     };
-    let [strict, open] = ["", "anonymous = true"].map(|more| from_file(&text(more)).unwrap().config.auth);
+    let [strict, open] = ["", "anonymous = true"].map(|more| from_file(&text(more)).unwrap().auth);
     assert_eq!((strict.anonymous, open.anonymous), (false, true));
     let why = from_file(&text("cookie = \"session\"").replace("3000\"", "3000\"\nallowed_origins = [\"*\"]"));
     assert!(why.unwrap_err().iter().any(|why| why.starts_with("error[C020]: \"auth.cookie\"")));
@@ -525,13 +538,13 @@ fn a_public_address_with_token_keys_requires_a_token() {
 
 #[test]
 fn a_file_or_a_public_address_ends_development() {
-    let file = from_file("").unwrap().config;
+    let file = from_file("").unwrap();
     assert!(!file.development && !file.server.demo && !file.server.allowed_origins.any);
     let mut sources = sources(Some("[[namespace]]\nname = \"/\""));
     for (name, value) in [("STARLING_SERVER__LISTEN", "0.0.0.0:3000"), ("STARLING_AUTH__ANONYMOUS", "true")] {
         sources.environment.push((name.to_owned(), value.to_owned()));
     }
-    let public = load(&sources).unwrap().config;
+    let public = load(&sources).unwrap();
     assert!(!public.development && !public.server.demo && !public.server.allowed_origins.any);
     assert_eq!(public.drain.window, Duration::from_secs(60));
 }
@@ -542,13 +555,13 @@ fn a_grace_period_shorter_than_the_shutdown_is_refused() {
     let why = drain("102s").unwrap_err();
     assert_eq!(why.len(), 1);
     assert!(why[0].contains("\"drain.grace\" is \"1m 42s\", and a stop may take \"1m 43s\""), "{}", why[0]);
-    assert_eq!(drain("103s").unwrap().config.drain.grace, Duration::from_secs(103));
+    assert_eq!(drain("103s").unwrap().drain.grace, Duration::from_secs(103));
     assert!(drain("0s").is_ok(), "a grace of zero means unknown");
 }
 
 #[test]
 fn the_ordinal_is_the_number_at_the_end_of_the_name_unless_given() {
-    let ordinal = |text: &str| from_file(text).unwrap().config.cluster.ordinal;
+    let ordinal = |text: &str| from_file(text).unwrap().cluster.ordinal;
     assert_eq!(ordinal(""), 7);
     assert_eq!(ordinal("[cluster]\nnode = \"gw-12\""), 12);
     assert_eq!(ordinal("[cluster]\nnode = \"gw\""), 0);
@@ -566,7 +579,7 @@ fn key_file(bytes: &[u8]) -> tempfile::NamedTempFile {
 fn a_cluster_needs_a_key_numbers_and_seeds_that_can_be_reached() {
     let key = key_file(b"0123456789abcdef0123456789abcdef");
     let with = |rest: &str| from_file(&format!("[cluster]\nkey_file = \"{}\"\n{rest}", key.path().display()));
-    assert!(with("").unwrap().config.is_clustered());
+    assert!(with("").unwrap().is_clustered());
     assert!(with("seeds = [\"localhost:3012\", \"[::1]:3012\"]").is_ok());
     let codes = |rest: &str| with(rest).unwrap_err().iter().map(|line| line[..11].to_owned()).collect::<Vec<_>>();
     assert_eq!(codes("node = \"gw\"\nseeds = [\"a:1\"]"), ["error[C022]"]);
@@ -632,7 +645,7 @@ fn no_key_holds_a_secret_itself() {
 #[test]
 fn origins_are_compared_exactly() {
     let origins =
-        from_file("[server]\nallowed_origins = [\"https://Chat.example.com\"]").unwrap().config.server.allowed_origins;
+        from_file("[server]\nallowed_origins = [\"https://Chat.example.com\"]").unwrap().server.allowed_origins;
     assert!(origins.contains("https://chat.example.com"));
     for foreign in
         ["http://chat.example.com", "https://chat.example.com.evil", "https://chat.example.com:444", "null", "http://"]
@@ -649,10 +662,10 @@ fn the_output_of_show_loads_as_the_same_configuration() {
     let loaded = from_file(text).unwrap();
     for loaded in [&loaded, &from_file(TWO_NAMESPACES).unwrap()] {
         for origin in [false, true] {
-            assert_eq!(from_file(&show(loaded, origin)).unwrap().config, loaded.config);
+            assert_eq!(values(&from_file(&loaded.show(origin)).unwrap()), values(loaded));
         }
     }
-    let shown = show(&loaded, true);
+    let shown = loaded.show(true);
     assert!(shown.lines().any(|line| line.starts_with("listen = ") && line.ends_with("  # s.toml:2:1")), "{shown}");
     assert!(shown.lines().any(|line| line.starts_with("max_bytes = ") && line.ends_with("  # default")), "{shown}");
 }
@@ -661,7 +674,7 @@ fn the_output_of_show_loads_as_the_same_configuration() {
 fn the_example_file_is_current_and_every_line_of_it_is_the_default() {
     let example_file = include_str!("../../starling.toml");
     assert_eq!(example_file, example(), "write it again: starling config init > node/starling.toml");
-    assert_eq!(load(&sources(Some(example_file))).unwrap().config, from_file("").unwrap().config);
+    assert_eq!(values(&load(&sources(Some(example_file))).unwrap()), values(&from_file("").unwrap()));
     let active: String = example_file
         .lines()
         .filter(|line| !line.starts_with("# "))
@@ -671,21 +684,21 @@ fn the_example_file_is_current_and_every_line_of_it_is_the_default() {
     let key_file = dir.path().join("api.key");
     fs::write(&key_file, "0123456789abcdefghijklmnopqrstuvwxyz").unwrap();
     let loaded = from_file(&active.replace("/run/secrets/starling-backend.key", key_file.to_str().unwrap())).unwrap();
-    let shown = show(&loaded, true);
+    let shown = loaded.show(true);
     assert!(!shown.lines().any(|line| line.ends_with("# default")), "{shown}");
-    let mut expected = from_file("").unwrap().config;
+    let mut expected = from_file("").unwrap();
     (expected.cluster.node, expected.cluster.ordinal) = ("starling-0".to_owned(), 0);
     expected.bridge.redis.channels = vec![Channel { name: "news".to_owned(), namespace: "/".to_owned() }];
     expected.admin.keys = vec![ApiKey { role: Role::Publish, key_file }];
     expected.namespaces[0].rooms = vec![RoomRule { pattern: "user:{user}:*".to_owned(), ..RoomRule::default() }];
-    assert_eq!(loaded.config, expected);
+    assert_eq!(values(&loaded), values(&expected));
 }
 
 #[test]
 fn the_admin_ui_namespace_is_reserved() {
     let key = key_file(b"0123456789abcdefghijklmnopqrstuvwxyz");
     let keys = format!("[admin]\nui = true\nkeys = [{{key_file = {:?}}}]\n", key.path());
-    assert!(from_file(&keys).unwrap().config.admin.ui);
+    assert!(from_file(&keys).unwrap().admin.ui);
     let problems = from_file(&format!("{keys}[[namespace]]\nname = \"/admin\"")).unwrap_err();
     let reported = problems.iter().any(|problem| problem.to_string().contains("takes the namespace \"/admin\""));
     assert!(reported, "{problems:?}");
@@ -704,9 +717,9 @@ fn every_key_is_documented_unique_and_reachable_by_its_variable() {
     let assignments = environment();
     let pairs = assignments.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='));
     sources.environment = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let config = load(&sources).unwrap().config;
-    assert_eq!(config.socketio, from_file("").unwrap().config.socketio);
-    assert_eq!(config.limits, from_file("").unwrap().config.limits);
+    let config = load(&sources).unwrap();
+    assert_eq!(config.socketio, from_file("").unwrap().socketio);
+    assert_eq!(config.limits, from_file("").unwrap().limits);
 }
 
 proptest! {

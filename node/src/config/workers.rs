@@ -1,11 +1,8 @@
 //! `[workers]`: application processes that own the client connections.
-//!
-//! Programs outside this crate match on [`Role`], so a new variant would break them. The keys with the role `worker`
-//! are therefore stored here instead of in [`Config`](super::Config).
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
-use super::{ApiKey, NodeConfig, Role, Size, pattern::Pattern, route_by::RouteBy, value::choice};
+use super::{NodeConfig, Size, pattern::Pattern, route_by::RouteBy, value::choice};
 
 /// `[workers]`
 #[derive(Clone, Debug, PartialEq)]
@@ -32,8 +29,6 @@ pub(crate) struct Workers {
     pub(crate) connect_rate: usize,
     /// How the processes of `starling start` reach the other nodes.
     pub(crate) links: Links,
-    /// The files of the `[[admin.keys]]` with the role `worker`, each with the number of its row.
-    keys: Vec<(usize, PathBuf)>,
 }
 
 impl Default for Workers {
@@ -50,7 +45,6 @@ impl Default for Workers {
             client_buffer: Size(128 << 20),
             connect_rate: 0,
             links: Links::Auto,
-            keys: Vec::new(),
         }
     }
 }
@@ -104,78 +98,6 @@ impl NodeConfig {
     }
 }
 
-/// One `[[admin.keys]]` as it is written.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct KeyRow {
-    pub(crate) role: KeyRole,
-    pub(crate) key_file: PathBuf,
-}
-
-impl KeyRow {
-    /// All rows of `[[admin.keys]]`, in the order of the file.
-    pub(crate) fn of(config: &NodeConfig) -> Vec<KeyRow> {
-        let mut rows: Vec<KeyRow> = config.admin.keys.iter().map(KeyRow::from).collect();
-        for (number, key_file) in &config.workers.keys {
-            rows.insert((*number).min(rows.len()), KeyRow { role: KeyRole::Worker, key_file: key_file.clone() });
-        }
-        rows
-    }
-
-    /// Divides the rows between `[admin]` and `[workers]`.
-    pub(super) fn store(rows: Vec<KeyRow>, config: &mut NodeConfig) {
-        config.admin.keys.clear();
-        config.workers.keys.clear();
-        for (number, KeyRow { role, key_file }) in rows.into_iter().enumerate() {
-            match role.api_role() {
-                Some(role) => config.admin.keys.push(ApiKey { role, key_file }),
-                None => config.workers.keys.push((number, key_file)),
-            }
-        }
-    }
-}
-
-impl Default for KeyRow {
-    fn default() -> KeyRow {
-        KeyRow::from(&ApiKey::default())
-    }
-}
-
-impl From<&ApiKey> for KeyRow {
-    fn from(key: &ApiKey) -> KeyRow {
-        let role = match key.role {
-            Role::Read => KeyRole::Read,
-            Role::Publish => KeyRole::Publish,
-            Role::Admin => KeyRole::Admin,
-        };
-        KeyRow { role, key_file: key.key_file.clone() }
-    }
-}
-
-choice! {
-    /// The role of a key: one of the HTTP API, or that of a worker.
-    pub(crate) KeyRole {
-        /// [`Role::Read`]
-        Read = "read",
-        /// [`Role::Publish`]
-        Publish = "publish",
-        /// [`Role::Admin`], which may also open a worker link.
-        Admin = "admin",
-        /// May open a worker link, and nothing else.
-        Worker = "worker"
-    }
-}
-
-impl KeyRole {
-    pub(crate) fn api_role(self) -> Option<Role> {
-        match self {
-            KeyRole::Read => Some(Role::Read),
-            KeyRole::Publish => Some(Role::Publish),
-            KeyRole::Admin => Some(Role::Admin),
-            KeyRole::Worker => None,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -211,13 +133,16 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_key_is_no_api_key_but_is_shown_in_its_place() {
+    fn a_worker_key_does_not_open_the_admin_ui() {
         let dir = tempfile::tempdir().unwrap();
         let key = dir.path().join("key");
         std::fs::write(&key, "0123456789abcdefghijklmnopqrstuvwxyz").unwrap();
-        let rows = ["worker", "read"].map(|role| format!("[[admin.keys]]\nrole = '{role}'\nkey_file = {key:?}\n"));
-        let first = loaded(&format!("workers.enabled = true\n{}", rows.concat())).unwrap();
-        assert_eq!(first.admin.keys, [ApiKey { role: Role::Read, key_file: key }]);
-        assert_eq!(loaded(&first.show(false)).unwrap().workers, first.workers);
+        let with = |role| {
+            loaded(&format!(
+                "workers.enabled = true\nadmin = {{ ui = true, keys = [{{ role = '{role}', key_file = {key:?} }}] }}"
+            ))
+        };
+        assert!(with("read").is_ok());
+        assert!(with("worker").unwrap_err().contains("needs a key"));
     }
 }

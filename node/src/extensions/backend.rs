@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 pub(crate) use self::{failure::Failure, reply::HookReply, webhooks::Webhooks};
 use crate::{
-    config::{Config, EnumSet},
+    config::{EnumSet, NodeConfig},
     logging::log_limit::{excerpt, warn_limited},
     metrics::{Hook, HookResult, Label, Metrics},
     net::http_client::{Client, Limits},
@@ -67,7 +67,7 @@ pub(crate) struct BackendParts {
 /// # Errors
 /// A message that names an unusable file, or the reason why the thread could not start.
 pub(crate) fn start(
-    config: &Config,
+    config: &NodeConfig,
     generation: u64,
     metrics: &Arc<Metrics>,
     health: Arc<Health>,
@@ -82,7 +82,7 @@ pub(crate) fn start(
 }
 
 impl Backend {
-    fn new(config: &Config, courier: &Arc<BackendClient>) -> Result<Option<Arc<Backend>>, String> {
+    fn new(config: &NodeConfig, courier: &Arc<BackendClient>) -> Result<Option<Arc<Backend>>, String> {
         let backend = &config.backend;
         let Some(url) = &backend.url else { return Ok(None) };
         let (timeout, concurrency) = (backend.timeout, backend.concurrency);

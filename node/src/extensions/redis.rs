@@ -185,7 +185,7 @@ pub(crate) fn start(
 fn python_channels(context: &Context, redis: &Redis) -> Vec<String> {
     let config = &context.settings().config;
     let is_used = |name: &&String| config.workers.enabled && redis.channels.iter().all(|plain| plain.name != **name);
-    config.python_channels.iter().filter(is_used).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+    config.bridge.redis.python_channels.iter().filter(is_used).collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
 /// Checks that the bridge could connect to Redis and subscribe with these settings. Blocks for a few seconds at most.

@@ -3,12 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::config::{Sources, load};
+use crate::config::{NodeConfig, Sources};
 
 fn policy(text: &str) -> Policy {
     let text = format!("auth.anonymous = true\n{text}");
-    let loaded = load(&Sources::of_text(Some(&text)));
-    Policy::new(&loaded.unwrap_or_else(|problems| panic!("{problems:?}")).config)
+    let loaded = NodeConfig::load(&Sources::of_text(Some(&text)), "");
+    Policy::new(&loaded.unwrap_or_else(|problems| panic!("{problems:?}")))
 }
 
 const RULES: &str = r#"
@@ -117,8 +117,8 @@ fn a_capability_only_adds_permissions() {
 
 #[test]
 fn unconfigured_namespaces_are_open_only_in_development() {
-    let loaded = load(&Sources::of_text(None)).unwrap();
-    let open = Policy::new(&loaded.config);
+    let loaded = NodeConfig::load(&Sources::of_text(None), "").unwrap();
+    let open = Policy::new(&loaded);
     assert!(open.has("/") && open.has("/anything") && open.presence("/anything"));
     for action in [Action::Join, Action::Publish, Action::History, Action::Presence, Action::Broadcast] {
         assert_eq!(open.decide("/anything", "room", action, who("-")), Ok(()), "{action:?}");

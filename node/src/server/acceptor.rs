@@ -262,7 +262,7 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
 /// `None` if the node acts as a proxy, which sets forwarding headers. `is_own` is set for a listener that the
 /// application has requested: only there does an IPv4 address keep the prefix `::ffff:`.
 fn ends_of(tcp: &TcpStream, is_own: bool, config: &NodeConfig) -> Option<Ends> {
-    if !config.is_start() || config.upstream.is_some() || config.is_set_by_operator("server.trusted_proxies") {
+    if !config.is_start() || config.server.upstream.is_some() || config.is_set_by_operator("server.trusted_proxies") {
         return None;
     }
     let spelt = |end: SocketAddr| if is_own { end } else { SocketAddr::new(end.ip().to_canonical(), end.port()) };

@@ -61,7 +61,7 @@ impl Step {
 /// Requests the session `sid` from its node, and returns the session on this shard that replaces it.
 pub(super) async fn take(shard: &Rc<Shard>, sid: Sid) -> Result<Sid, RelayCause> {
     let context = shard.context();
-    if context.settings().config.move_sessions == MoveSessions::Never {
+    if context.settings().config.cluster.move_sessions == MoveSessions::Never {
         return Err(RelayCause::Disabled);
     }
     // The handshake of Engine.IO 3 already connects a socket.
@@ -100,7 +100,7 @@ async fn reopen(shard: &Rc<Shard>, first: &FirstRequest) -> Result<Sid, RelayCau
     let (context, settings) = (shard.context(), shard.context().settings().clone());
     let config = &settings.config;
     let (remote, mut request) = first.rebuild(&settings.session).ok_or(RelayCause::Version)?;
-    let has_pages = config.upstream.is_some() || config.workers.serve_http;
+    let has_pages = config.server.upstream.is_some() || config.workers.serve_http;
     let delegation = Delegation::of(context, &request, has_pages).ok_or(RelayCause::Unavailable)?;
     let client = ClientInfo::of(remote, request.headers(), &config.server.trusted_proxies);
     let origin = request.headers().get(header::ORIGIN);
@@ -137,7 +137,7 @@ pub(crate) async fn give(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>) {
 async fn offer(shard: &Shard, sid: Sid, pipe: &Pipe) -> Result<(), RelayCause> {
     let (context, settings) = (shard.context(), shard.context().settings().clone());
     let policy = &context.move_policy;
-    if settings.config.move_sessions == MoveSessions::Never {
+    if settings.config.cluster.move_sessions == MoveSessions::Never {
         return Err(RelayCause::Disabled);
     }
     let handshake = shard.with(|gateway| gateway.session_moves_mut().offer(sid, policy, clock::now()))?;

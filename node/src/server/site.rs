@@ -49,7 +49,7 @@ pub(super) fn respond<B>(context: &NodeState, assets: &Assets, request: &Request
     if settings.config.server.health_path.as_deref().is_some_and(|health| is_same_path(path, health)) {
         return Some(probe(context.health.ready()));
     }
-    if settings.config.liveness_path.as_deref().is_some_and(|liveness| is_same_path(path, liveness)) {
+    if settings.config.server.liveness_path.as_deref().is_some_and(|liveness| is_same_path(path, liveness)) {
         return Some(probe(context.health.live(clock::now())));
     }
     assets.respond(path, request.headers()).map(|asset| asset.map(Body::new))

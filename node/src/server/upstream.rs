@@ -83,7 +83,7 @@ impl Upstream {
     /// The connections for the requests of one client's connection. An unchanged request states when its connection
     /// closes, so it never uses the pool.
     pub(super) fn connections(&self, config: &NodeConfig, remote: RemoteAddr) -> Connections {
-        if config.upstream_pool && remote.ends.is_none() {
+        if config.server.upstream_pool && remote.ends.is_none() {
             self.target.shared_connections()
         } else {
             self.target.own_connections(remote.ends.is_some())

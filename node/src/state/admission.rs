@@ -235,7 +235,7 @@ impl Permits {
         let config = &self.live.load().config;
         let is_proxy = config.is_proxy(address);
         // A browser keeps six idle connections to a site, so a school would soon reach the default limits.
-        let has_pages = config.upstream.is_some() || config.workers.serve_http;
+        let has_pages = config.server.upstream.is_some() || config.workers.serve_http;
         let is_configured =
             config.is_set_by_operator("limits.per_ip") || config.is_set_by_operator("limits.per_ip_rate");
         let counts_requests = has_pages && !is_configured && !is_proxy;

@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use crate::{
-    config::{Config, Size, StoreKind},
+    config::{NodeConfig, Size, StoreKind},
     logging::log_limit::warn_limited,
     metrics::Evicted,
     platform::{self, MemoryGauge, SharedMemory},
@@ -249,13 +249,13 @@ fn update_level(context: &NodeState, resident: u64, limit: Limit) {
 }
 
 /// The byte limit for in-memory history: `store.max_bytes`, capped at a quarter of the memory limit.
-pub(crate) fn history_limit(config: &Config) -> u64 {
+pub(crate) fn history_limit(config: &NodeConfig) -> u64 {
     let limit = limit(config, platform::resource_limits().memory_bytes);
     config.store.max_bytes.0.min(limit.map_or(u64::MAX, |limit| limit.bytes() / 4))
 }
 
 /// The memory limit of the process: `limits.memory_bytes` if it is set, where 0 means no limit, or else the cgroup's.
-fn limit(config: &Config, cgroup_bytes: Option<u64>) -> Option<Limit> {
+fn limit(config: &NodeConfig, cgroup_bytes: Option<u64>) -> Option<Limit> {
     match config.limits.memory_bytes {
         Some(Size(0)) => None,
         Some(Size(bytes)) => Some(Limit::Configured(bytes)),
@@ -271,13 +271,13 @@ pub(crate) fn resident() -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Sources, load};
+    use crate::config::Sources;
 
     #[test]
     fn the_whole_cgroup_limit_applies_unless_a_limit_is_configured() {
         let limit = |text: &str, cgroup_bytes| {
             let text = format!("{text}\n[[namespace]]\nname = '/'");
-            limit(&load(&Sources::of_text(Some(&text))).unwrap().config, cgroup_bytes)
+            limit(&NodeConfig::load(&Sources::of_text(Some(&text)), "").unwrap(), cgroup_bytes)
         };
         assert_eq!(limit("", None), None);
         assert_eq!(limit("", Some(1 << 30)), Some(Limit::Cgroup(1 << 30)));

@@ -27,7 +27,7 @@ impl Census {
             present.extend(others(&mesh.view(), node.node).map(|(peer, _)| peer.0));
         }
         present.sort_unstable();
-        let configured = node.settings().config.expected_nodes.into();
+        let configured = node.settings().config.cluster.expected_nodes.into();
         Census { present, configured, seeds: node.mesh.as_ref().and_then(|mesh| mesh.seeds()) }
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
 use crate::{
-    config::{Config, Namespace, NodeConfig, Recovery, pattern::Pattern},
+    config::{Namespace, NodeConfig, Recovery, pattern::Pattern},
     formats::marked_pid,
     policy::{
         Policy,
@@ -58,8 +58,8 @@ impl Settings {
             decoder: decoder(&config),
             client_limits: client_limits::Limits::new(&config),
             policy: policy(&config),
-            sync_namespaces: config.sync_namespaces.iter().map(|name| Pattern::new(name)).collect(),
-            ignored_cookies: config.recovery_ignored_cookies.iter().map(|name| Pattern::new(name)).collect(),
+            sync_namespaces: config.store.sync_namespaces.iter().map(|name| Pattern::new(name)).collect(),
+            ignored_cookies: config.socketio.recovery_ignored_cookies.iter().map(|name| Pattern::new(name)).collect(),
             config,
         }
     }
@@ -127,7 +127,7 @@ fn policy(config: &NodeConfig) -> Policy {
 }
 
 /// Adds the pattern under which the workers' namespaces exist, unless the configuration has it.
-fn with_any_namespace(config: &Config) -> Config {
+fn with_any_namespace(config: &NodeConfig) -> NodeConfig {
     // The limits on connections, and on the namespaces of each, already bound the names.
     let max_names = config.limits.connections.saturating_mul(config.limits.namespaces);
     let any = Namespace { name: "/*".to_owned(), max_names, ..Namespace::default() };
@@ -152,7 +152,7 @@ fn session(config: &NodeConfig) -> SessionConfig {
     }
 }
 
-fn decoder(config: &Config) -> DecoderLimits {
+fn decoder(config: &NodeConfig) -> DecoderLimits {
     DecoderLimits {
         attachments: config.limits.attachments,
         bytes: config.socketio.max_payload.bytes(),

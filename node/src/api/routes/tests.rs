@@ -54,7 +54,7 @@ async fn every_call_is_for_its_role_and_those_above_it() {
         fs::write(&key_file, key(role)).unwrap();
         ApiKey { role, key_file }
     });
-    let state = State { keys: Keys::read(&files).unwrap().into(), ..state(false) };
+    let state = State { keys: Keys::read(&files, &[]).unwrap().into(), ..state(false) };
     for call in CALLS {
         let path = call.path.replace("{room}", "a");
         assert_eq!(

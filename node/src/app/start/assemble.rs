@@ -94,7 +94,8 @@ pub(super) fn assemble(
         }
     };
     let port = Arc::new(client_port(config)?);
-    let admin_tls = Tls::for_admin(&config.admin_tls).map_err(|error| anyhow::anyhow!("server.admin_tls: {error}"))?;
+    let admin_tls =
+        Tls::for_admin(&config.server.admin_tls).map_err(|error| anyhow::anyhow!("server.admin_tls: {error}"))?;
     let metrics = Arc::new(Metrics::new(&threads.names()));
     let forgotten = load_tombstones(&config.store);
     let names = Names::new(config.limits.name_bytes, &config.socketio.builtin_prefix);
@@ -155,8 +156,8 @@ fn client_port(config: &NodeConfig) -> anyhow::Result<ClientPort> {
         demo: config.server.demo,
         builtin_prefix: &config.socketio.builtin_prefix,
     });
-    let tls = Tls::for_clients(&config.server.tls, &config.certificates);
-    let upstream = config.upstream.as_ref().map(Origin::new).transpose();
+    let tls = Tls::for_clients(&config.server.tls, &config.server.certificates);
+    let upstream = config.server.upstream.as_ref().map(Origin::new).transpose();
     Ok(ClientPort {
         grants: Grants::default(),
         packing: [if config.packs_shards() { config.server.shards } else { 0 }; 2].map(Packing::new),

@@ -9,7 +9,6 @@ use http::HeaderName;
 use crate::{
     api::Keys,
     auth::Authenticator,
-    config::KeyRow,
     extensions::{
         admin_ui::{AdminUi, AdminUiClients},
         backend::Backend,
@@ -43,7 +42,7 @@ impl Layers {
     ) -> anyhow::Result<Layers> {
         let settings = live.load();
         let config = &settings.config;
-        let api_keys = Keys::from_rows(&KeyRow::of(config), config.held_keys())
+        let api_keys = Keys::read(&config.admin.keys, config.held_keys())
             .map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
         let (api_keys, visits) = (Arc::new(api_keys), Arc::new(AdminUiClients::default()));
         let handler = match hooks {

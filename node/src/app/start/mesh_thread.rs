@@ -63,7 +63,7 @@ pub(super) fn bind(
         settings.timings.seed_retry = INSTANCE_SEED_INTERVAL;
         settings.timings.seed_refresh = INSTANCE_SEED_INTERVAL;
     }
-    let zone = config.zone.clone();
+    let zone = config.cluster.zone.clone();
     let (bound, binding) = mpsc::channel();
     let (context, contexts) = mpsc::channel();
     let end = end.clone();
@@ -95,13 +95,9 @@ pub(super) fn bind(
 
 /// The address to advertise. Of two readings of `cluster.advertise`, one that is an address of this host is preferred.
 fn advertised(config: &NodeConfig) -> Option<SocketAddr> {
-    let configured = config.cluster.advertise?;
-    let port = config.cluster.mesh_listen.port();
-    let readings: Vec<_> = config.advertise.iter().flat_map(|advertise| advertise.readings(port)).collect();
-    // A program may have replaced the address after loading the configuration.
-    let is_ambiguous = readings.len() > 1 && readings.contains(&configured);
-    let local = readings.into_iter().find(|address| is_ambiguous && mesh::dns::is_local(address.ip()));
-    local.or(Some(configured))
+    let readings: Vec<_> = config.cluster.advertise?.readings().collect();
+    let local = readings.iter().find(|address| readings.len() > 1 && mesh::dns::is_local(address.ip()));
+    local.or(readings.first()).copied()
 }
 
 async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: CancellationToken) -> anyhow::Result<()> {

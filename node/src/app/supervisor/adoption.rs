@@ -135,8 +135,8 @@ pub(super) fn adopt(node: &NodeState, options: &ServerOptions) {
 }
 
 fn with_adopted(running: &NodeConfig, adopted: Vec<Flag>) -> Result<NodeConfig, Vec<Problem>> {
-    let (Some(launch), Some(sources)) = (running.launch.clone(), &running.sources) else { return Ok(running.clone()) };
-    let found = NodeConfig::load_for(Some(Launch { adopted, ..launch }), sources, &running.overrides)?;
+    let Some(launch) = running.launch.clone() else { return Ok(running.clone()) };
+    let found = NodeConfig::load_for(Some(Launch { adopted, ..launch }), &running.sources, &running.overrides)?;
     let mut config = merge_reloadable(running, &found)?;
     // Only the client bundle stays at the first path. At a new one the application serves its own.
     config.socketio.path.clone_from(&found.socketio.path);

@@ -20,7 +20,7 @@ use tokio::process::Command;
 
 use super::{directory, facts, preload, private_port::PrivatePort};
 use crate::{
-    config::{AdapterMode, KeyRole, KeyRow, Launch, NodeConfig, SECRET_VARIABLES, read_api_key},
+    config::{AdapterMode, Launch, NodeConfig, Role, SECRET_VARIABLES, read_api_key},
     state::reloads::{Folders, Update},
 };
 
@@ -229,13 +229,13 @@ fn wildcard(family_of: SocketAddr) -> IpAddr {
 
 /// The key with which the application links; empty if the node needs none. It never gets a key with more rights.
 fn worker_key(config: &NodeConfig) -> anyhow::Result<String> {
-    if let Some([used, _]) = config.secret().map(|secret| secret.keys(KeyRole::Worker)) {
+    if let Some([used, _]) = config.secret().map(|secret| secret.keys(Role::Worker)) {
         return Ok(used.text);
     }
-    let rows = KeyRow::of(config);
+    let rows = &config.admin.keys;
     // Other nodes know a configured key, but not a generated one.
-    let row = rows.iter().find(|row| row.role == KeyRole::Worker);
-    if let (None, Some(key)) = (row, config.held_key(KeyRole::Worker)) {
+    let row = rows.iter().find(|row| row.role == Role::Worker);
+    if let (None, Some(key)) = (row, config.held_key(Role::Worker)) {
         return Ok(key.to_owned());
     }
     if rows.is_empty() && config.server.admin_listen.ip().is_loopback() {

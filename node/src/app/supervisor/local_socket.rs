@@ -19,7 +19,7 @@ use tokio::{
 
 use super::environment::{Environment, admin_address};
 use crate::{
-    config::KeyRole,
+    config::Role,
     logging::log_limit::warn_limited,
     platform,
     state::{
@@ -87,7 +87,7 @@ fn describe(node: &NodeState, environment: &Environment, is_trusted: bool) -> De
         port: own.unwrap_or_else(|| config.server.listen.port()),
         own_ports,
         admin: admin_address(config),
-        key: config.held_key(KeyRole::Admin).filter(|_| is_trusted).map(str::to_owned),
+        key: config.held_key(Role::Admin).filter(|_| is_trusted).map(str::to_owned),
         folders: environment.folders(),
         outline: is_trusted.then(|| config.outline()),
     }

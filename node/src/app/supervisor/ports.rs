@@ -5,7 +5,7 @@
 use std::{io, net::SocketAddr};
 
 use super::{facts, site::Site};
-use crate::{config::KeyRow, net::dual_stack::Binding, state::NodeState};
+use crate::{net::dual_stack::Binding, state::NodeState};
 
 /// The node's ports, and the addresses that the running executions have requested.
 pub(super) struct Ports<'a> {
@@ -87,7 +87,7 @@ pub(super) fn warn_if_not_named(node: &NodeState, site: &Site) {
 pub(super) fn apply_certificate(node: &NodeState, site: &Site, bindings: &[Binding]) {
     let (certificate, config) = (site.certificate(), &node.settings().config);
     bindings.iter().for_each(|it| node.application.certificates().set(it.address.port(), certificate.as_ref()));
-    if config.server.tls.cert.is_none() && config.admin_tls.cert.is_none() {
+    if config.server.tls.cert.is_none() && config.server.admin_tls.cert.is_none() {
         node.metrics.tls_certificate_expiry_seconds.set(certificate.map_or(0, |it| it.expires()));
     }
 }
@@ -103,7 +103,7 @@ pub(super) fn check_admin_port(node: &NodeState, requested: SocketAddr) -> Resul
         "the application requests port {}, which is Starling's admin port: move that with STARLING_SERVER__ADMIN_LISTEN",
         requested.port()
     );
-    if !config.development && KeyRow::of(config).is_empty() && config.held_keys().is_empty() {
+    if !config.development && config.admin.keys.is_empty() && config.held_keys().is_empty() {
         return Err(text);
     }
     if is_new {

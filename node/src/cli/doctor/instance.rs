@@ -27,7 +27,7 @@ pub(super) fn examine_running(instances: Vec<Description>) -> Vec<Finding> {
 pub(super) fn examine_planned(arguments: &ServeArgs, overrides: &str) -> Result<Vec<Finding>, Vec<Problem>> {
     let config = start::plan(arguments, overrides)?;
     let outline = Outline { open_files: platform::raise_open_file_limit(), ..config.outline() };
-    let own = [Some(config.cluster.mesh_listen), config.cluster.advertise];
+    let own = [Some(config.cluster.mesh_listen), config.cluster.advertise.and_then(|advertise| advertise.address())];
     let mut findings = vec![Finding::ok(INSTANCE, "a new one of `starling start`, because STARLING_CLUSTER is set")];
     findings.extend(network::cluster_ports(&config));
     findings.extend(outline.seeds.iter().map(|name| network::seed(name, &own)));

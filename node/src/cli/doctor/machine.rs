@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use super::Finding;
 use crate::{
     config::{
-        Config, Origin, Size,
+        NodeConfig, Origin, Size,
         preflight::{self, PreflightError},
     },
     platform::{self, ResourceLimits},
@@ -32,7 +32,7 @@ const EARLIEST_PLAUSIBLE_MS: u64 = 1_767_225_600_000;
 const AHEAD: Duration = Duration::from_secs(60);
 
 /// Checks that the open file limit covers `limits.connections`. `running` is whether the node runs already.
-pub(super) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>, running: bool) -> Option<Finding> {
+pub(super) fn descriptors(config: &NodeConfig, origins: &BTreeMap<String, Origin>, running: bool) -> Option<Finding> {
     if let Err(PreflightError { found, remedy }) = preflight::descriptors(config, origins) {
         return Some(Finding::fail(DESCRIPTORS, found, remedy));
     }
@@ -114,13 +114,13 @@ fn check_clock(now_ms: u64, newest_file_ms: u64) -> Finding {
 }
 
 /// Checks that memory and cores are sufficient for the configuration.
-pub(super) fn resources(config: &Config, limits: ResourceLimits, total_memory: Option<u64>) -> Vec<Finding> {
+pub(super) fn resources(config: &NodeConfig, limits: ResourceLimits, total_memory: Option<u64>) -> Vec<Finding> {
     let available = limits.memory_bytes.into_iter().chain(total_memory).min();
     let memory = available.map(|bytes| memory(config, bytes));
     memory.into_iter().chain(limits.millicores.map(|quota| cores(config.server.shards, quota))).collect()
 }
 
-fn memory(config: &Config, available: u64) -> Finding {
+fn memory(config: &NodeConfig, available: u64) -> Finding {
     const ABOUT: &str = "memory";
     let configured = config.limits.memory_bytes.map(|Size(bytes)| bytes).filter(|bytes| *bytes > 0);
     if let Some(configured) = configured.filter(|bytes| *bytes > available) {
@@ -158,13 +158,13 @@ fn cores(shards: usize, millicores: u64) -> Finding {
 mod tests {
     use super::super::State;
     use super::*;
-    use crate::config::{Sources, load};
+    use crate::config::Sources;
 
     #[test]
     fn the_limits_of_the_container_count_and_not_the_size_of_the_host() {
         let found = |text: &str| {
             let text = format!("{text}\n[[namespace]]\nname = '/'");
-            let config = load(&Sources::of_text(Some(&text))).unwrap().config;
+            let config = NodeConfig::load(&Sources::of_text(Some(&text)), "").unwrap();
             let limits = ResourceLimits { memory_bytes: Some(1_024 * MIB), millicores: Some(1_500) };
             let findings = resources(&config, limits, Some(65_536 * MIB));
             assert!(findings[1].found.starts_with("1.50 cores"), "{findings:?}");
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn required_memory_is_estimated_from_the_connection_limit() {
         let sources = Sources::of_text(None);
-        let config = load(&sources).unwrap().config;
+        let config = NodeConfig::load(&sources, "").unwrap();
         assert_eq!(memory(&config, 128 * MIB).state, State::Warn);
         assert_eq!(memory(&config, 1024 * MIB).state, State::Ok);
     }

@@ -11,20 +11,15 @@ use std::time::Duration;
 use super::super::resolve::resolve;
 use super::Finding;
 use crate::{
-    cli::admin_client,
-    config::{Config, NodeConfig},
-    extensions::redis,
-    files::tls_pair::CertificatePair,
-    net::dual_stack::bindable,
-    platform,
-    runtime::clock,
+    cli::admin_client, config::NodeConfig, extensions::redis, files::tls_pair::CertificatePair,
+    net::dual_stack::bindable, platform, runtime::clock,
 };
 
 /// How long to wait for a seed's reply.
 const SEED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a node already runs on the admin port of this configuration.
-pub(super) fn is_running(config: &Config) -> bool {
+pub(super) fn is_running(config: &NodeConfig) -> bool {
     let address = config.server.admin_listen;
     let hosts = match address.ip() {
         ip if !ip.is_unspecified() => vec![ip],
@@ -37,7 +32,7 @@ pub(super) fn is_running(config: &Config) -> bool {
 }
 
 /// Checks that the node can bind its ports.
-pub(super) fn ports(config: &Config, running: bool) -> Vec<Finding> {
+pub(super) fn ports(config: &NodeConfig, running: bool) -> Vec<Finding> {
     let (server, mesh) = (&config.server, config.cluster.mesh_listen);
     let mut findings = vec![
         port("client port", server.listen, tcp(server.listen), running),
@@ -52,7 +47,7 @@ pub(super) fn ports(config: &Config, running: bool) -> Vec<Finding> {
 /// Checks that an instance can bind the two ports of its cluster.
 pub(super) fn cluster_ports(config: &NodeConfig) -> Vec<Finding> {
     let mesh = config.cluster.mesh_listen;
-    let workers = config.worker_listen.map(|address| port("worker port", address, tcp(address), false));
+    let workers = config.cluster.worker_listen.map(|address| port("worker port", address, tcp(address), false));
     [port("mesh port", mesh, udp(mesh), false)].into_iter().chain(workers).collect()
 }
 
@@ -104,7 +99,7 @@ fn expiry(cert: &str, expires: i64, now: u64) -> Finding {
 
 /// Checks that the bridge, if configured, can connect to Redis. A failure is a warning, because the node serves without
 /// it.
-pub(super) fn redis(config: &Config) -> Option<Finding> {
+pub(super) fn redis(config: &NodeConfig) -> Option<Finding> {
     const ABOUT: &str = "redis";
     let settings = &config.bridge.redis;
     let (url, probed) = (settings.url.as_ref()?, redis::probe(settings)?);
@@ -118,9 +113,9 @@ pub(super) fn redis(config: &Config) -> Option<Finding> {
 }
 
 /// Checks that the seeds resolve and respond.
-pub(super) fn seeds(config: &Config) -> Vec<Finding> {
+pub(super) fn seeds(config: &NodeConfig) -> Vec<Finding> {
     let seeds = if config.is_clustered() { &config.cluster.seeds[..] } else { &[] };
-    let own = [Some(config.cluster.mesh_listen), config.cluster.advertise];
+    let own = [Some(config.cluster.mesh_listen), config.cluster.advertise.and_then(|advertise| advertise.address())];
     seeds.iter().map(|name| seed(name, &own)).collect()
 }
 

@@ -12,7 +12,7 @@ use persistence::{Kind, Status};
 use super::Finding;
 use crate::{
     config::{
-        Config, StoreKind,
+        NodeConfig, StoreKind,
         preflight::{self, PreflightError},
     },
     runtime::clock,
@@ -29,13 +29,13 @@ const COPIED_MAX: u64 = 1024 * MIB;
 const SYNC_MAX: Duration = Duration::from_millis(50);
 
 /// Checks the data directory, its file system and its store.
-pub(super) fn directory(config: &Config) -> Vec<Finding> {
+pub(super) fn directory(config: &NodeConfig) -> Vec<Finding> {
     let dir = &config.store.dir;
     if config.store.kind == StoreKind::Memory {
         return vec![in_memory()];
     }
     let mut findings = file_system(dir, config.store.max_bytes.0);
-    if let Err(PreflightError { found, remedy: to_do }) = preflight::volume(&Config::clone(config).into()) {
+    if let Err(PreflightError { found, remedy: to_do }) = preflight::volume(config) {
         findings.push(Finding::fail(DIRECTORY, found, to_do));
     }
     findings.push(store(dir));

@@ -91,7 +91,8 @@ impl Rebalancer {
 
     pub(super) fn standing(&self) -> Standing {
         let (settings, connections) = (self.context.settings(), self.context.open_connections() as u64);
-        let standing = self.watch(|watch| watch.standing(settings.config.balance, settings.session.ping_timeout));
+        let standing =
+            self.watch(|watch| watch.standing(settings.config.cluster.balance, settings.session.ping_timeout));
         Standing { connections, ..standing }
     }
 

@@ -38,7 +38,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         ("auth.query", auth.query.is_some()),
         ("auth.jwt.user_claim", auth.jwt.user_claim != "sub"),
         ("auth.jwt.algorithm", auth.jwt.algorithm != Algorithm::Hs256),
-        ("auth.jwt.audience", auth.jwt.audience.is_some()),
+        ("auth.jwt.audience", auth.jwt.audiences().next().is_some()),
         ("auth.jwt.issuer", auth.jwt.issuer.is_some()),
     ];
     for (path, _) in useless.into_iter().filter(|(_, is_set)| *is_set) {

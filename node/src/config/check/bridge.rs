@@ -5,7 +5,7 @@
 
 use super::{Checker, Code, quote};
 use crate::{
-    config::{BridgeMode, Commands, Config, namespace_table::Namespaces, secret},
+    config::{BridgeMode, Commands, NodeConfig, namespace_table::Namespaces, secret},
     net::http_client::tls,
 };
 
@@ -58,7 +58,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     }
 }
 
-fn exists(checker: &mut Checker<'_>, config: &Config, path: &str, name: &str) {
+fn exists(checker: &mut Checker<'_>, config: &NodeConfig, path: &str, name: &str) {
     if !config.development && !checker.config.workers.enabled && Namespaces::new(config, |_| ()).get(name).is_none() {
         let message = format!("the bridge names the namespace {}, which does not exist", quote(name));
         checker.refuse(Code::Conflict, path, message, "write a [[namespace]] with this name");

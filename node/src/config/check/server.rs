@@ -11,14 +11,14 @@ use crate::{
 pub(super) fn check(checker: &mut Checker<'_>) {
     certificates(checker);
     let (config, server) = (checker.config, &checker.config.server);
-    for (path, url) in [("server.upstream", &config.upstream), ("server.admin_url", &config.admin_url)] {
+    for (path, url) in [("server.upstream", &config.server.upstream), ("server.admin_url", &config.server.admin_url)] {
         if url.as_ref().is_some_and(|url| !url.is_origin()) {
             let message = format!("\"{path}\" cannot have a path or a query");
             checker.refuse(Code::Value, path, message, "give only the scheme, the host and the port");
         }
     }
-    checker.within("server.upstream_wait", &config.upstream_wait, &Duration::ZERO, &HOUR);
-    let Some(upstream) = &config.upstream else { return };
+    checker.within("server.upstream_wait", &config.server.upstream_wait, &Duration::ZERO, &HOUR);
+    let Some(upstream) = &config.server.upstream else { return };
     for (path, listener) in [("server.listen", server.listen), ("server.admin_listen", server.admin_listen)] {
         if upstream.leads_to(listener) {
             let message = format!("\"server.upstream\" is this node's own \"{path}\"");
@@ -34,12 +34,12 @@ pub(super) fn check(checker: &mut Checker<'_>) {
 fn certificates(checker: &mut Checker<'_>) {
     let (config, default) = (checker.config, &checker.config.server.tls);
     pair(checker, "server.tls", default);
-    pair(checker, "server.admin_tls", &config.admin_tls);
-    if default.cert.is_none() && config.certificates.iter().any(|files| files.cert.is_some()) {
+    pair(checker, "server.admin_tls", &config.server.admin_tls);
+    if default.cert.is_none() && config.server.certificates.iter().any(|files| files.cert.is_some()) {
         let message = "\"server.certificates\" needs \"server.tls\", for clients that request none of their names";
         checker.refuse(Code::Tls, "server.certificates", message, "move one certificate there");
     }
-    for (number, files) in config.certificates.iter().enumerate() {
+    for (number, files) in config.server.certificates.iter().enumerate() {
         let path = format!("server.certificates[{number}]");
         if pair(checker, &path, files).is_some_and(|pair| pair.names.is_empty()) {
             let message = format!("\"{path}\": the certificate has no DNS name by which a client could select it");

@@ -41,7 +41,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         }
         return;
     }
-    let pages = [("server.upstream", config.upstream.is_some()), ("server.demo", config.server.demo)];
+    let pages = [("server.upstream", config.server.upstream.is_some()), ("server.demo", config.server.demo)];
     for (path, _) in pages.into_iter().filter(|(_, is_set)| *is_set && workers.serve_http) {
         let message = format!("\"workers.serve_http\" and \"{path}\" cannot both serve the pages");
         checker.refuse(Code::Conflict, "workers.serve_http", message, "remove one of them");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{KEYS, KeyOf, Row, find, is_section, suggestion};
+use super::{KEYS, Key, Row, find, is_section, suggestion};
 use crate::config::{
     Code, Origin, Problem,
     value::{Node, Raw, Setting},
@@ -60,7 +60,7 @@ impl Diagnostics {
     pub(in crate::config) fn read_table<T>(
         &mut self,
         target: &mut T,
-        keys: &'static [KeyOf<T>],
+        keys: &'static [Key<T>],
         base: (&str, &str),
         nodes: &[Node],
     ) {
@@ -86,7 +86,7 @@ impl Diagnostics {
     }
 }
 
-fn unknown<T>(keys: &[KeyOf<T>], above: &str, name: &str, origin: &Origin) -> Problem {
+fn unknown<T>(keys: &[Key<T>], above: &str, name: &str, origin: &Origin) -> Problem {
     let problem = Problem::new(Code::UnknownKey, format!("unknown key \"{above}{name}\"")).at(Some(origin));
     match suggestion(keys, name) {
         Some(nearest) => problem.hint(format!("did you mean \"{nearest}\"?")),

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, fmt::Write, fs};
 
-use super::host_info;
+use super::sources;
 use crate::config::{
-    ApiKey, Channel, Config, KEYS, Launch, Namespace, NodeConfig, RoomRule, Sources, commands,
+    ApiKey, Channel, KEYS, Launch, Namespace, NodeConfig, RoomRule, Sources, commands,
     defaults::defaults,
     key::{Line, Rendered, lines},
 };
@@ -39,10 +39,10 @@ fn the_key_reference_is_current() {
 fn page() -> String {
     // One default row in each repeated table, so that its keys are rendered.
     let namespace = Namespace { rooms: vec![RoomRule::default()], ..Namespace::default() };
-    let mut config = NodeConfig::from(Config { namespaces: vec![namespace], ..defaults(&host_info()) });
+    let mut config = NodeConfig { namespaces: vec![namespace], ..defaults(&sources(None)) };
     config.admin.keys = vec![ApiKey::default()];
     config.bridge.redis.channels = vec![Channel::default()];
-    config.certificates = vec![config.server.tls.clone()];
+    config.server.certificates = vec![config.server.tls.clone()];
     let mut page = HEAD.to_owned();
     write_tables(&mut page, "", &lines(KEYS, &config), &defaults_of_start());
     page
@@ -57,7 +57,7 @@ fn defaults_of_start() -> BTreeMap<&'static str, String> {
         let value = |line: Line| if let Rendered::Value(value) = line.shown { Some((line.path, value)) } else { None };
         lines(KEYS, config).into_iter().filter_map(value).collect()
     };
-    let of_serve = values(&NodeConfig::from(defaults(&sources.facts)));
+    let of_serve = values(&defaults(&sources));
     let differing = values(&start).into_iter().filter(|(path, value)| of_serve[path] != *value);
     let mut cells: BTreeMap<_, _> = differing.map(|(path, value)| (path, format!("`{value}`"))).collect();
     cells.extend(DESCRIBED.map(|(path, text)| (path, text.to_owned())));

@@ -3,8 +3,8 @@
 
 use super::*;
 
-fn config_of(text: &str) -> Config {
-    from_file(text).unwrap_or_else(|problems| panic!("{text}: {problems:?}")).config
+fn config_of(text: &str) -> NodeConfig {
+    from_file(text).unwrap_or_else(|problems| panic!("{text}: {problems:?}"))
 }
 
 #[test]
@@ -26,9 +26,9 @@ fn other_spellings_of_a_value_mean_the_same() {
         ("log.filter", r#""WARNING""#, r#""warn""#),
         ("log.filter", r#""critical, mesh = warning,""#, r#""error,mesh=warn""#),
     ] {
-        let clean = config_of(&format!("{key} = {clean}"));
-        assert_ne!(clean, config_of(""), "{key} has its default");
-        assert_eq!(config_of(&format!("{key} = {typed}")), clean, "{key} = {typed}");
+        let clean = values(&config_of(&format!("{key} = {clean}")));
+        assert_ne!(clean, values(&config_of("")), "{key} has its default");
+        assert_eq!(values(&config_of(&format!("{key} = {typed}"))), clean, "{key} = {typed}");
     }
 }
 
@@ -78,14 +78,14 @@ fn a_variable_means_the_same_with_quotes_spaces_and_the_syntax_of_the_file() {
         ("SERVER__ALLOWED_ORIGINS", &[r#"'["https://a.example","https://b.example"]'"#], ORIGINS),
         ("SERVER__ALLOWED_ORIGINS", &[r#""https://a.example","https://b.example""#], ORIGINS),
     ] {
-        let load = |value| from_environment(&format!("STARLING_{key}"), value).expect(value).config;
+        let load = |value| values(&from_environment(&format!("STARLING_{key}"), value).expect(value));
         assert_ne!(load(clean), load(""), "{key} has its default");
         for value in typed {
             assert_eq!(load(value), load(clean), "{key}={value}");
         }
         assert_eq!(load("\"\""), load(""), "{key}");
     }
-    let dir = |value| from_environment("STARLING_STORE__DIR", value).map(|loaded| loaded.config.store.dir);
+    let dir = |value| from_environment("STARLING_STORE__DIR", value).map(|loaded| loaded.store.dir);
     for (value, cause) in
         [("\"/data", "extra quotes"), ("/data  # SSD", "a comment"), ("/data\rNEXT=1", "a line break")]
     {
@@ -130,7 +130,7 @@ fn a_file_is_read_in_the_encodings_and_line_ends_of_common_editors() {
     let read = |bytes: &[u8]| {
         let file = key_file(bytes);
         let sources = Sources { file: Some(File::read(file.path().display().to_string())), ..sources(None) };
-        load(&sources).map(|loaded| loaded.config).map_err(|problems| lines(&problems).concat())
+        load(&sources).map(|config| values(&config)).map_err(|problems| lines(&problems).concat())
     };
     let (marked, windows) = (format!("\u{feff}{TEXT}"), format!("\u{feff}{}", TEXT.replace('\n', "\r\n")));
     for bytes in [
@@ -139,7 +139,7 @@ fn a_file_is_read_in_the_encodings_and_line_ends_of_common_editors() {
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
     ] {
-        assert_eq!(read(&bytes), Ok(config_of(TEXT)), "{bytes:?}");
+        assert_eq!(read(&bytes), Ok(values(&config_of(TEXT))), "{bytes:?}");
     }
     assert!(read(b"[log]\n# Gr\xfc\xdfe\n").unwrap_err().contains("line 2 is not UTF-8"));
     let unmarked: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -152,8 +152,7 @@ fn the_audience_is_one_name_or_a_list() {
     for (written, names) in [(r#""cn=a,dc=b""#, &["cn=a,dc=b"][..]), (r#"["web", "ios"]"#, &["web", "ios"])] {
         let text = format!("auth.jwt = {{key_file = \"{}\", audience = {written}}}", key.path().display());
         let loaded = from_file(&text).unwrap();
-        assert_eq!(loaded.config.auth.jwt.audiences().collect::<Vec<_>>(), names);
-        assert_eq!(loaded.config.auth.jwt.audience.as_deref(), Some(names[0]));
-        assert_eq!(config_of(&show(&loaded, false)), loaded.config);
+        assert_eq!(loaded.auth.jwt.audiences().collect::<Vec<_>>(), names);
+        assert_eq!(values(&config_of(&loaded.show(false))), values(&loaded));
     }
 }

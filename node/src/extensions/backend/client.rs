@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use super::secret::Secret;
 use crate::{
-    config::Config,
+    config::NodeConfig,
     files::file_watch,
     metrics::Metrics,
     net::http_client::{Client, HttpError, HttpResponse},
@@ -41,7 +41,7 @@ impl BackendClient {
     /// # Errors
     /// A message that explains why the secret is unusable or the thread could not start.
     pub(super) fn start(
-        config: &Config,
+        config: &NodeConfig,
         generation: u64,
         metrics: &Arc<Metrics>,
         health: Arc<Health>,

@@ -28,7 +28,7 @@ use tokio::{
 
 use super::{BackendClient, backup_node::PeerBackups, budget::Budget, socket_backup::SocketBackup};
 use crate::{
-    config::{Config, EnumSet},
+    config::{EnumSet, NodeConfig},
     logging::log_limit::warn_limited,
     metrics::{Webhook, WebhookResult},
     net::http_client::{Client, Limits},
@@ -55,7 +55,7 @@ pub(crate) struct Webhooks {
 }
 
 impl Webhooks {
-    pub(super) fn start(config: &Config, sender: &Arc<BackendClient>) -> Result<Option<Arc<Webhooks>>, String> {
+    pub(super) fn start(config: &NodeConfig, sender: &Arc<BackendClient>) -> Result<Option<Arc<Webhooks>>, String> {
         let (backend, webhooks) = (&config.backend, &config.backend.webhooks);
         let Some(url) = &webhooks.url else { return Ok(None) };
         let limits = Limits { timeout: REQUEST_TIMEOUT, response_bytes: RESPONSE_BYTES_MAX, concurrency: 1 };

@@ -75,7 +75,7 @@ impl FirstRequest {
     pub(in crate::server) fn capture<B>(node: &NodeState, remote: RemoteAddr, request: &Request<B>) -> Option<Self> {
         let settings = node.settings();
         let may_move = node.mesh.is_some()
-            && settings.config.move_sessions != MoveSessions::Never
+            && settings.config.cluster.move_sessions != MoveSessions::Never
             && settings.session.websocket_upgrade
             && !is_upgrade(request.headers())
             && Query::parse(request.uri().query()?).revision() == Some(Revision::V4);
@@ -105,7 +105,7 @@ impl FirstRequest {
     ) -> Result<Movable, RelayCause> {
         let settings = node.settings();
         self.findings = findings(request, acceptance)?;
-        if settings.config.move_sessions != MoveSessions::Always {
+        if settings.config.cluster.move_sessions != MoveSessions::Always {
             check_repeatable(request, &self.findings)?;
         }
         if node.move_policy.is_paused(clock::now()) {

@@ -126,7 +126,7 @@ impl Target {
         connections: &Connections,
         mut request: Request<Stream>,
     ) -> Result<Delivered, Undelivered> {
-        let (wait, mut pause) = (node.settings().config.upstream_wait, PAUSE_MIN);
+        let (wait, mut pause) = (node.settings().config.server.upstream_wait, PAUSE_MIN);
         let deadline = clock::now() + wait;
         loop {
             let (mut unreachable, mut reason) = (Vec::new(), None);
