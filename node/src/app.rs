@@ -167,7 +167,6 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = worker_tasks::run(&context) => Ok(()),
         () = api::usage::watch(&context) => Ok(()),
-        () = context.old_peers.watch(context.mesh.as_ref(), context.node, || context.announce_old_peer()) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),
         () = memory::watch(&context) => Ok(()),
         () = admin_ui::serve_pages(&context, &services.visits, &services.api_keys) => Ok(()),
@@ -186,8 +185,7 @@ async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
         () = join::wait(&context, &node.listeners) => {}
         () = context.shutdown.reaches(Urgency::Paced) => return stop_waiting(&context, node).await,
     }
-    let on_old = || context.announce_old_peer();
-    tokio::join!(key::retired::fetch(&context), context.old_peers.update(context.mesh.as_ref(), context.node, &on_old));
+    key::retired::fetch(&context).await;
     context.handler.on_start(&handler::Node::new(context.clone()));
     auth::issuer::wait_for_first_keys(&context.authenticator).await;
     let serving = start::serve_clients(node)?;

@@ -5,7 +5,7 @@
 //!   `move_policy` (sessions that follow their WebSocket).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
 //! - The servers and ports of `starling run`: `application`.
-//! - Other nodes: `view`, `peers`, `peer_call`, `absences`, `exits`, `heartbeats`, `distance`, `old_peers`.
+//! - Other nodes: `view`, `peers`, `peer_call`, `absences`, `exits`, `heartbeats`, `distance`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
@@ -27,7 +27,6 @@ pub(crate) mod memory;
 pub(crate) mod motive;
 pub(crate) mod move_policy;
 pub(crate) mod node;
-pub(crate) mod old_peers;
 pub(crate) mod peer_call;
 pub(crate) mod peers;
 pub(crate) mod reloads;

@@ -78,7 +78,7 @@ pub(crate) mod verdict;
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
-/// The newest revision of the protocol. A link uses the frames that both of its ends know.
+/// The revision that a node states to workers and to their carriers. They refuse or downgrade at a lower one.
 pub(crate) const REVISION: u16 = 7;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.
@@ -142,6 +142,8 @@ pub(crate) enum ProtocolError {
     Malformed { kind: u8, problem: String },
     #[error("HELLO must be the first frame, and only the first")]
     Hello,
+    #[error("the worker {0:?} has a package older than 0.7.0: upgrade starling-worker to 0.7.0 or later")]
+    Outdated(String),
     #[error("HELLO must be followed by as many notices as it states")]
     Notices,
     #[error("an envelope must contain whole frames")]

@@ -4,7 +4,7 @@
 //! room named after its id, and every node must be able to distinguish such rooms from ordinary ones.
 //!
 //! An id has two forms. The plain one begins with its node and shard. In the masked one every character looks random,
-//! because applications name guests and rooms after a part of the id. Nodes up to 0.4.0 recognize only the plain form.
+//! because applications name guests and rooms after a part of the id. Stored sessions can still have plain ids.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 
@@ -33,11 +33,6 @@ pub fn mint(node: u16, shard: u8, random: [u8; 8], key: &SidKey) -> String {
 /// As [`mint`], in the masked form.
 pub fn mint_masked(node: u16, shard: u8, random: [u8; 8], key: &SidKey) -> String {
     URL_SAFE_NO_PAD.encode(toggle_mask(signed(node, shard, random, key)))
-}
-
-/// Converts a plain id to its masked form, or the reverse. The signature is not checked.
-pub fn other_form(id: &str) -> Option<String> {
-    Some(URL_SAFE_NO_PAD.encode(toggle_mask(decode(id)?)))
 }
 
 /// Changes the random bytes for a legacy client's session id, so that [`of_own_name`] derives masked ids from it. With
@@ -101,11 +96,6 @@ pub fn place(name: &str, key: &SidKey) -> Option<Place> {
     verify(toggle_mask(bytes), key).or_else(|| verify(bytes, key))
 }
 
-/// Whether `name` is a socket id of this cluster in the plain form.
-pub fn is_plain(name: &str, key: &SidKey) -> bool {
-    decode(name).and_then(|bytes| verify(bytes, key)).is_some()
-}
-
 fn verify(bytes: [u8; BYTES], key: &SidKey) -> Option<Place> {
     let mac = key.sign(&[LABEL, &bytes[..SIGNED]]);
     let place = Place { node: u16::from_be_bytes([bytes[0], bytes[1]]), shard: bytes[2] };
@@ -149,15 +139,14 @@ mod tests {
             assert_eq!(seen.len(), 64, "character {position}");
         }
         let plain = mint(3, 1, random(0), &key);
-        assert_eq!(other_form(&ids[0]).as_ref(), Some(&plain));
         assert_eq!([&ids[0], &plain].map(|id| place(id, &key)), [Some(Place { node: 3, shard: 1 }); 2]);
-        assert_eq!([&ids[0], &plain].map(|id| is_plain(id, &key)), [false, true]);
     }
 
     #[test]
     fn a_legacy_client_has_a_masked_id_only_if_its_session_is_marked() {
         let key = SidKey::new(b"secret");
         let id = |random| of_own_name(&Sid::mint(3, 1, 9, Revision::V3, random, &key).to_string(), &key).unwrap();
+        let is_plain = |id: &str, key| verify(decode(id).unwrap(), key).is_some();
         assert_eq!([[7; 12], mark_for_masking([7; 12])].map(|random| is_plain(&id(random), &key)), [true, false]);
     }
 

@@ -58,6 +58,11 @@ use crate::{
     worker::emitted,
 };
 
+/// A node of 0.7.0 sends each peer this request. After any other reply than [`ID_FORMS_REPLY`], it stores session ids
+/// unhashed or mints socket ids that begin with its number.
+const ID_FORMS_KIND: &str = "hashed-session-ids";
+const ID_FORMS_REPLY: &[u8] = &[1];
+
 /// The mesh event handler, which forwards each event to the mailboxes of the shards that it concerns.
 pub(crate) struct Peers {
     context: Arc<Context>,
@@ -178,9 +183,7 @@ impl Peers {
                     relays::KIND => Some(relays::reply(&self.context)),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
-                    crate::state::old_peers::KIND => {
-                        Some(self.context.old_peers.reply(from, update, || self.context.announce_old_peer()))
-                    }
+                    ID_FORMS_KIND => Some(ID_FORMS_REPLY.to_vec()),
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),
@@ -266,14 +269,12 @@ impl Handler for Peers {
                         node.departures.note_views([&before, &view], node.node, &node.trace, clock::wall_ms());
                     }
                 }
-                self.context.old_peers.note_change();
                 self.to_all_shards(|| Message::Peer(PeerMessage::View(view.clone())));
             }
             Event::LinkUp { node, generation } => {
                 tracing::info!(%node, generation, "link up");
                 self.context.workers.external().note_link_up(node);
                 self.context.workers.journal().note_peer_linked(clock::wall_us());
-                self.context.old_peers.note_change();
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkUp { node, generation }));
             }
             Event::LinkDown { node, generation, reason } => {
@@ -283,7 +284,6 @@ impl Handler for Peers {
                     tracing::warn!(%node, generation, reason, "link down");
                 }
                 self.context.workers.external().note_link_down(node, clock::now());
-                self.context.old_peers.note_change();
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkDown(node)));
             }
             Event::Frame { from, lane: _, frame } => {

@@ -62,8 +62,6 @@ pub(super) struct Carrier {
     outlets: BTreeMap<u32, Arc<Outlet>>,
     /// The newest frames for all links, which their outboxes will share.
     shared: Vec<u8>,
-    /// The length of the stamp with which those begin.
-    stamp_bytes: usize,
     stamper: Stamper,
     /// Whether an outbox may have changed since the last flush.
     has_news: bool,
@@ -75,7 +73,7 @@ impl Carrier {
         let mesh = node.context().mesh.clone().filter(|_| node.context().carries_links_of(home.hello()))?;
         let (node, home, outlets) = (node.clone(), home.clone(), BTreeMap::new());
         let stamper = Stamper::new(home.hello().source());
-        Some(Carrier { node, mesh, home, port, outlets, shared: Vec::new(), stamp_bytes: 0, stamper, has_news: false })
+        Some(Carrier { node, mesh, home, port, outlets, shared: Vec::new(), stamper, has_news: false })
     }
 
     /// Takes the whole frames from `buffer`, passes on those for other nodes, and adds the rest to `own`.
@@ -160,9 +158,7 @@ impl Carrier {
 
     /// Puts a stamp before the first frames for all links in this read. The previous read has left none behind.
     fn stamp_all(&mut self) {
-        let before = self.shared.len();
         self.stamper.stamp_all(self.node.context().workers.causes(), &mut self.shared);
-        self.stamp_bytes += self.shared.len() - before;
     }
 
     /// Stamps the frames for one link, if they need that.
@@ -172,7 +168,7 @@ impl Carrier {
             self.stamp_all();
         } else if let Some(outlet) = self.outlets.get(&link).filter(|_| envelope::is_relay(frames)) {
             let stamp = Bytes::from(self.stamper.stamp_one(self.node.context().workers.causes()));
-            outlet.with_outbox(|outbox| outbox.push_stamped(&stamp, stamp.len()));
+            outlet.with_outbox(|outbox| outbox.push(stamp, false));
         }
     }
 
@@ -189,8 +185,7 @@ impl Carrier {
     /// Moves the newest frames for all links into the outboxes.
     fn seal(&mut self) {
         if !self.shared.is_empty() {
-            let (frames, stamp_bytes) = (Bytes::copy_from_slice(&self.shared), std::mem::take(&mut self.stamp_bytes));
-            self.outlets.values().for_each(|outlet| outlet.with_outbox(|it| it.push_stamped(&frames, stamp_bytes)));
+            self.share(&Bytes::copy_from_slice(&self.shared), false);
             self.shared.clear();
         }
     }

@@ -191,7 +191,7 @@ impl<'a> Dispatcher<'a> {
             self.context.workers.reports().note_resent(hello.source(), &socket, previous, position);
             let target =
                 Target { namespace: packet.namespace().clone(), rooms: vec![socket], except: Vec::new(), local: false };
-            let broadcast = Broadcast { target, volatile: false, position, seq: 0, packet };
+            let broadcast = Broadcast { target, volatile: false, position, packet };
             self.batches.push_shared(&Shared::Broadcast(Arc::new(broadcast)));
             self.batches.add_bytes(COMMAND_BYTES + bytes);
         }

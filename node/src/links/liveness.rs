@@ -17,9 +17,8 @@ use crate::{
     worker::{command::Hello, event::Event, link::Link},
 };
 
-const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// A worker with revision 2 avoids a node that has missed a few of these pings.
-const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
+/// A worker avoids a node that has missed a few of these pings.
+const PING_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval for a worker that only broadcasts to this node. The number of such links grows with the cluster.
 const FOREIGN_PING_INTERVAL: Duration = Duration::from_millis(500);
 /// A ping that is this late shows a stall of this node.
@@ -54,11 +53,7 @@ impl PeerSilence {
 
 /// How often a worker that serves this node's clients gets `PING`.
 pub(super) fn ping_interval(node: &NodeState, worker: &Hello) -> Duration {
-    match worker.revision {
-        0..2 => PING_INTERVAL,
-        6.. if node.is_only_node_of(worker) => IDLE_TICK,
-        _ => QUICK_PING_INTERVAL,
-    }
+    if node.is_only_node_of(worker) { IDLE_TICK } else { PING_INTERVAL }
 }
 
 /// Sends `PING` and `PROBE`, and records the silence of a carried link. The reader of any other link does that itself.
@@ -75,7 +70,7 @@ pub(super) async fn watch(node: &NodeState, link: &Link) -> Infallible {
         if clock::now() >= due + STALL_MIN && node.carries_links_of(link.hello()) {
             node.workers.causes().note_stall();
         }
-        if link.is_probed() && link.wait().begin_probe(clock::now()) {
+        if link.wait().begin_probe(clock::now()) {
             link.queue(Event::Probe);
         }
         link.send(Event::Ping);

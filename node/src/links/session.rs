@@ -189,9 +189,7 @@ fn begin_journal(context: &Context, hello: &Hello) {
         journal.retain_for(settings.worker_retention(hello.recovery_ms), clock::wall_us());
         context.workers.reports().note_link(hello.source(), clock::wall_us());
     }
-    if hello.is_revised() {
-        journal.link(hello.source(), hello.position);
-    }
+    journal.link(hello.source(), hello.position);
 }
 
 fn welcome(context: &Context, hello: &Hello) -> Value {
@@ -257,7 +255,8 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) {
             "nodes": directory.nodes(),
             "workers": ids(|_| true),
             "own": ids(|hello| hello.is_own),
-            "revised": ids(Hello::is_revised),
+            // A worker of 0.7.0 holds the sessions itself unless this lists all workers.
+            "revised": ids(|_| true),
             "guarded": context.workers.facts().is_guarded(),
             "draining": draining,
         });

@@ -147,7 +147,8 @@ fn broken(error: &io::Error) -> End {
 
 impl From<ProtocolError> for End {
     fn from(error: ProtocolError) -> End {
-        (WorkerLinkEnd::Malformed, error.to_string())
+        let is_outdated = matches!(error, ProtocolError::Outdated(_));
+        (if is_outdated { WorkerLinkEnd::Outdated } else { WorkerLinkEnd::Malformed }, error.to_string())
     }
 }
 

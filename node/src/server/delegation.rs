@@ -63,7 +63,7 @@ impl Delegation {
         }
     }
 
-    /// Whether a worker's verdict covers these decisions. A handshake may have waited for a worker of an older release.
+    /// Whether a worker's verdict covers these decisions. A handshake may have waited for a worker without an HTTP server.
     pub(super) fn still_holds(self, node: &NodeState) -> bool {
         !(self.cors || self.other_path) || all_workers_replay(node)
     }

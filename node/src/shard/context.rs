@@ -12,7 +12,7 @@ use super::{
         CallError, Emitter, Handler, Layer, Node,
         host::{NodeHost, SocketTask},
     },
-    message::{AdminMessage, HandlerMessage, Message},
+    message::{HandlerMessage, Message},
     socket_ref::Requester,
 };
 use crate::{runtime::mailbox, state::NodeState, worker::batch::WorkerMessage};
@@ -64,11 +64,6 @@ impl Context {
     /// Waits until the shard that will run an emitter's operation has room in its mailbox.
     pub(crate) async fn ready_for(&self, emitter: &Emitter) {
         self.mailbox_of_slot(emitter.first_slot()).ready().await;
-    }
-
-    /// Makes every shard subscribe to the rooms to which an older node sends the messages for its sockets.
-    pub(crate) fn announce_old_peer(&self) {
-        self.shards.iter().for_each(|shard| shard.send(Message::Admin(AdminMessage::OldPeer)));
     }
 
     /// Sends a message about the workers to every shard.

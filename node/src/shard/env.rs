@@ -59,12 +59,6 @@ impl Env {
             .is_some_and(|place| place.node == self.context.node.0 && place.shard == self.shard)
     }
 
-    /// Whether a running node of an earlier release takes this socket id for an ordinary room.
-    pub(crate) fn is_room_to_old_peers(&self, id: &str) -> bool {
-        let is_plain = |key: &_| protocol::socket_id::is_plain(id, key).then_some(());
-        self.context.old_peers.need_plain_ids() && self.context.sid_keys.find(is_plain).is_none()
-    }
-
     /// Whether the node is in the cluster and not known to be down.
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         let Some(mesh) = &self.context.mesh else { return false };

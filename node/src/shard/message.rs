@@ -161,8 +161,6 @@ pub(crate) enum StoreMessage {
 pub(crate) enum AdminMessage {
     /// More tokens have been revoked.
     Revoked,
-    /// A node has joined that does not recognize masked socket ids.
-    OldPeer,
     /// Requests the progress of this shard's slot handover during a drain. The reply is sent after all pending output.
     Handover { reply: oneshot::Sender<Handover> },
     /// Requests the replica set of a slot, as this node knows it.

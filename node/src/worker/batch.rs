@@ -170,8 +170,6 @@ impl Shared {
         self.rooms().is_empty()
             // A shard that joins a history room later must know which of its messages are past, and which are uncommitted.
             || matches!(self, Shared::Marker(_))
-            // The tokens of sessions that workers hold themselves state each worker's last `seq`, from whatever room.
-            || matches!(self, Shared::Broadcast(broadcast) if broadcast.seq > 0)
     }
 
     /// The position and the target of an operation that has a position.

@@ -37,9 +37,6 @@ use crate::{
     },
 };
 
-/// The first revision of the protocol in which a node accepts `AFTER`.
-pub(crate) const STAMP_REVISION: u16 = 7;
-
 /// How often a paused link charges the senders that it waits for.
 const TICK: Duration = Duration::from_millis(10);
 /// The most that one tick counts, so that a pause of this node blames no sender.

@@ -187,6 +187,9 @@ pub(crate) struct Hello {
     /// Whether this node supervises the worker.
     #[serde(skip)]
     pub(crate) is_own: bool,
+    /// The node has made this link for the operations of emitters or of an absent worker. Nobody reads its output.
+    #[serde(skip)]
+    pub(crate) is_unlisted: bool,
     /// The boot id of its kernel.
     pub(crate) machine: Option<String>,
     /// The initial credit in bytes.
@@ -198,17 +201,10 @@ pub(crate) struct Hello {
     pub(crate) tolerant: bool,
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
-    /// The worker replies to `PROBE`.
+    /// The worker replies to `PROBE`. The node refuses any other, because its package is older than 0.7.0.
     pub(crate) probes: bool,
-    /// The worker applies `settings.replay` of `WELCOME`.
-    pub(crate) replay: bool,
-    /// It also applies `settings.replay.retain`.
-    pub(crate) retain: bool,
-    /// The last recoverable broadcast before this link.
-    pub(crate) seq: u64,
     /// The last publish before this link.
     pub(crate) number: u64,
-    pub(crate) revision: u16,
     /// The worker's connections outlive it, and it accepts those of others.
     pub(crate) resume: bool,
     /// The worker has the option `recover`: a session goes only to a client with equal credentials.
@@ -287,21 +283,6 @@ impl Hello {
         }
     }
 
-    /// Whether the worker knows the frames of revision 2.
-    pub(crate) fn is_revised(&self) -> bool {
-        self.revision >= 2
-    }
-
-    /// Whether the worker knows the frames of revision 3: trials, `MOVED`, and the handover of keys.
-    pub(crate) fn knows_handovers(&self) -> bool {
-        self.revision >= 3
-    }
-
-    /// Whether the worker knows the frames of revision 4, which are about users.
-    pub(crate) fn knows_users(&self) -> bool {
-        self.revision >= 4
-    }
-
     /// The worker's key in journals and recovery tokens.
     pub(crate) fn source(&self) -> u64 {
         journal::source_of(&self.id)
@@ -315,13 +296,11 @@ pub(crate) enum Action {
     Admit(Admit),
     Membership { namespace: ByteString, change: Change },
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
-    Replay { namespace: ByteString, packets: Vec<Packet> },
     AwaitReplay { room: RoomKey, early: Vec<Packet> },
     Settled,
     Close,
     Drain,
     Save { namespace: ByteString, state: Bytes },
-    Adopt { namespace: ByteString, pid: ByteString },
     Released { kept: bool },
     Resumed { namespace: ByteString },
     Parked { namespace: ByteString },
@@ -338,13 +317,11 @@ impl Action {
             Action::Admit(_) | Action::JoinHistory { .. } => true,
             Action::Membership { change, .. } => matches!(change, Change::Join(_)),
             Action::Write { .. }
-            | Action::Replay { .. }
             | Action::AwaitReplay { .. }
             | Action::Settled
             | Action::Close
             | Action::Drain
             | Action::Save { .. }
-            | Action::Adopt { .. }
             | Action::Released { .. }
             | Action::Resumed { .. }
             | Action::Parked { .. }
@@ -360,8 +337,8 @@ impl Action {
 #[derive(Debug)]
 pub(crate) struct Admit {
     pub(crate) namespace: ByteString,
-    /// The worker has restored a session that it holds itself, and will send the missed events.
-    pub(crate) replay: bool,
+    /// A worker of 0.7.0 has restored a session from its own memory, as it does only beside a peer of 0.1.0.
+    pub(crate) is_from_memory: bool,
     /// The cluster holds the socket's session.
     pub(crate) session: bool,
     pub(crate) rooms: Vec<ByteString>,
@@ -400,8 +377,6 @@ pub(crate) struct Broadcast {
     pub(crate) volatile: bool,
     /// Its place among the worker's operations, or 0 if it has none.
     pub(crate) position: u64,
-    /// Its number for the sessions that workers hold themselves, or 0.
-    pub(crate) seq: u64,
     pub(crate) packet: Packet,
 }
 

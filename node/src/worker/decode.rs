@@ -41,7 +41,7 @@ const NAME_CHARS_MAX: usize = 64;
 const STATE_BYTES_MAX: usize = 1 << 20;
 
 const VOLATILE: u8 = 1;
-const REPLAY: u8 = 1;
+const FROM_MEMORY: u8 = 1;
 const SESSION: u8 = 2;
 pub(super) const FOR_REPLAY: u8 = 16;
 pub(super) const LOCAL: u8 = 2;
@@ -86,7 +86,8 @@ pub(crate) fn decode_hello(buffer: &mut BytesMut) -> Result<Option<Hello>, Proto
         return Err(ProtocolError::HelloLength(length));
     }
     match decode(buffer)? {
-        Some(Command::Hello(hello)) => Ok(Some(hello)),
+        Some(Command::Hello(hello)) if hello.probes => Ok(Some(hello)),
+        Some(Command::Hello(hello)) => Err(ProtocolError::Outdated(hello.name)),
         Some(_) => Err(ProtocolError::Hello),
         None => Ok(None),
     }
@@ -101,18 +102,17 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 83 | 87..=89 | 92 | 99..=101 | 110 | 112 | 122 | 123 => {
+        68..=72 | 87..=89 | 92 | 99..=101 | 112 | 122 | 123 => {
             Command::Connection(fields.conn()?, action(kind, fields)?)
         }
         73 => {
             let (target, flags) = target(fields)?;
             let volatile = flags & VOLATILE != 0;
-            Command::Broadcast(Broadcast { target, volatile, position: 0, seq: fields.u64()?, packet: event(fields)? })
+            Command::Broadcast(Broadcast { target, volatile, position: 0, packet: event_after_seq(fields)? })
         }
         74 => {
             let (request, timeout, (target, flags)) = (fields.u32()?, millis(fields)?, target(fields)?);
-            let broadcast =
-                Broadcast { target, volatile: flags & VOLATILE != 0, position: 0, seq: 0, packet: event(fields)? };
+            let broadcast = Broadcast { target, volatile: flags & VOLATILE != 0, position: 0, packet: event(fields)? };
             Command::BroadcastAck { request, timeout, broadcast }
         }
         75 | 76 => {
@@ -156,6 +156,11 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         105 => Command::Resent(fields.u64()?),
         106 => Command::SyncConnection { request: fields.u32()?, conn: fields.conn()? },
         107 => Command::Timings(fields.json()?),
+        // A worker of 0.7.0 sends `ADOPT` for a resumed socket that has no session. The socket stays without one.
+        110 => {
+            _ = (fields.conn()?, fields.namespace()?, fields.str()?);
+            Command::Ping
+        }
         111 => Command::Profile(fields.json()?),
         113 => report(fields)?,
         114..=117 => Command::Envelope(Envelope::decode(kind, fields)?),
@@ -172,12 +177,11 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         68 => Action::Write { volatile: fields.u8()? & VOLATILE != 0, packet: fields.packet()? },
         69 => {
             let (namespace, flags) = (fields.namespace()?, fields.u8()?);
-            let (replay, session) = (flags & REPLAY != 0, flags & SESSION != 0);
-            Action::Admit(Admit { namespace, replay, session, rooms: rooms(fields)?, packet: fields.packet()? })
+            let (is_from_memory, session) = (flags & FROM_MEMORY != 0, flags & SESSION != 0);
+            Action::Admit(Admit { namespace, is_from_memory, session, rooms: rooms(fields)?, packet: fields.packet()? })
         }
         70 => Action::Membership { namespace: fields.namespace()?, change: Change::Join(rooms(fields)?) },
         71 => Action::Membership { namespace: fields.namespace()?, change: Change::Leave(rooms(fields)?) },
-        83 => Action::Replay { namespace: fields.namespace()?, packets: fields.list(Fields::packet)? },
         87 => Action::Save { namespace: fields.namespace()?, state: state(fields)? },
         88 => Action::Released { kept: fields.u8()? == 1 },
         89 => Action::Resumed { namespace: fields.namespace()? },
@@ -191,7 +195,6 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         }
         100 => Action::Verified { namespace: fields.namespace()?, socket: fields.str()?, user: user_name(fields)? },
         101 => Action::Decline { namespace: fields.namespace()? },
-        110 => Action::Adopt { namespace: fields.namespace()?, pid: fields.str()? },
         112 => Action::Drain,
         122 => {
             let (namespace, name) = (fields.namespace()?, fields.str()?);
@@ -277,6 +280,12 @@ fn event(fields: &mut Fields) -> Result<Packet, FieldError> {
     if packet.kind() == Kind::Event { Ok(packet) } else { Err(FieldError::Invalid("only an event can be broadcast")) }
 }
 
+/// Skips the field `seq`, which only nodes of 0.7.0 use, and reads the event.
+fn event_after_seq(fields: &mut Fields) -> Result<Packet, FieldError> {
+    fields.u64()?;
+    event(fields)
+}
+
 fn edit(fields: &mut Fields, replaces: bool) -> Result<Edit, FieldError> {
     let (request, room) = (fields.u32()?, RoomKey::new(&fields.namespace()?, &fields.str()?));
     let (epoch, offset) = (fields.str()?.to_string(), fields.u64()?);
@@ -289,7 +298,7 @@ fn publish(fields: &mut Fields) -> Result<Publish, FieldError> {
     let is_for_replay = flags & FOR_REPLAY != 0;
     let rooms = if is_for_replay && room.is_empty() { Vec::new() } else { vec![room.clone()] };
     let target = Target { namespace, rooms, except, local: false };
-    let broadcast = Broadcast { target, volatile: false, position: 0, seq: fields.u64()?, packet: event(fields)? };
+    let broadcast = Broadcast { target, volatile: false, position: 0, packet: event_after_seq(fields)? };
     let submit = (flags & (SUBMIT | RESUBMIT) != 0).then_some(request);
     Ok(Publish { number, room, submit, is_marker: flags & RESUBMIT == 0, is_for_replay, broadcast })
 }

@@ -61,10 +61,8 @@ pub(crate) fn operations(frames: &[u8]) -> Result<Operations, ProtocolError> {
     let (mut rest, mut operations) = (BytesMut::from(frames), Vec::new());
     while !rest.is_empty() {
         let before = rest.len();
-        let command = decode(&mut rest)?.filter(|command| {
-            matches!(command, Command::Broadcast(broadcast) if broadcast.seq == 0)
-                || matches!(command, Command::Bulk(_) | Command::Relay { .. })
-        });
+        let command = decode(&mut rest)?
+            .filter(|command| matches!(command, Command::Broadcast(_) | Command::Bulk(_) | Command::Relay { .. }));
         let command = command.filter(|_| operations.len() < OPERATIONS_MAX).ok_or(ProtocolError::Batch)?;
         operations.push((command, before - rest.len()));
     }

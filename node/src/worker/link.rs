@@ -284,7 +284,7 @@ impl Link {
 
     /// Whether the node measures the wait. For a carried link, the worker's own node does that.
     pub(crate) fn is_probed(&self) -> bool {
-        self.hello.probes && self.hello.carrier.is_none()
+        self.hello.carrier.is_none()
     }
 
     pub(crate) fn is_silent(&self) -> bool {
@@ -315,6 +315,12 @@ impl Link {
     /// Whether the worker may have clients, unlike a job that only emits.
     pub(crate) fn is_serving(&self) -> bool {
         self.duty.is_serving()
+    }
+
+    /// Whether a key of `workers.route_by` stays with this worker, although it hashes to another. Adding a worker then
+    /// costs no client anything. A standby gives its keys up to any other worker.
+    pub(crate) fn keeps_keys(&self) -> bool {
+        self.takes_clients() && !self.hello.standby
     }
 
     /// Whether the worker must give up its clients. One that has only closed its server keeps them, as a stock server does.

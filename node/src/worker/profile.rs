@@ -155,7 +155,7 @@ impl Facts {
         })
     }
 
-    /// Whether a worker has the nodes' path, and so outranks older workers.
+    /// Whether a worker has the nodes' path, and so outranks those that linked before it.
     pub(crate) fn has_path(&self, profile: &Profile, node_path: &str) -> bool {
         self.path_of(profile) == Some(trim(node_path))
     }

@@ -38,9 +38,6 @@ use crate::{
     runtime::clock,
 };
 
-/// The last revision in which a link without connections gets no request that it must reply to.
-const UNLISTED_REVISION: u16 = 2;
-
 /// The links of this node, and the tasks that serve them.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
@@ -117,7 +114,7 @@ impl Registry {
 
     /// Creates a link that only the shards know, and that takes no connections and no requests.
     pub(crate) fn unlisted(&self, hello: Hello) -> Arc<Link> {
-        let hello = Hello { revision: UNLISTED_REVISION, ..hello };
+        let hello = Hello { is_unlisted: true, ..hello };
         let link = Link::new(LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)), hello, 0);
         link.duty().set_stopping();
         link.duty().set_serving(false);

@@ -15,25 +15,24 @@ const PUBLISH: u8 = 78;
 const PARK: u8 = 93;
 const RESENT: u8 = 105;
 
+/// The field `seq` of a broadcast, which only nodes of 0.7.0 use.
+const SEQ: u64 = 0;
+
 /// Appends `RESENT` and the frame of a command for which [`Command::is_shared`] holds. A `PUBLISH` becomes a marker.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other commands are not for all nodes")]
 pub(super) fn encode(position: u64, command: &Command, out: &mut Vec<u8>) {
     put_frame(out, |frame| _ = frame.kind(RESENT).u64(position));
     put_frame(out, |frame| match command {
-        Command::Broadcast(Broadcast { target, seq, packet, .. }) => {
+        Command::Broadcast(Broadcast { target, packet, .. }) => {
             put_target(frame.kind(BROADCAST), target, 0);
-            put_packet(frame.u64(*seq), packet);
+            put_packet(frame.u64(SEQ), packet);
         }
         Command::Publish(Publish {
-            number,
-            room,
-            is_for_replay,
-            broadcast: Broadcast { target, seq, packet, .. },
-            ..
+            number, room, is_for_replay, broadcast: Broadcast { target, packet, .. }, ..
         }) => {
             frame.kind(PUBLISH).u32(0).u64(*number).str(&target.namespace).str(room).names(&target.except);
             frame.0.push(if *is_for_replay { FOR_REPLAY } else { 0 });
-            put_packet(frame.u64(*seq), packet);
+            put_packet(frame.u64(SEQ), packet);
         }
         Command::Bulk(Bulk { target, action: BulkAction::Membership(change), .. }) => {
             put_target(frame.kind(if matches!(change, Change::Join(_)) { BULK_JOIN } else { BULK_LEAVE }), target, 0);

@@ -15,7 +15,6 @@ use crate::{
     runtime::{clock, simulated},
     shard::context::Context,
     worker::{
-        REVISION,
         emitted::{self, BatchId, Input, Place, Submission},
         event::Event,
     },
@@ -142,7 +141,7 @@ fn dial() -> Frame {
 }
 
 fn hello() -> serde_json::Value {
-    json!({"id": WORKER, "window": 1 << 20, "revision": REVISION})
+    json!({"id": WORKER, "window": 1 << 20, "probes": true})
 }
 
 #[test]

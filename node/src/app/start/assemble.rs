@@ -134,7 +134,6 @@ pub(super) fn assemble(
         exits: Default::default(),
         heartbeats: Default::default(),
         trace: Arc::default(),
-        old_peers: Default::default(),
         move_policy: Default::default(),
         workers,
         metrics,

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::{Buf as _, Bytes};
 
-use crate::{formats::maps::HashMap, runtime::pressure::Pressure, worker::causes::STAMP_REVISION};
+use crate::{formats::maps::HashMap, runtime::pressure::Pressure};
 
 /// The most bytes that may wait, whatever the worker requests.
 const BYTES_MAX: usize = 1 << 30;
@@ -51,8 +51,6 @@ pub(super) struct Outbox {
     interest: HashMap<u32, u8>,
     is_urgent: bool,
     last_write: Option<Instant>,
-    /// The peer's revision of the protocol.
-    revision: u16,
 }
 
 impl Outbox {
@@ -99,15 +97,6 @@ impl Outbox {
             self.bytes += frames.len();
             self.runs.push_back(frames);
         }
-    }
-
-    pub(super) fn set_revision(&mut self, revision: u16) {
-        self.revision = revision;
-    }
-
-    /// Adds frames that begin with a stamp of `stamp_bytes`. An older peer would end the link at that.
-    pub(super) fn push_stamped(&mut self, frames: &Bytes, stamp_bytes: usize) {
-        self.push(frames.slice(if self.revision < STAMP_REVISION { stamp_bytes } else { 0 }..), false);
     }
 
     pub(super) fn finish(&mut self) {
@@ -191,17 +180,6 @@ mod tests {
         outbox.finish();
         outbox.push_own(" late".into(), false);
         assert_eq!(drain(&mut outbox, clock::now()), b"hello shared");
-    }
-
-    #[test]
-    fn only_a_peer_that_knows_stamps_gets_them() {
-        for (revision, expected) in [(6, "hello event"), (7, "hello stamp event")] {
-            let mut outbox = Outbox::new(1_000);
-            outbox.set_revision(revision);
-            outbox.push_own("hello ".into(), false);
-            outbox.push_stamped(&"stamp event".into(), "stamp ".len());
-            assert_eq!(drain(&mut outbox, clock::now()), expected.as_bytes());
-        }
     }
 
     #[test]

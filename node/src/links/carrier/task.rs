@@ -84,7 +84,6 @@ impl Task {
         };
         let (cause, message) = match dialled {
             Ok((stream, revision)) => {
-                self.outlet.with_outbox(|outbox| outbox.set_revision(revision));
                 self.home.send(Event::Dialled { link, revision });
                 self.carry(stream, &mesh).await
             }

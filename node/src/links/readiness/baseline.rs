@@ -32,7 +32,7 @@ pub(crate) fn reply(context: &Context) -> Option<Vec<u8>> {
     for (id, Reached { last, shared }) in absent {
         workers.insert(id, Baseline { last, shared, is_linked: false });
     }
-    for link in context.workers.links().iter().filter(|link| link.hello().is_revised()) {
+    for link in context.workers.links() {
         let Reached { last, shared } = link.reached();
         workers.insert(link.hello().id.clone(), Baseline { last, shared, is_linked: true });
     }

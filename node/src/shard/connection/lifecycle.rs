@@ -36,8 +36,8 @@ pub(crate) fn open(
     let Env { context, settings, .. } = env;
     let generation = low_generation(context.generation);
     let revision = if new_session.legacy_query.is_some() { Revision::V3 } else { Revision::V4 };
-    let is_marked = revision == Revision::V3 && !context.old_peers.need_plain_ids();
-    let random = if is_marked { socket_id::mark_for_masking(new_session.random) } else { new_session.random };
+    let random =
+        if revision == Revision::V3 { socket_id::mark_for_masking(new_session.random) } else { new_session.random };
     let sid = Sid::mint(context.node.0, generation, env.shard, revision, random, &context.sid_keys.signing());
     let (decoder, implied) = match (context.layer, new_session.legacy_query) {
         (Layer::SocketIo, Some(query)) => {

@@ -13,8 +13,9 @@ pub(crate) fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<Byt
     let context = &env.context;
     let old = sid.revision() == Revision::V3;
     let id = old.then(|| context.resolve_legacy_name(&socket_id::own_name(sid, namespace))).flatten();
-    let mint = if context.old_peers.need_plain_ids() { socket_id::mint } else { socket_id::mint_masked };
-    Some(id.unwrap_or_else(|| compact(mint(context.node.0, env.shard, random, &context.sid_keys.signing()))))
+    Some(id.unwrap_or_else(|| {
+        compact(socket_id::mint_masked(context.node.0, env.shard, random, &context.sid_keys.signing()))
+    }))
 }
 
 /// Stores a socket id of the usual length in one allocation. A `String` needs a second one as soon as it is cloned.

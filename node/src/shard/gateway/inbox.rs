@@ -157,7 +157,6 @@ impl Gateway {
                     self.close(key, CloseReason::Unauthorized, now);
                 }
             }
-            AdminMessage::OldPeer => self.join_rooms_of_masked_ids(now),
             AdminMessage::Handover { reply: to } => self.slots.request_handover(to),
             AdminMessage::Seats { slot, reply: to } => reply(to, self.slots.replica_set(slot)),
             AdminMessage::Stored { request, replies } => self.slots.handle_stored(request, &replies, now),

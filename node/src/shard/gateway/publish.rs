@@ -23,7 +23,7 @@ use mesh::{
         message::{FLAG_VOLATILE, Refusal},
     },
 };
-use protocol::socket_id::{self, Place};
+use protocol::socket_id::Place;
 
 use super::{
     Gateway,
@@ -131,12 +131,7 @@ impl Gateway {
 
     /// Delivers a message to a socket whose id this shard issued.
     pub(super) fn deliver_direct(&mut self, direct: &Direct) {
-        // An older node derives the plain form of a legacy client's id.
-        let by_other_form = || {
-            let socket = self.clients.find_socket(&socket_id::other_form(direct.room.room())?)?;
-            Some(socket).filter(|_| self.env.context.old_peers.need_plain_ids())
-        };
-        let Some(socket_ref) = self.clients.find_socket(direct.room.room()).or_else(by_other_form) else {
+        let Some(socket_ref) = self.clients.find_socket(direct.room.room()) else {
             return self.publish_to_moved_socket(direct.clone());
         };
         if has_stored_copy(direct) && self.members().is_in(&socket_ref, direct.room.room()) {

@@ -24,7 +24,7 @@ impl Gateway {
         if getrandom::fill(&mut random).is_err() {
             return self.accept_socket(socket_ref, None, connect, now);
         }
-        let id = SessionId::new(&self.env.context, &recovery::pid(random));
+        let id = SessionId::new(&recovery::pid(random));
         let credentials = self.clients.credentials(socket_ref.key, connect.auth.as_deref()).hash_for(id.pid());
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         socket.recovery = Some(Box::new(Session::new(id, Some(credentials), Phase::Opening(Box::new(connect)))));
@@ -43,8 +43,7 @@ impl Gateway {
         let mode = Mode::BuiltIn { user: connect.identity.name().map(str::to_owned) };
         let phase = Phase::Recovering(Box::new(RecoveryAttempt::new(connect, socket_ref.socket.clone())));
         let Some(socket) = self.clients.socket_mut(&socket_ref) else { return };
-        socket.recovery =
-            Some(Box::new(Session::new(SessionId::new(&self.env.context, &pid), Some(credentials), phase)));
+        socket.recovery = Some(Box::new(Session::new(SessionId::new(&pid), Some(credentials), phase)));
         let window = self.env.settings.policy.recovery_window(&socket_ref.namespace);
         self.outgoing.spawn(Task::Recover(Claimant { socket: socket_ref, pid, token, window, credentials, mode }));
     }

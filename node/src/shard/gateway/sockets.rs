@@ -32,7 +32,6 @@ use crate::{
         room::JoinParams,
         socket_ref::SocketRef,
         trace::Tracer,
-        workers::membership::Membership,
         workers::{tracker::Tracker, uplink::Uplink},
     },
     state::admission::BARRED,
@@ -202,22 +201,6 @@ impl Gateway {
         self.activate_socket(socket_ref, connect, now);
     }
 
-    /// Subscribes to the rooms to which an older node sends the messages for this shard's sockets.
-    pub(super) fn join_rooms_of_masked_ids(&mut self, now: Instant) {
-        let mut sockets: Vec<_> = self.clients.iter().flat_map(|(key, _)| self.clients.sockets_of(key)).collect();
-        sockets.retain(|it| !self.clients.is_connecting(it) && self.env.is_room_to_old_peers(&it.socket));
-        for socket in sockets {
-            if self.members().is_in(&socket, &socket.socket) {
-                continue;
-            }
-            if self.workers.is_enabled() {
-                Membership::new(self, now).join_own_room(&socket);
-            } else {
-                self.join(&socket, &RoomKey::new(&socket.namespace, &socket.socket), JoinParams::PLAIN, now);
-            }
-        }
-    }
-
     /// Joins the implicit rooms of a connected socket, and notifies the webhooks and the handler.
     pub(super) fn activate_socket(&mut self, socket_ref: &SocketRef, connect: PendingConnect, now: Instant) {
         let PendingConnect { identity, auth, on_connect: greeting } = connect;
@@ -228,7 +211,7 @@ impl Gateway {
         self.join(socket_ref, &RoomKey::new(&socket_ref.namespace, EVERYONE), JoinParams::PLAIN, now);
         // A recovered socket keeps its id, which may name another shard. Messages to it then arrive through a room
         // named after the id.
-        if !self.env.issued(&socket_ref.socket) || self.env.is_room_to_old_peers(&socket_ref.socket) {
+        if !self.env.issued(&socket_ref.socket) {
             self.join(socket_ref, &RoomKey::new(&socket_ref.namespace, &socket_ref.socket), JoinParams::PLAIN, now);
         }
         self.set_identity(socket_ref, identity, now);

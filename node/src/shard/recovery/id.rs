@@ -1,14 +1,13 @@
 //! A session's private id, and the name of the room that holds its record.
 //!
-//! Invariant: the name contains a hash of the id, except during an upgrade. A reader of the store or of an export
-//! therefore cannot recover the session.
+//! Invariant: a new name contains a hash of the id, so a reader of the store or of an export cannot recover the session.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytestring::ByteString;
 use mesh::room::RoomKey;
 use sha2::{Digest as _, Sha256};
 
-use crate::{policy::recovery::RECORDS, state::NodeState};
+use crate::policy::recovery::RECORDS;
 
 /// The private id (`pid`) that a client presents to recover its session. It is a secret.
 #[derive(Clone)]
@@ -19,11 +18,11 @@ pub(crate) struct SessionId {
 
 impl SessionId {
     /// The id of a session that begins on this node.
-    pub(crate) fn new(node: &NodeState, pid: &str) -> SessionId {
-        SessionId { pid: pid.into(), is_hashed: !node.old_peers.any() }
+    pub(crate) fn new(pid: &str) -> SessionId {
+        SessionId { pid: pid.into(), is_hashed: true }
     }
 
-    /// The ids under which a session may be stored. The second is for one that began before or during an upgrade.
+    /// The ids under which a session may be stored. The second is for one that began on or beside a node up to 0.2.0.
     pub(crate) fn candidates(pid: &str) -> [SessionId; 2] {
         [true, false].map(|is_hashed| SessionId { pid: pid.into(), is_hashed })
     }

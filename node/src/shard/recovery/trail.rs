@@ -128,7 +128,7 @@ pub(crate) struct Trail {
     /// Oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     room_marks: Vec<RoomMark>,
-    /// When the cluster took the session over from the workers, while its client may lack events from before that.
+    /// When a node up to 0.7.0 took the session over from the workers, while its client may lack events from before that.
     #[serde(skip_serializing_if = "Option::is_none")]
     adopted_us: Option<u64>,
     /// When the session last changed after its worker had reported it.
@@ -142,12 +142,6 @@ pub(crate) struct Trail {
 }
 
 impl Trail {
-    /// The trail of a session that the workers have held until now. Marks the session's token.
-    pub(crate) fn adopted(now_us: u64, token: &mut Positions) -> Trail {
-        token.advance(ADOPTED, 1);
-        Trail { adopted_us: Some(now_us), ..Trail::default() }
-    }
-
     /// Whether a client with this token may lack events from before the session was adopted.
     pub(super) fn precedes_adoption(&self, token: &Positions) -> bool {
         self.adopted_us.is_some() && token.at(ADOPTED).is_none()

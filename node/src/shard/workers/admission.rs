@@ -16,16 +16,14 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::RejectReason,
     policy::credentials::Credentials,
-    runtime::clock,
     shard::{
         audience::EVERYONE,
         disconnect::DisconnectReason,
-        recovery::{Phase, RecoveryIntent, Session, SessionId, Trail, is_workers_pid},
+        recovery::{Phase, RecoveryIntent, Session, SessionId},
         socket_ref::SocketRef,
     },
     worker::{
         command::{Admit, Change},
-        event::Event,
         link::Link,
         packet::Packet,
         rooms, user,
@@ -47,8 +45,9 @@ impl<'a, G: Host> Admission<'a, G> {
     pub(super) fn create(&mut self, socket: &SocketRef, admit: &Admit) -> bool {
         let marked = self.with_marked_pid(socket, &admit.packet);
         let (gateway, key) = (&mut *self.gateway, socket.key);
-        let Some(owned) = gateway.workers_mut().connections.get_mut(key) else { return false };
-        owned.recoverable |= !admit.session && admit.packet.body().contains(r#""pid""#);
+        if gateway.workers().connections.get(key).is_none() {
+            return false;
+        }
         if let Some(earlier) = gateway.clients().socket_in(key, &socket.namespace) {
             gateway.remove_socket(&earlier, DisconnectReason::Dismissed, self.now);
         }
@@ -72,17 +71,10 @@ impl<'a, G: Host> Admission<'a, G> {
 
     /// The CONNECT packet for a client that must be recognized when it returns, and has no session to show for that.
     fn with_marked_pid(&mut self, socket: &SocketRef, connect: &Packet) -> Option<Packet> {
-        let (config, link) = (&self.gateway.env().settings.config.replay, self.gateway.workers().link_of(socket.key)?);
-        if !config.retain.is_empty() && !link.hello().retain {
-            warn_limited!("a worker does not retain events: upgrade its package starling-worker");
-        }
-        if !config.is_on() {
+        if !self.gateway.env().settings.config.replay.is_on() {
             return None;
         }
         let owned = self.gateway.workers_mut().connections.get_mut(socket.key)?;
-        if !owned.link.hello().replay {
-            warn_limited!("a worker neither stores nor replays events: upgrade its package starling-worker");
-        }
         let needs_pid = owned.returns.can_take_pid(socket) && !connect.body().contains(r#""pid""#);
         needs_pid.then(|| connect.with_pid(&marked_pid::generate()))
     }
@@ -94,7 +86,7 @@ impl<'a, G: Host> Admission<'a, G> {
         let owned = self.gateway.workers_mut().connections.get_mut(socket.key);
         let inherited = owned.and_then(|owned| owned.returns.admit(socket, has_session, self.now));
         if let Some(RecoveryIntent::Recover { pid, .. }) = intent {
-            let id = SessionId::new(&self.gateway.env().context, &pid);
+            let id = SessionId::new(&pid);
             let mut session = Session::new(id, credentials.map(|it| it.hash_for(&pid)), Phase::Live);
             if let Some(inherited) = inherited.filter(|positions| !positions.is_empty()) {
                 session.positions = inherited;
@@ -109,26 +101,6 @@ impl<'a, G: Host> Admission<'a, G> {
         let mut membership = Membership::new(self.gateway, self.now);
         membership.enter_namespace(socket);
         membership.apply(socket, &Change::Join(admit.rooms));
-        if admit.replay {
-            let deadline = self.now + self.gateway.env().settings.worker_timeout(link.hello().is_own);
-            self.gateway.delivery().hold(socket.clone(), deadline);
-            let (namespace, token) = (&socket.namespace, &self.gateway.workers().peers.token(link.id()));
-            self.gateway.workers().connections.notify(socket.key, |conn| Event::Admitted { conn, namespace, token });
-        }
-    }
-
-    /// Takes over the session of a connected socket, which the workers have held since before an upgrade.
-    pub(super) fn adopt(&mut self, socket: &SocketRef, link: &Link, pid: &str) {
-        if !is_workers_pid(pid) || self.gateway.clients().socket(socket).is_none_or(|it| it.recovery.is_some()) {
-            return;
-        }
-        self.gateway.delivery().take_from_rooms(socket.key);
-        let mut session = Session::new(SessionId::new(&self.gateway.env().context, pid), None, Phase::Live);
-        let mut tracker = Tracker::new(self.gateway, self.now);
-        session.trail = Some(Box::new(Trail::adopted(clock::wall_us(), &mut session.positions)));
-        tracker.open(socket, session);
-        tracker.note_owner(socket, link.hello().source());
-        Membership::new(self.gateway, self.now).make_recoverable(socket);
     }
 
     /// Merges two sets of changes to the rooms that a worker was `offered`: its middleware's, which gave `listed`, and

@@ -1,7 +1,5 @@
 //! The requests by which nodes compare what none of them knows alone: the workers of each key, the addressees of
 //! external events, and the last operations of each worker.
-//!
-//! A node of an earlier release refuses them. Its keys are then unknown, and so are its external events until one arrives.
 
 use std::{sync::Arc, time::Duration};
 

@@ -61,7 +61,7 @@ impl<'a, G: Host> Balancer<'a, G> {
         }
         let (links, balance, now) =
             (self.gateway.workers().peers.running(), &mut self.gateway.workers_mut().balance, self.now);
-        let may_receive = |link: &Link| link.hello().knows_handovers() && balance.may_try(link.id(), now);
+        let may_receive = |link: &Link| balance.may_try(link.id(), now);
         let Some(Surplus { from, to, connections }) = placement::surplus(&links, may_receive) else {
             // A worker that is not ready yet, or is silent, may need its share later.
             let is_settled =

@@ -189,12 +189,8 @@ impl<T> Claims<T> {
         };
         let wait = self.waits.entry(conn).or_insert_with(new);
         for &(key, namespace) in keys {
-            if link.hello().knows_handovers() {
-                link.queue(Event::Claim { conn, key, namespace });
-                wait.keys.push((key, Stage::Claimed));
-            } else {
-                wait.keys.push((key, Stage::Ungranted));
-            }
+            link.queue(Event::Claim { conn, key, namespace });
+            wait.keys.push((key, Stage::Claimed));
         }
         wait.steps.push(step);
         self.changed.push(conn);
@@ -315,9 +311,7 @@ impl<T> Claims<T> {
 
     fn grant(&mut self, link: &Link, key: RouteKey, highest: u64) {
         let number = clock::wall_ms().max(highest.saturating_add(1)).min(NUMBER_MAX);
-        if link.hello().knows_handovers() {
-            link.queue(Event::Grant(key, number));
-        }
+        link.queue(Event::Grant(key, number));
         if self.grants.len() == GRANTS_MAX {
             self.grants.pop_front();
         }
@@ -347,7 +341,7 @@ impl<T> Claims<T> {
         now: Instant,
     ) -> Option<bool> {
         let (mut waits, mut is_late) = (false, false);
-        let workers = workers.filter(|it| it.link.hello().knows_handovers() && !it.link.has_ended());
+        let workers = workers.filter(|it| !it.link.hello().is_unlisted && !it.link.has_ended());
         for Worker { link: other, stop_by, keeps_keys } in workers {
             if other.id() == wait.link.id() || !vacating.request_from(other, key, keeps_keys) {
                 continue;

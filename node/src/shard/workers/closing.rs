@@ -83,7 +83,5 @@ fn has_sessions(gateway: &impl Host, key: ConnKey) -> bool {
 fn queue_output(gateway: &mut impl Host, key: ConnKey, now: Instant) {
     let sockets = gateway.clients().sockets_of(key);
     sockets.iter().for_each(|socket| replayer::cancel_all(gateway, socket, now));
-    let mut delivery = gateway.delivery();
-    sockets.iter().for_each(|socket| delivery.release(socket, std::iter::empty()));
-    delivery.take_from_rooms(key);
+    gateway.delivery().take_from_rooms(key);
 }

@@ -78,8 +78,6 @@ pub(super) struct Owned {
     pub(super) reserved: ThinVec<SocketRef>,
     /// The namespaces whose socket has left the room that is named by its id.
     pub(super) outside_own_room: ThinVec<ByteString>,
-    /// The client has a session that its worker holds, and takes the last argument of every event as its token.
-    pub(super) recoverable: bool,
     /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
     pub(super) saved: Option<Box<Saved>>,
     pub(super) route: Option<RouteKey>,
@@ -157,11 +155,8 @@ impl Connections {
         route: Option<RouteKey>,
     ) {
         self.keys.insert(id, key);
-        let (reserved, outside_own_room, recoverable, claimed, ending, returns) = Default::default();
-        self.owned.insert(
-            key,
-            Owned { id, link, reserved, outside_own_room, recoverable, saved, route, claimed, ending, returns },
-        );
+        let (reserved, outside_own_room, claimed, ending, returns) = Default::default();
+        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, saved, route, claimed, ending, returns });
     }
 
     /// Whether no connection waits for a worker.
@@ -421,9 +416,7 @@ impl Connections {
 
     /// Reports why the node is about to close a connection. The worker keeps the first cause.
     pub(crate) fn notify_cause(&self, key: ConnKey, cause: &str) {
-        if self.get(key).is_some_and(|owned| owned.link.hello().is_revised()) {
-            self.notify(key, |conn| Event::Cause(conn, cause));
-        }
+        self.notify(key, |conn| Event::Cause(conn, cause));
     }
 
     pub(crate) fn notify_upgraded(&self, key: ConnKey) {

@@ -4,14 +4,11 @@
 //! connection's own output leaves before that. So before a connection gets output by another route, what its rooms
 //! still hold for it is moved into its own output.
 //!
-//! Invariants:
-//! - At most one room's log holds undelivered packets of workers for a connection, and its own output is older.
-//! - A socket that awaits a replay receives nothing until the replay has been written.
+//! Invariant: at most one room's log holds undelivered packets of workers for a connection, and its own output is older.
 
 use std::time::Instant;
 
 use bytes::Bytes;
-use bytestring::ByteString;
 use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 use protocol::{
     engine::session::CloseReason,
@@ -24,18 +21,16 @@ use super::{
     selection::{self, Keys, Selector},
 };
 use crate::{
-    formats::{conn_key::ConnKey, maps::OwnMap},
+    formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::{Sent, WorkerDrop},
     shard::{
-        connection::outbox::behind_max,
         delivery::{
             epochs,
             fanout::{COPY_BYTES_MAX, Fanout},
         },
         recovery::{missed::publisher_of, room_hash, unordered_key},
         room::{DeliveryOptions, RoomId},
-        socket_ref::SocketRef,
         transport::bodies::AFTER_TOKEN_BYTES,
     },
     worker::{
@@ -49,8 +44,6 @@ use crate::{
 #[derive(Clone, Copy)]
 pub(super) struct Message<'a> {
     pub(super) frames: &'a Bytes,
-    /// The frames with the token for the sessions that workers hold themselves.
-    pub(super) with_worker_token: Option<&'a Bytes>,
     pub(super) volatile: bool,
     /// Its place in a room's history.
     pub(super) stored: Option<(&'a RoomKey, Position)>,
@@ -60,7 +53,7 @@ pub(super) struct Message<'a> {
 
 impl<'a> Message<'a> {
     pub(super) fn of(frames: &'a Bytes) -> Message<'a> {
-        Message { frames, with_worker_token: None, volatile: false, stored: None, source: None }
+        Message { frames, volatile: false, stored: None, source: None }
     }
 
     pub(super) fn of_frame(frame: &'a Frame) -> Message<'a> {
@@ -76,27 +69,17 @@ pub(super) fn unordered_source(frame: &Frame) -> Option<(u64, u64)> {
     publisher_of(frame).map(|(source, position)| (unordered_key(&frame.room, source), position))
 }
 
-/// The output of a socket that awaits a replay.
-struct Hold {
-    socket: SocketRef,
-    frames: Vec<Bytes>,
-    bytes: usize,
-    deadline: Instant,
-}
-
 /// What delivery remembers between operations.
 #[derive(Default)]
 pub(crate) struct Output {
     /// The room of the last append. No member of it has undelivered packets in another room.
     last_room: Option<RoomId>,
-    /// By socket id.
-    holds: OwnMap<ByteString, Hold>,
     backlogs: Backlogs,
 }
 
 impl Output {
     pub(super) fn is_idle(&self) -> bool {
-        self.holds.is_empty() && self.backlogs.is_empty()
+        self.backlogs.is_empty()
     }
 }
 
@@ -119,8 +102,6 @@ impl<'a> Delivery<'a> {
         if let [room] = &selection::audience(target)[..]
             && !target.local
             && selector.namesake(room).is_none()
-            // A room has one payload for all members, so it cannot serve both kinds of token.
-            && !(message.with_worker_token.is_some() && selector.has_sessions(room))
         {
             if let Some(id) = selector.rooms.find(room) {
                 let mut excluded = selector.excluded(target);
@@ -174,18 +155,16 @@ impl<'a> Delivery<'a> {
         if let Some(notice) = self.position_notice(key, message) {
             self.send(key, namespace, Message::of(&notice));
         }
-        let frames = message.with_worker_token.unwrap_or(message.frames);
-        if !self.try_hold(key, namespace, frames) {
-            self.take_from_rooms(key);
-            let with_token = self.with_token(key, namespace, message);
-            let own = with_token.as_ref().unwrap_or(frames);
-            let token_bytes = with_token.as_ref().map(|it| it.len().saturating_sub(message.frames.len()));
-            if !is_broadcast || self.write_shared(key, namespace, own, token_bytes).is_none() {
-                self.write(key, own);
-            }
-            if let Some(reset) = self.fanout.env.settings.offset_reset(frames).filter(|_| with_token.is_none()) {
-                self.write(key, &reset);
-            }
+        let frames = message.frames;
+        self.take_from_rooms(key);
+        let with_token = self.with_token(key, namespace, message);
+        let own = with_token.as_ref().unwrap_or(frames);
+        let token_bytes = with_token.as_ref().map(|it| it.len().saturating_sub(frames.len()));
+        if !is_broadcast || self.write_shared(key, namespace, own, token_bytes).is_none() {
+            self.write(key, own);
+        }
+        if let Some(reset) = self.fanout.env.settings.offset_reset(frames).filter(|_| with_token.is_none()) {
+            self.write(key, &reset);
         }
     }
 
@@ -204,16 +183,6 @@ impl<'a> Delivery<'a> {
         Some(OpenEvent::of(message.frames)?.with(&positions.to_token()))
     }
 
-    /// Holds a socket's further output until [`Delivery::release`].
-    pub(super) fn hold(&mut self, socket: SocketRef, deadline: Instant) {
-        self.output.holds.insert(socket.socket.clone(), Hold { socket, frames: Vec::new(), bytes: 0, deadline });
-    }
-
-    /// Ends the holds that have timed out, and returns their sockets.
-    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<SocketRef> {
-        self.output.holds.extract_if(|_, hold| hold.deadline <= now).map(|(_, hold)| hold.socket).collect()
-    }
-
     /// Notifies the connection's worker once the client has received most of the output up to here.
     pub(super) fn await_drain(&mut self, key: ConnKey) {
         self.take_from_rooms(key);
@@ -224,15 +193,6 @@ impl<'a> Delivery<'a> {
         self.output.backlogs.check(self.fanout.clients, self.connections, self.fanout.env);
     }
 
-    /// Ends a socket's hold, if it has one, and sends `replay` before the held output.
-    pub(super) fn release<'f>(&mut self, socket: &SocketRef, replay: impl Iterator<Item = &'f Bytes>) {
-        if let Some(hold) = self.output.holds.remove(&socket.socket) {
-            self.take_from_rooms(socket.key);
-            replay.for_each(|frames| self.write(socket.key, frames));
-            hold.frames.iter().for_each(|frames| self.write(socket.key, frames));
-        }
-    }
-
     /// Moves what the connection's rooms hold for it into its own output.
     pub(super) fn take_from_rooms(&mut self, key: ConnKey) {
         for (room, key) in self.undelivered(std::iter::once(key), None) {
@@ -241,22 +201,14 @@ impl<'a> Delivery<'a> {
     }
 
     /// The fast path: appends frames to a room's log, once for all members.
-    fn append(&mut self, id: RoomId, message: Message<'_>, mut excluded: Keys) {
-        let Message { frames, with_worker_token, volatile, stored, source } = message;
-        let frames = with_worker_token.unwrap_or(frames);
+    fn append(&mut self, id: RoomId, message: Message<'_>, excluded: Keys) {
+        let Message { frames, volatile, stored, source } = message;
         if self.output.last_room.replace(id) != Some(id) {
             self.take_from_other_rooms(id);
         }
-        let Fanout { env, clients, rooms, .. } = &mut self.fanout;
+        let Fanout { clients, rooms, .. } = &self.fanout;
         let Some(room) = rooms.get(id) else { return };
         let namespace = room.key.namespace();
-        for hold in self.output.holds.values_mut().filter(|hold| hold.socket.namespace == namespace) {
-            let key = hold.socket.key;
-            let is_member = room.contains(&key) && clients.socket(&hold.socket).is_some();
-            if is_member && excluded.insert(key) && !hold.push(frames, env.queue_bytes()) {
-                clients.mark_broken(key, CloseReason::SlowConsumer);
-            }
-        }
         // The log evaluates exceptions when it delivers, and rooms may change until then. Socket ids do not.
         let excluded = excluded.iter().filter(|key| room.contains(key));
         let except: Vec<_> =
@@ -289,19 +241,6 @@ impl<'a> Delivery<'a> {
             sockets.flat_map(move |it| rooms.holding_for(&key, &it.namespace, &it.rooms)).map(move |room| (room, key))
         };
         keys.flat_map(rooms_of).filter(|(room, _)| Some(*room) != except).collect()
-    }
-
-    /// Adds frames to the hold of the connection's socket in `namespace`. Returns false if there is no such hold.
-    fn try_hold(&mut self, key: ConnKey, namespace: &str, frames: &Bytes) -> bool {
-        if self.output.holds.is_empty() {
-            return false;
-        }
-        let socket = self.fanout.clients.get(key).and_then(|connection| connection.socket(namespace));
-        let Some(hold) = socket.and_then(|socket| self.output.holds.get_mut(&socket.id)) else { return false };
-        if !hold.push(frames, self.fanout.env.queue_bytes()) {
-            self.fanout.clients.mark_broken(key, CloseReason::SlowConsumer);
-        }
-        true
     }
 
     /// Writes a broadcast so that the recipients' backlogs share it. `token_bytes` is set if the frames are this client's
@@ -356,18 +295,6 @@ impl<'a> Delivery<'a> {
         }
         clients.mark_dirty(key);
         self.fanout.flush_if_large(key);
-    }
-}
-
-impl Hold {
-    /// Returns false, and drops the frames, if the socket is too far behind.
-    fn push(&mut self, frames: &Bytes, queue_bytes: usize) -> bool {
-        let fits = self.bytes <= behind_max(queue_bytes);
-        if fits {
-            self.bytes += size_of::<Bytes>() + frames.len();
-            self.frames.push(frames.clone());
-        }
-        fits
     }
 }
 

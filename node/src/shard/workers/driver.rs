@@ -30,8 +30,6 @@ use super::{
     tracker::Tracker,
 };
 use crate::{
-    logging::log_limit::warn_limited,
-    metrics::WorkerDrop,
     shard::socket_ref::SocketRef,
     worker::{
         ConnId,
@@ -83,7 +81,6 @@ impl<'a, G: Host> Driver<'a, G> {
         self.gateway.handshakes().review();
         let links = self.gateway.workers().peers.running();
         self.gateway.workers_mut().connections.claims_mut().note_workers(&links, self.now);
-        self.gateway.workers_mut().stickiness.note_workers(&links);
         Mover::new(self.gateway, self.now).reroute();
         let Parts { fanout, online, .. } = self.gateway.parts();
         online.note_workers(fanout.env, self.now);
@@ -98,9 +95,7 @@ impl<'a, G: Host> Driver<'a, G> {
             Missing::Events => {
                 // The last checkpoints must list even a sender that has never reached this node, or no recovery would
                 // look for its operations.
-                if hello.is_revised() {
-                    self.gateway.workers_mut().sessions.received.advance(hello.source(), 0);
-                }
+                self.gateway.workers_mut().sessions.received.advance(hello.source(), 0);
                 continuity::handle_link_gap(self.gateway, &hello.name, hello.lost_rooms.as_deref(), self.now);
             }
         }
@@ -251,10 +246,6 @@ impl<'a, G: Host> Driver<'a, G> {
         }
         let Workers { sessions, order, .. } = self.gateway.workers_mut();
         sessions.wake_caught_up(|received, attempt| order.applied(received, |room| attempt.watches(room)));
-        let has_old_nodes = self.gateway.env().context.old_peers.any();
-        if self.gateway.workers_mut().stickiness.note_old_nodes(has_old_nodes) {
-            Mover::new(self.gateway, self.now).reroute();
-        }
         Mover::new(self.gateway, self.now).place_held();
         handover::run_granted(self.gateway, self.now);
         // A connection whose key another worker keeps is held again.
@@ -291,13 +282,6 @@ impl<'a, G: Host> Driver<'a, G> {
         let due = self.gateway.workers_mut().evacuations.take_due(busy, now);
         self.forget_links();
         continuity::handle_tick(self.gateway, now);
-        for socket in self.gateway.delivery().take_overdue(now) {
-            if self.gateway.clients().socket(&socket).is_some() {
-                self.gateway.env().context.metrics.worker_dropped.of(WorkerDrop::Replay).inc();
-                warn_limited!("closing a recovered connection: its worker sent no replay within workers.timeout");
-                close(self.gateway, socket.key, CloseReason::Rebalanced, now);
-            }
-        }
         while let Some(key) = self.gateway.workers_mut().connections.take_overdue_park(now) {
             close(self.gateway, key, CloseReason::Rebalanced, now);
         }

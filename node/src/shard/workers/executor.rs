@@ -7,14 +7,10 @@ use std::{
 
 use bytes::Bytes;
 use mesh::{room::RoomKey, wire::message::Frame};
-use protocol::{
-    engine::session::CloseReason,
-    socketio::{OpenEvent, Parser},
-};
+use protocol::{engine::session::CloseReason, socketio::Parser};
 
 use super::{
     acks::Group,
-    admission::Admission,
     admit,
     cancellation::cancel,
     closing::{self, close},
@@ -101,11 +97,6 @@ impl<G: Host> Executor<'_, G> {
                 }
             }
             Action::Save { namespace, state } => self.save(key, &namespace, state),
-            Action::Adopt { namespace, pid } => {
-                if let Some(socket) = socket_in(&namespace) {
-                    Admission::new(self.gateway, self.now).adopt(&socket, self.link, &pid);
-                }
-            }
             Action::Identify { namespace, user } => {
                 if let Some(socket) = socket_in(&namespace) {
                     identity::identify(self.gateway, &socket, user, self.now);
@@ -134,11 +125,6 @@ impl<G: Host> Executor<'_, G> {
                 }
                 None => self.link.send_error(request, "not_found", "the socket has disconnected"),
             },
-            Action::Replay { namespace, packets } => {
-                if let Some(socket) = socket_in(&namespace) {
-                    self.gateway.delivery().release(&socket, packets.iter().map(Packet::frames));
-                }
-            }
             // The client has to reconnect, which some do not after Engine.IO's close packet.
             Action::Close if self.gateway.workers().connections.moves().phase(key) == Some(Phase::Restoring) => {
                 Mover::new(self.gateway, self.now).fail(key, WorkerMove::Refused);
@@ -196,7 +182,6 @@ impl<G: Host> Executor<'_, G> {
             gateway.workers_mut().connections.forget_socket(&socket);
             cancel(gateway, &socket, self.now);
         } else if let Some(socket) = leaving {
-            gateway.delivery().release(&socket, std::iter::empty());
             gateway.remove_socket(&socket, DisconnectReason::Dismissed, self.now);
         }
     }
@@ -210,16 +195,10 @@ impl<G: Host> Executor<'_, G> {
         skip: &[ConnKey],
     ) {
         retainer::note_broadcast(self.gateway, broadcast);
-        let Broadcast { target, volatile, position, seq, packet } = broadcast;
-        let (peers, link) = (&mut self.gateway.workers_mut().peers, self.link.id());
-        let mut with_token = None;
-        if *seq > 0 {
-            peers.set_seq(link, *seq);
-            with_token = OpenEvent::of(packet.frames()).map(|event| event.with(&peers.token(link)));
-        }
+        let Broadcast { target, volatile, position, packet } = broadcast;
+        let link = self.link.id();
         let message = Message {
             frames: packet.frames(),
-            with_worker_token: with_token.as_ref(),
             volatile: *volatile,
             stored: stored.and_then(|frame| Message::of_frame(frame).stored),
             source: (*position > 0).then(|| (self.link.hello().source(), *position)),
@@ -319,9 +298,7 @@ impl<G: Host> Executor<'_, G> {
     /// Disconnects another worker's socket.
     fn disconnect(&mut self, socket: &SocketRef) {
         replayer::cancel_all(self.gateway, socket, self.now);
-        let mut delivery = self.gateway.delivery();
-        delivery.release(socket, std::iter::empty());
-        delivery.take_from_rooms(socket.key);
+        self.gateway.delivery().take_from_rooms(socket.key);
         self.gateway.disconnect(socket, DisconnectScope::Namespace, self.now);
     }
 

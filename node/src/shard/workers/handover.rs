@@ -145,12 +145,9 @@ fn next_ended(gateway: &mut impl Host, now: Instant) -> Option<Ended<Deferred>> 
         return None;
     }
     let context = gateway.env().context.clone();
-    let Workers { peers, stickiness, connections, .. } = gateway.workers_mut();
-    let workers = peers.links().map(|link| Worker {
-        link,
-        stop_by: peers.stop_by(link.id()),
-        keeps_keys: stickiness.applies_to(link),
-    });
+    let Workers { peers, connections, .. } = gateway.workers_mut();
+    let workers =
+        peers.links().map(|link| Worker { link, stop_by: peers.stop_by(link.id()), keeps_keys: link.keeps_keys() });
     let remote = |route, since| {
         let remote = peers.remote(route, since);
         if remote != Remote::Free {

@@ -1,6 +1,4 @@
 //! The requests between nodes about the workers' journals and sessions.
-//!
-//! A node of an earlier release refuses them, which counts as no reply.
 
 use std::time::Duration;
 

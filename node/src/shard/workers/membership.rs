@@ -16,7 +16,6 @@ use mesh::{
     slot::{History, Position, Want},
     wire::message::Frame,
 };
-use protocol::socketio::OpenEvent;
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -68,7 +67,7 @@ impl<'a, G: Host> Membership<'a, G> {
         for name in change.rooms() {
             if *name == socket.socket {
                 self.mark_own_room(socket, joins);
-                if joins && !self.has_session(socket) && !self.gateway.env().is_room_to_old_peers(name) {
+                if joins && !self.has_session(socket) {
                     continue;
                 }
             }
@@ -108,30 +107,6 @@ impl<'a, G: Host> Membership<'a, G> {
             let room = RoomKey::new(&socket.namespace, &socket.socket);
             self.add_member(socket, &room, false);
             self.subscribe(room, ALL_RETAINED, Purpose::OwnRoom(socket.clone()));
-        } else if self.gateway.env().is_room_to_old_peers(&socket.socket) {
-            self.join_own_room(socket);
-        }
-    }
-
-    /// Records a socket's present rooms in the session that it has just got.
-    pub(super) fn make_recoverable(&mut self, socket: &SocketRef) {
-        for id in self.gateway.clients().socket(socket).map(|it| it.rooms.to_vec()).unwrap_or_default() {
-            let Some(room) = self.gateway.rooms_mut().get_mut(id) else { continue };
-            let Some(encoding) = room.encoding_of(&socket.key) else { continue };
-            room.remove(&socket.key);
-            room.insert_recoverable(socket.key, encoding);
-            let mut tracker = Tracker::new(self.gateway, self.now);
-            tracker.note_join(socket, id);
-            tracker.note_history(socket, id, 0, encoding.positions);
-        }
-        self.join_own_room(socket);
-    }
-
-    /// Subscribes to the room of a socket's id, unless the socket has left that.
-    pub(crate) fn join_own_room(&mut self, socket: &SocketRef) {
-        let owned = self.gateway.workers().connections.get(socket.key);
-        if owned.is_some_and(|owned| !owned.outside_own_room.contains(&socket.namespace)) {
-            self.join(socket, &RoomKey::new(&socket.namespace, &socket.socket));
         }
     }
 
@@ -352,12 +327,8 @@ impl<'a, G: Host> Membership<'a, G> {
     /// Makes a socket a member, and sends it old messages of the room.
     fn send_history(&mut self, socket: &SocketRef, room: &RoomKey, frames: &[Arc<Frame>], positions: bool) {
         let id = self.add_member(socket, room, positions);
-        let owned = self.gateway.workers().connections.get(socket.key).filter(|owned| owned.recoverable);
-        let token = owned.map(|owned| self.gateway.workers().peers.token(owned.link.id()));
         for frame in frames {
-            let with_token = token.as_ref().and_then(|token| Some(OpenEvent::of(&frame.payload)?.with(token)));
-            let message = Message { with_worker_token: with_token.as_ref(), ..Message::of_frame(frame) };
-            self.gateway.delivery().send(socket.key, &socket.namespace, message);
+            self.gateway.delivery().send(socket.key, &socket.namespace, Message::of_frame(frame));
         }
         self.gateway.tally().deliveries += frames.len() as u64;
         Tracker::new(self.gateway, self.now).note_history(socket, id, frames.len(), positions);

@@ -107,7 +107,7 @@ impl<'a, G: Host> Mover<'a, G> {
         let (peers, Owned { link, route, .. }) = (&self.gateway.workers().peers, owned);
         let has_key = !matches!(stage, Stage::Claiming | Stage::Reclaiming)
             && owned.routes().filter_map(|route| peers.keeper_of(route)).all(|keeper| keeper.id() == link.id());
-        if has_key && self.gateway.workers().stickiness.applies_to(link) {
+        if has_key && link.keeps_keys() {
             None
         } else if link.must_have_no_clients() {
             Some(Reason::Job)

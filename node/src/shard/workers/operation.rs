@@ -22,7 +22,7 @@ use crate::{
     shard::{audience::EVERYONE, connection::clients::Clients, env::Env, room::Rooms},
     worker::{
         batch::{JointReply, Lease, Share, Shared},
-        command::{Action, Admit, Broadcast, BulkAction, Publish, Target},
+        command::{Action, Admit, BulkAction, Publish, Target},
         link::LinkId,
     },
 };
@@ -111,9 +111,9 @@ impl World<Operation> for Snapshot<'_> {
                 Footprint { connection: Some(*key), changes: vec![room.clone()], ..Footprint::default() }
             }
             Step::Shared(Shared::Broadcast(broadcast) | Shared::BroadcastAck { broadcast, .. }) => {
-                of_broadcast(broadcast)
+                of_target(&broadcast.target)
             }
-            Step::Shared(Shared::Marker(publish)) => of_broadcast(&publish.broadcast),
+            Step::Shared(Shared::Marker(publish)) => of_target(&publish.broadcast.target),
             Step::Shared(Shared::Bulk(bulk)) => match &bulk.action {
                 BulkAction::Membership(change) => {
                     Footprint { changes: room_keys(&bulk.target.namespace, change.rooms()), ..of_target(&bulk.target) }
@@ -150,10 +150,6 @@ fn of_target(target: &Target) -> Footprint {
     Footprint { audience: selection::audience(target), reads, ..Footprint::default() }
 }
 
-fn of_broadcast(broadcast: &Broadcast) -> Footprint {
-    Footprint { numbered: broadcast.seq > 0, ..of_target(&broadcast.target) }
-}
-
 /// The rooms that an action adds its socket to or removes it from. A disconnect names none: it conflicts with every
 /// operation that could select the socket through the connection.
 fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Vec<RoomKey> {
@@ -166,13 +162,11 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         Action::Membership { namespace, change } => room_keys(namespace, change.rooms()),
         Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
         Action::Write { .. }
-        | Action::Replay { .. }
         | Action::AwaitReplay { .. }
         | Action::Settled
         | Action::Close
         | Action::Drain
         | Action::Save { .. }
-        | Action::Adopt { .. }
         | Action::Released { .. }
         | Action::Resumed { .. }
         | Action::Parked { .. }

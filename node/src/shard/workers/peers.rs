@@ -49,8 +49,6 @@ pub(super) enum Remote {
 
 struct Peer {
     link: Arc<Link>,
-    /// The number of the last broadcast that this shard has applied, for the sessions that workers hold themselves.
-    seq: u64,
     /// When the closing window ends.
     stop_by: Option<Instant>,
     unlinked_at: Option<Instant>,
@@ -71,7 +69,7 @@ impl Peers {
     }
 
     pub(super) fn insert(&mut self, link: Arc<Link>) {
-        self.peers.insert(link.id(), Peer { seq: link.hello().seq, link, stop_by: None, unlinked_at: None });
+        self.peers.insert(link.id(), Peer { link, stop_by: None, unlinked_at: None });
     }
 
     /// Records that a link has passed on its last command.
@@ -162,7 +160,7 @@ impl Peers {
         let is_missing = |worker: &str| !self.links().any(|link| link.hello().id == worker && !link.has_ended());
         let is_lost = |peer: &&Peer| {
             let hello = peer.link.hello();
-            self.is_clustered && peer.link.has_ended() && hello.knows_handovers() && is_missing(&hello.id)
+            self.is_clustered && peer.link.has_ended() && !hello.is_unlisted && is_missing(&hello.id)
         };
         let may_return = |peer: &Peer| {
             self.census.as_ref().zip(peer.unlinked_at).is_none_or(|(census, at)| {
@@ -183,19 +181,5 @@ impl Peers {
     /// Whether a key belongs to another worker than `link`.
     pub(super) fn is_elsewhere(&self, route: RouteKey, link: &Link) -> bool {
         self.worker_for(route).is_some_and(|worker| worker.id() != link.id())
-    }
-}
-
-/// The sessions that workers hold themselves.
-impl Peers {
-    pub(super) fn set_seq(&mut self, id: LinkId, seq: u64) {
-        self.peers.entry(id).and_modify(|peer| peer.seq = seq);
-    }
-
-    /// The token for a session of the worker `link`: the last applied number of each worker that has any.
-    pub(super) fn token(&self, link: LinkId) -> String {
-        let is_listed = |peer: &&Peer| peer.link.id() == link || (peer.seq > 0 && peer.unlinked_at.is_none());
-        let parts = self.peers.values().filter(is_listed).map(|peer| format!("{}-{}", peer.link.hello().id, peer.seq));
-        parts.collect::<Vec<_>>().join(".")
     }
 }

@@ -126,9 +126,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         }
         let (context, name) = (&self.gateway.env().context, self.room.room());
         let is_storable = name.is_empty() || (context.names.room(name).is_ok() && !context.is_socket_id(name));
-        // The sessions that workers hold themselves need a token on each event.
-        let owned = self.gateway.workers().connections.get(socket.key);
-        let is_served = is_storable && owned.is_some_and(|owned| !owned.recoverable);
+        let is_served = is_storable && self.gateway.workers().connections.get(socket.key).is_some();
         if is_served {
             retainer::note_join(self.gateway, self.room, socket, due, self.now);
         }

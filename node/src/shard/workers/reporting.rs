@@ -1,7 +1,7 @@
 //! The requests between nodes that let a session survive the loss of its node together with its worker.
 //!
 //! Invariant: a worker's report is used only if every node except the session's own has replied, so one other node is
-//! enough to record a change. A node of an earlier release refuses these requests, and no report is used while it runs.
+//! enough to record a change.
 
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ pub(super) async fn announce(context: &Context, changes: Vec<(SocketHash, u64)>)
     peers.truncate(WITNESSES);
     let mut replies: FuturesUnordered<_> = peers.into_iter().map(|peer| call.send(peer)).collect();
     while let Some(reply) = replies.next().await {
-        if matches!(reply, Ok(_) | Err(RequestError::Refused)) {
+        if reply.is_ok() {
             return true;
         }
     }

@@ -91,12 +91,11 @@ impl<'a, G: Host> Restorer<'a, G> {
         self.attempt(socket).map(drop)
     }
 
-    /// Has the worker's middleware find the client's user. The reply fails if the worker cannot do that.
+    /// Has the worker's middleware find the client's user. The reply fails if the attempt has ended.
     pub(crate) fn verify(&mut self, socket: &SocketRef) -> oneshot::Receiver<Option<ByteString>> {
         let (to, reply) = oneshot::channel();
         let Workers { connections, sessions, .. } = self.gateway.workers_mut();
-        let can_verify = connections.get(socket.key).is_some_and(|it| it.link.hello().knows_users());
-        if let Some(attempt) = sessions.attempts.get_mut(socket).filter(|_| can_verify) {
+        if let Some(attempt) = sessions.attempts.get_mut(socket) {
             let (SocketRef { key, namespace, socket }, packet) = (socket, attempt.verify(to));
             connections.notify(*key, |conn| Event::Verify { conn, namespace, socket, packet });
         }

@@ -8,7 +8,6 @@
 //! | `transitions` | The next action for a connection that leaves its worker, or waits in a move |
 //! | `placement` | Which worker takes a connection, and which one has too many |
 //! | `balance` | When the load is evened out, and the trials before that |
-//! | `stickiness` | Whether a key stays with its worker when another is added |
 //! | `origins` | The old workers that wait for the result of a move |
 //!
 //! Invariants:
@@ -23,10 +22,9 @@ mod origins;
 mod packed;
 pub(super) mod placement;
 mod saved;
-mod stickiness;
 pub(super) mod transitions;
 
-pub(crate) use self::{balance::Balance, evacuation::Evacuations, stickiness::Stickiness};
+pub(crate) use self::{balance::Balance, evacuation::Evacuations};
 pub(super) use self::{
     balance::Trial,
     evacuation::Evacuation,

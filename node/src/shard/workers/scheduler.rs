@@ -28,8 +28,6 @@ pub(super) struct Footprint {
     pub(super) reads: Vec<RoomKey>,
     /// It adds sockets to these rooms or removes them. Such changes commute for different connections.
     pub(super) changes: Vec<RoomKey>,
-    /// It has a recovery number. A token has one number for each worker, so such operations keep their order.
-    pub(super) numbered: bool,
     /// It runs only after all earlier operations.
     pub(super) barrier: bool,
 }
@@ -53,15 +51,13 @@ struct Blocked {
     audience: HashSet<RoomKey>,
     reads: HashSet<RoomKey>,
     changes: HashSet<RoomKey>,
-    numbered: bool,
 }
 
 impl Blocked {
     fn conflicts<T>(&self, footprint: &Footprint, world: &impl World<T>) -> bool {
-        let Footprint { connection, audience, reads, changes, numbered, barrier } = footprint;
+        let Footprint { connection, audience, reads, changes, barrier } = footprint;
         let has_blocked_member = |room| world.any_member(room, &mut |member| self.connections.contains(&member));
         *barrier
-            || (*numbered && self.numbered)
             || connection.is_some_and(|connection| self.connections.contains(&connection))
             || changes.iter().any(|room| self.audience.contains(room) || self.reads.contains(room))
             || reads.iter().any(|room| self.changes.contains(room))
@@ -73,7 +69,6 @@ impl Blocked {
         self.connections.extend(footprint.connection);
         self.reads.extend(footprint.reads.iter().cloned());
         self.changes.extend(footprint.changes.iter().cloned());
-        self.numbered |= footprint.numbered;
         for room in &footprint.audience {
             if self.audience.insert(room.clone()) {
                 world.any_member(room, &mut |member| {

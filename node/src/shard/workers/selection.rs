@@ -52,11 +52,6 @@ impl<'a> Selector<'a> {
         self.namesake(room).into_iter().chain(joined.into_iter().flat_map(|room| room.members().copied()))
     }
 
-    /// Whether the cluster holds the session of any member.
-    pub(super) fn has_sessions(self, room: &RoomKey) -> bool {
-        self.rooms.find(room).and_then(|id| self.rooms.get(id)).is_some_and(|room| room.recoverable().next().is_some())
-    }
-
     /// The ids of the members whose sessions have a worker's operations up to this position, as after a recovery from
     /// another node's journal.
     pub(super) fn recovered_past(self, room: &RoomKey, (source, position): (u64, u64)) -> Vec<ByteString> {

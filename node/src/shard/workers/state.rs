@@ -20,7 +20,7 @@ use super::{
     recent_leaves::RecentLeaves,
     recovery::Sessions,
     replay_waits::ReplayWaits,
-    resume::{Balance, Evacuations, Stickiness},
+    resume::{Balance, Evacuations},
     subscription::Retries,
     value_waits::ValueWaits,
 };
@@ -52,7 +52,6 @@ pub(crate) struct Workers {
     pub(super) retries: Retries,
     pub(super) evacuations: Evacuations,
     pub(super) balance: Balance,
-    pub(super) stickiness: Stickiness,
     pub(super) sessions: Sessions,
     pub(super) doubts: Doubts,
     pub(super) newcomers: Newcomers,

@@ -26,9 +26,9 @@ fn key() -> RouteKey {
 }
 
 impl Rig {
-    fn new(revisions: [u16; 2], old_connections: usize) -> Rig {
+    fn new(old_connections: usize) -> Rig {
         let links = [0, 1].map(|id: u8| {
-            let hello = Hello { id: id.to_string(), revision: revisions[usize::from(id)], ..Hello::default() };
+            let hello = Hello { id: id.to_string(), ..Hello::default() };
             Arc::new(Link::new(LinkId(id.into()), hello, 0))
         });
         (0..old_connections).for_each(|_| links[0].add_connection());
@@ -39,7 +39,7 @@ impl Rig {
     }
 
     fn ungranted(old_connections: usize) -> Rig {
-        let mut rig = Rig::new([3, 3], old_connections);
+        let mut rig = Rig::new(old_connections);
         rig.claims.handle_claimed(LinkId(1), conn(), key(), false);
         assert_eq!((rig.at(0), rig.sent()), (None, [Some(VACATE), Some(CLAIM)]));
         rig
@@ -68,7 +68,7 @@ impl Rig {
 
 #[test]
 fn a_key_that_the_worker_already_has_concerns_no_other_worker() {
-    let mut rig = Rig::new([3, 3], 1);
+    let mut rig = Rig::new(1);
     assert_eq!(rig.at(0), None);
     rig.claims.handle_claimed(LinkId(1), conn(), key(), true);
     assert_eq!((rig.at(0), rig.sent()), (Some(false), [None, Some(CLAIM)]));
@@ -124,15 +124,4 @@ fn a_key_of_a_worker_that_only_other_nodes_reach_is_never_granted() {
         rig.claims.next_ended(&std::iter::empty(), |_, _| Remote::Held, now).map(|ended| ended.outcome)
     });
     assert_eq!((outcomes, rig.sent()), ([None, None, Some(Outcome::Unreachable)], [None, None]));
-}
-
-#[test]
-fn workers_of_revision_2_get_no_new_frames() {
-    let mut from_old = Rig::new([2, 3], 1);
-    from_old.claims.handle_claimed(LinkId(1), conn(), key(), false);
-    assert_eq!((from_old.at(0), from_old.sent()), (Some(false), [None, Some(CLAIM)]));
-    let mut to_old = Rig::new([3, 2], 1);
-    assert_eq!((to_old.at(0), to_old.sent()), (None, [Some(VACATE), None]));
-    to_old.claims.handle_vacated(LinkId(0), VacateId::new(0, 1), 0);
-    assert_eq!((to_old.at(0), to_old.sent()), (Some(false), [None, None]));
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 
 fn link(number: u64) -> Arc<Link> {
-    Arc::new(Link::new(LinkId(number), Hello { id: "lost".into(), revision: 3, ..Hello::default() }, 0))
+    Arc::new(Link::new(LinkId(number), Hello { id: "lost".into(), ..Hello::default() }, 0))
 }
 
 fn after_loss(is_clustered: bool, now: Instant) -> Peers {

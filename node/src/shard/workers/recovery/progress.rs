@@ -88,11 +88,9 @@ impl Received {
     }
 
     pub(crate) fn link(&mut self, link: Arc<Link>, shard: u8) {
-        if link.hello().is_revised() {
-            let source = link.hello().source();
-            self.advance(source, link.hello().position);
-            self.workers.entry(source).or_default().link = Some((link, shard.into()));
-        }
+        let source = link.hello().source();
+        self.advance(source, link.hello().position);
+        self.workers.entry(source).or_default().link = Some((link, shard.into()));
     }
 
     /// Records a linked worker's position.

@@ -113,7 +113,7 @@ fn a_recovery_waits_only_for_operations_that_can_still_be_applied() {
 
 #[test]
 fn a_new_link_closes_clients_only_after_a_gap() {
-    let link = |position, start| Link::new(LinkId(0), Hello { revision: 3, position, start, ..Hello::default() }, 0);
+    let link = |position, start| Link::new(LinkId(0), Hello { position, start, ..Hello::default() }, 0);
     let mut received = Received::default();
     received.link(Arc::new(link(4, Start::Fresh)), 0);
     assert_eq!(received.missing_before(&link(4, Start::Fresh)), Missing::Nothing);

@@ -49,11 +49,9 @@ pub(crate) struct Origins {
 
 impl Origins {
     pub(crate) fn insert(&mut self, key: ConnKey, link: &Arc<Link>, conn: ConnId) {
-        if link.hello().knows_handovers() {
-            let (has_released, knows_of_hold, admitted, ended) = Default::default();
-            let origin = Origin { link: link.clone(), conn, has_released, knows_of_hold, admitted, ended };
-            self.moving.entry(key).or_default().push(origin);
-        }
+        let (has_released, knows_of_hold, admitted, ended) = Default::default();
+        let origin = Origin { link: link.clone(), conn, has_released, knows_of_hold, admitted, ended };
+        self.moving.entry(key).or_default().push(origin);
     }
 
     /// Records a worker's `RELEASED`. `key` is absent if the connection has ended.
