@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import { parseArgs } from "node:util";
-import { Application } from "../tests/workers/run/harness.mjs";
+import { Application } from "../tests/workers/start/harness.mjs";
 import { serve } from "../tests/workers/traffic/service.mjs";
 
 const option = (value) => ({ type: "string", default: String(value) });

@@ -3,7 +3,7 @@
 //! `start` builds the state and spawns the threads, and `join` waits for the cluster. `shard_thread` is the event loop
 //! of a shard, and `mesh_events` routes what peers send to the shards. `reload` applies a changed configuration.
 //! `drain`, `handover`, `last_statuses` and `saved_journal` are the graceful shutdown.
-//! `supervisor` runs the application of `starling start` or `run`, and `worker_tasks` lists the tasks of worker mode.
+//! `supervisor` runs the application of `starling start`, and `worker_tasks` lists the tasks of worker mode.
 //!
 //! Invariants:
 //! - Startup errors occur before any client is served, each with a one-sentence message.
@@ -230,7 +230,7 @@ async fn listen_for_signals(mut terminate: Signal, mut interrupt: Signal, contex
             _ = interrupt.recv() => "SIGINT",
         };
         // A script may send SIGTERM twice on purpose.
-        if echo.is_new(clock::now()) || (signal == "SIGTERM" && context.settings().config.launch.is_none()) {
+        if echo.is_new(clock::now()) || (signal == "SIGTERM" && !context.settings().config.has_application()) {
             context.shutdown.escalate(signal);
         }
     }

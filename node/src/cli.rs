@@ -1,8 +1,8 @@
 //! The command line: the commands that run a node, and those of its operators.
 //!
-//! Each command has a module of its name. `target` finds a running node, and `admin_client` calls it. `sources` and
-//! `launch` collect the configuration, `fatal` formats the reason why a node failed, and
-//! `archive` is the file format of `starling history`.
+//! Each command has a module of its name. `target` finds a running node, and `admin_client` calls it. `sources`
+//! collects the configuration, `fatal` formats the reason why a node failed, and `archive` is the file format of
+//! `starling history`.
 //!
 //! Invariants:
 //! - Exit codes are those of [`Exit`], except that `start` passes on the application's.
@@ -22,13 +22,11 @@ mod explain;
 mod fatal;
 mod help;
 mod history;
-mod launch;
 mod publish;
 mod rebalance;
 mod reload;
 mod resolve;
 mod rooms;
-mod run;
 mod sockets;
 mod sources;
 mod start;
@@ -94,8 +92,6 @@ enum Command {
     Serve(ServeArgs),
     /// Run a Socket.IO application with its own ports, headers and adapter, as in `starling start -- node server.js`.
     Start(start::StartArgs),
-    /// Run an application on the node's port, with the node's limits and without its adapter.
-    Run(run::RunArgs),
     /// Deploy: stop the application and start it again, while requests wait; exits 0 if it serves.
     Restart(reload::ReloadArgs),
     /// Deploy an application that can run twice: start its new processes while the old ones serve.
@@ -364,7 +360,6 @@ pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Resul
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
         Command::Serve(arguments) => return run_serve(sources::load(&arguments, overrides), serve),
         Command::Start(arguments) => return run_serve(start::load(arguments, overrides), serve),
-        Command::Run(arguments) => return run_serve(run::load(arguments, overrides), serve),
         Command::Restart(arguments) => reload::run(arguments, true),
         Command::Reload(arguments) => reload::run(arguments, false),
         Command::Dev(arguments) => dev::run(arguments).unwrap_or_else(|error| fail(format_args!("{error:#}"))),

@@ -3,7 +3,7 @@
 //! `acceptor` accepts a connection and completes TLS (`tls`), and `connection` reads its requests through `raw_url`.
 //! `site` serves the health check and the `assets`, and `upstream` forwards unknown paths to the application.
 //!
-//! `delegation` selects the requests for `engine_io`. `own_port` is a second listener under `starling run`, and
+//! `delegation` selects the requests for `engine_io`. `application_ports` accepts on the ports of an application, and
 //! `packing` chooses the shard of a connection there. `session_move` brings a new session to the node that has
 //! received its WebSocket, and `forward` serves the sessions that stay on another node.
 //!
@@ -14,6 +14,7 @@
 
 mod acceptor;
 mod admission;
+mod application_ports;
 pub(crate) mod assets;
 mod compression;
 mod connection;
@@ -25,7 +26,6 @@ mod forwarding_headers;
 mod handover;
 mod handshake_json;
 mod home;
-mod own_port;
 mod packing;
 mod raw_url;
 mod refusals;

@@ -4,7 +4,7 @@
 //! - Admission of clients: `admission` and `ip_limits` (connection limits), `http_connections` (shedding),
 //!   `move_policy` (sessions that follow their WebSocket).
 //! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`, `reloads`.
-//! - The servers and ports of `starling run`: `application`.
+//! - The servers and ports of `starling start`: `application`.
 //! - Other nodes: `view`, `peers`, `peer_call`, `absences`, `exits`, `heartbeats`, `distance`.
 //! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.

@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
  * @typedef {object} Application
  * @property {string} title Its name in the manual's table.
  * @property {string[]} needs What `cargo xtask trial apps` installs: `npm FOLDER`, `python FOLDER` or `chromium`.
- * @property {("line" | "run")[]} modes How it can get behind a node besides `starling start`: by the documented lines, or by `starling run`.
+ * @property {boolean} [hasLines] Whether it can also be a separate worker, with the documented lines.
  * @property {(port: number, data: string) => {command: string[], env?: Record<string, string>}} process
  * @property {string} [page] A path that it serves only once it is ready. Without one, any reply shows that.
  * @property {Record<string, string>} [settings] The node's keys that the guide requires for it in the mode `line`, as variables.
@@ -16,7 +16,7 @@ import { fileURLToPath } from "node:url";
 export const pathOf = (/** @type {string} */ name) => fileURLToPath(new URL(name, import.meta.url));
 
 /** @returns {Application} */
-const nodeJs = (title) => ({ title, needs: ["npm ."], modes: ["line", "run"], process: () => ({ command: [process.execPath, "server.mjs"] }) });
+const nodeJs = (title) => ({ title, needs: ["npm ."], hasLines: true, process: () => ({ command: [process.execPath, "server.mjs"] }) });
 
 function python(name) {
   const variable = `${name.toUpperCase()}_PYTHON`;
@@ -33,13 +33,13 @@ export const APPLICATIONS = {
   flask: {
     title: "Flask-SocketIO",
     needs: ["npm .", "python flask"],
-    modes: ["line"],
+    hasLines: true,
     process: () => ({ command: [python("flask"), "-m", "gunicorn", "app:app"] }),
   },
   chainlit: {
     title: "Chainlit",
     needs: ["python chainlit", "chromium"],
-    modes: ["line"],
+    hasLines: true,
     process: (port, data) => ({
       command: [python("chainlit"), "-m", "chainlit", "run", "app.py", "--headless", "--host", "127.0.0.1", "--port", String(port)],
       env: { CHAINLIT_APP_ROOT: data, TRACELOOP_TELEMETRY: "false", OTEL_SDK_DISABLED: "true" },
@@ -49,7 +49,6 @@ export const APPLICATIONS = {
   "node-red": {
     title: "Node-RED's dashboard",
     needs: ["npm node-red", "chromium"],
-    modes: ["run"],
     process: () => ({ command: [process.execPath, "node_modules/node-red/red.js", "--no-telemetry", "--settings", pathOf("node-red/settings.cjs")] }),
     page: "/dashboard/_setup",
   },

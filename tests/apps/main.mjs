@@ -14,14 +14,14 @@ const CHOICES = {
   apps: Object.keys(APPLICATIONS),
   levels: ["default", "recover", "resume"],
   faults: ["deploy", "kill", "restart"],
-  modes: ["start", "run", "line"],
+  modes: ["start", "line"],
 };
 const USAGE = `Usage: cargo xtask trial apps [OPTIONS], or STARLING_BIN=FILE node tests/apps/main.mjs [OPTIONS]
 
   --apps A,B      ${CHOICES.apps.join(", ")} (all)
   --levels A,B    ${CHOICES.levels.join(", ")} (all)
   --faults A,B    ${CHOICES.faults.join(", ")} (all)
-  --modes A,B     start, run: unedited, under that command; line: a separate worker with the documented lines (start)
+  --modes A,B     start: unedited, under starling start; line: a separate worker with the documented lines (start)
   --short         The form of cargo xtask test --all
   --patience S    How many seconds a user waits for one result (30). Raise it on a busy machine
   --jobs N        Trials at a time (twice the number of cores)
@@ -54,7 +54,7 @@ function readOptions() {
 /** The trials. That of a stock server precedes those that are compared with it. */
 function plan({ apps, levels, faults, modes, short }) {
   const trials = apps.flatMap((application) => {
-    const possible = modes.filter((mode) => mode === "start" || APPLICATIONS[application].modes.includes(mode));
+    const possible = modes.filter((mode) => mode === "start" || APPLICATIONS[application].hasLines);
     const behind = possible.flatMap((mode) => levels.map((level) => ({ application, mode, level, faults })));
     const hasControl = short && application === SHORT_CONTROL.application && faults.includes("deploy") && !levels.includes("resume");
     return behind.length === 0 ? [] : [{ application, mode: "stock", faults }, ...behind, ...(hasControl ? [SHORT_CONTROL] : [])];

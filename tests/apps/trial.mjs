@@ -12,7 +12,7 @@ import { PROCESS_MS } from "./sites/program.mjs";
  *
  * @typedef {object} Trial
  * @property {string} application
- * @property {"stock" | "start" | "line" | "run"} mode
+ * @property {"stock" | "start" | "line"} mode
  * @property {Level} [level]
  * @property {Fault[]} faults
  * @property {number} patience How long a user waits for one result, in milliseconds.
@@ -34,7 +34,7 @@ import { PROCESS_MS } from "./sites/program.mjs";
  * @property {number} recovered How many sessions the node recovered.
  */
 
-const SITES = { stock: "stock", start: "supervised", run: "supervised", line: "line" };
+const SITES = { stock: "stock", start: "supervised", line: "line" };
 const ACT_EVERY_MS = 100;
 const RETRY_MS = 50;
 

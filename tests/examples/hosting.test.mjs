@@ -6,7 +6,7 @@ import { mkdirSync, readFileSync, symlinkSync } from "node:fs";
 import { delimiter, dirname, join } from "node:path";
 import { describe, test } from "node:test";
 import { promisify } from "node:util";
-import { Application, server } from "../workers/run/harness.mjs";
+import { Application, server } from "../workers/start/harness.mjs";
 import { starling } from "../support/cluster.mjs";
 import { pathOf } from "./example.mjs";
 

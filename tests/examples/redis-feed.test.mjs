@@ -10,7 +10,7 @@ import { createClient } from "redis";
 import { io } from "socket.io-client";
 import { visit } from "../apps/users/browser.mjs";
 import { starling } from "../support/cluster.mjs";
-import { Application } from "../workers/run/harness.mjs";
+import { Application } from "../workers/start/harness.mjs";
 import { pathOf } from "./example.mjs";
 
 const FOLDER = pathOf("../../examples/redis-feed");

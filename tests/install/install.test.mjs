@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { cpSync, existsSync, readdirSync, readFileSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { chat, inPackage } from "../workers/run/harness.mjs";
+import { chat, inPackage } from "../workers/start/harness.mjs";
 import { pause } from "../support/wait.mjs";
 import { PACKAGES, Project, tarballs } from "./project.mjs";
 
@@ -146,9 +146,9 @@ test("npm", async (t) => {
   await t.test("the command ends as the server does, and a killed command leaves no process", async () => {
     assert.equal((await project.run([LAUNCHER, "--no-such-flag"])).code, 2);
     project.write("server.js", chat(0, project.port));
-    const endings = { SIGTERM: [0, null], SIGHUP: [0, null], SIGUSR2: [null, "SIGUSR2"], SIGKILL: [null, "SIGKILL"] };
+    const endings = { SIGTERM: [0, null], SIGQUIT: [null, "SIGQUIT"], SIGKILL: [null, "SIGKILL"] };
     for (const [signal, status] of Object.entries(endings)) {
-      await project.serve([LAUNCHER], NODE_CHAT, ["run", "--port", project.port]);
+      await project.serve([LAUNCHER], NODE_CHAT);
       project.child.kill(signal);
       assert.deepEqual(await ended(), status, project.output);
     }

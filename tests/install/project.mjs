@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { existsSync, readdirSync } from "node:fs";
 import { delimiter, join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
-import { Application } from "../workers/run/harness.mjs";
+import { Application } from "../workers/start/harness.mjs";
 import { reserveBlock } from "../support/ports.mjs";
 
 export const PACKAGES = resolve(process.env.PACKAGES);
@@ -60,10 +60,9 @@ export class Project extends Application {
    * Starts Starling in its own process group, as a shell does, and waits until the application serves.
    * @param {string[]} starling The words that start `starling`.
    * @param {string[]} application
-   * @param {string[]} command Starling's command and its flags.
    */
-  async serve([program, ...words], application, command = ["start"]) {
-    const all = [...words, ...command, "--", ...application];
+  async serve([program, ...words], application) {
+    const all = [...words, "start", "--", ...application];
     this.output = "";
     this.child = spawn(program, all, { cwd: this.folder, env, detached: true });
     for (const stream of [this.child.stdout, this.child.stderr]) stream.on("data", (line) => (this.output += line));

@@ -23,7 +23,7 @@ use clap::Subcommand;
 pub(crate) enum Trial {
     /// Reload a chat twenty times under 1,000 clients, in Chromium and behind Caddy; checks that nothing is lost.
     Reloads(reloads::Options),
-    /// Run the same applications on a stock server, under `start` and under `run`; fails on an undocumented difference.
+    /// Run the same applications on a stock server and under `start`; fails on an undocumented difference.
     Stock(stock::Options),
     /// Run generated programs on stock servers with Redis, with Redis kept and on the mesh; fails on any difference.
     Programs(programs::Options),

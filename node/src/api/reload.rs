@@ -1,4 +1,4 @@
-//! `/api/reload`: replaces the processes of the application of `starling start` or `run`.
+//! `/api/reload`: replaces the processes of the application of `starling start`.
 
 use std::time::Duration;
 

@@ -131,7 +131,7 @@ calls! {
     GET "/api/drain" "draining" Read operations::draining: "Reports the progress of this node's graceful shutdown.";
     POST "/api/drain" "drain" Admin operations::drain: "Starts a graceful shutdown of this node, as SIGTERM does.";
     GET "/api/reload" "reloading" Admin reload::reloading: "Reports the progress of a reload of the application.";
-    POST "/api/reload" "reload" Admin reload::reload: "Replaces the processes of the application of `starling start` or `run`.";
+    POST "/api/reload" "reload" Admin reload::reload: "Replaces the processes of the application of `starling start`.";
     GET "/api/rebalance" "rebalancing" Read operations::rebalancing: "Reports the progress of connection rebalancing.";
     POST "/api/rebalance" "rebalance" Admin operations::rebalance: "Moves connections from nodes with more than their share to the others.";
     POST "/api/explain" "explain" Read rights::explain: "Explains whether a client may perform an action in a room, and which rule decides.";

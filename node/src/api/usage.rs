@@ -44,7 +44,7 @@ pub(crate) fn reply(node: &NodeState, request: &[u8]) -> Option<Vec<u8>> {
         PeerRequest::Events { total } => serde_json::to_vec(&events::own(node, total)).ok(),
         PeerRequest::Activity(steps) => serde_json::to_vec(&activity::own(node, steps)).ok(),
         PeerRequest::Clients(count) => {
-            if node.settings().config.launch.is_some() {
+            if node.settings().config.has_application() {
                 node.departures.note_count(count, clock::wall_ms());
             }
             serde_json::to_vec(&()).ok()
@@ -77,7 +77,7 @@ pub(crate) async fn watch(node: &NodeState) {
 
 /// Sends an instance's number of clients to its peers when that or the cluster has changed, and once more at its stop.
 async fn share_client_count(node: &NodeState) {
-    let Some(mesh) = node.mesh.as_ref().filter(|_| node.settings().config.launch.is_some()) else { return };
+    let Some(mesh) = node.mesh.as_ref().filter(|_| node.settings().config.has_application()) else { return };
     let count = |is_stopping| ClientCount {
         ordinal: node.node.0,
         generation: node.generation,

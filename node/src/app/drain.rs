@@ -37,7 +37,7 @@ const DRAIN_GRACE: Duration = Duration::from_secs(3);
 const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
 /// Replaces both for an instance without a disk.
 const INSTANCE_GRACE: Duration = Duration::from_secs(1);
-/// Under `starling run`, the time for a polling client to fetch its last packets once no worker has a connection.
+/// Under `starling start`, the time for a polling client to fetch its last packets once no worker has a connection.
 const LAST_POLL_MAX: Duration = Duration::from_secs(1);
 /// How long a balancer's keep-alive connections can end with a response. Closing an idle one races with its next request.
 const LAST_REUSE_MAX: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
 const REQUESTS_MAX: Duration = Duration::from_secs(2);
 /// The same for requests to `server.upstream`. An event stream always takes this long.
 const UPSTREAM_REQUESTS_MAX: Duration = Duration::from_secs(5);
-/// The least time for those after the application of `starling run` has stopped.
+/// The least time for those after the application of `starling start` has stopped.
 const LAST_PAGES_MIN: Duration = Duration::from_millis(500);
 /// How long to wait for the store's queue to empty before closing the store. Closing has a timeout of its own.
 const STORE_MAX: Duration = Duration::from_secs(5);
@@ -64,7 +64,7 @@ pub(super) async fn leave(context: &Context, application: &Supervisor) -> anyhow
     let (gone, wait) = (Cell::new(None), HandoverWait::begin(context));
     with_progress_log(context, &gone, async {
         announce(context).await;
-        if context.settings().config.launch.is_some() {
+        if context.settings().config.has_application() {
             close_with_application(context, application).await;
         } else {
             close_connections(context).await;
@@ -80,7 +80,7 @@ pub(super) async fn leave(context: &Context, application: &Supervisor) -> anyhow
     .await
 }
 
-/// Steps 3 and 4 under `starling run`. The client port closes as soon as no polling session needs it, and the
+/// Steps 3 and 4 under `starling start`. The client port closes as soon as no polling session needs it, and the
 /// application's responses continue while it stops.
 async fn close_with_application(context: &Context, application: &Supervisor) {
     let port_closed = context.shutdown.port_closed();
@@ -112,10 +112,9 @@ async fn close_with_application(context: &Context, application: &Supervisor) {
     });
 }
 
-/// Under `starling run`, relays the rest of the responses after the application has stopped. Some may come from the
-/// processes of other machines.
+/// Under `starling start`, relays the rest of the responses after the application has stopped.
 pub(super) async fn finish_pages(context: &Context, stop_began: Instant) {
-    if context.settings().config.launch.is_some() {
+    if context.settings().config.has_application() {
         let left = UPSTREAM_REQUESTS_MAX.saturating_sub(stop_began.elapsed());
         end_upstream_requests(context, left.max(LAST_PAGES_MIN)).await;
     }

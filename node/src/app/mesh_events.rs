@@ -265,7 +265,7 @@ impl Handler for Peers {
                         self.context.metrics.member_changes.of(event).inc();
                     });
                     let node = &self.context;
-                    if node.settings().config.launch.is_some() {
+                    if node.settings().config.has_application() {
                         node.departures.note_views([&before, &view], node.node, &node.trace, clock::wall_ms());
                     }
                 }

@@ -63,7 +63,7 @@ impl Hangup {
         static IS_IGNORED: LazyLock<bool> = LazyLock::new(|| platform::ignores_hangup() == Some(true));
         // Node.js does not pass that on, so behind the npm package only the redirections of `nohup` remain.
         let writes_file = fstat(stderr()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode).is_file());
-        let is_detached = config.launch.is_some() && writes_file && !stdin().is_terminal();
+        let is_detached = config.has_application() && writes_file && !stdin().is_terminal();
         Ok(Hangup { may_stop: !*IS_IGNORED && !is_detached, signal: signal(SignalKind::hangup())? })
     }
 }
@@ -95,7 +95,7 @@ impl ConfigReloader {
             };
             let lost_terminal = in_terminal && !stderr().is_terminal();
             let Some(sources) = self.sources.as_ref().filter(|_| !lost_terminal) else {
-                if hangup.may_stop && !lost_terminal && context.settings().config.is_start() {
+                if hangup.may_stop && !lost_terminal && context.settings().config.has_application() {
                     super::supervisor::pass_on_hangup();
                 } else if hangup.may_stop {
                     context.shutdown.escalate(why);

@@ -1,4 +1,4 @@
-//! Runs the application's processes beside the node, for `starling start` and `starling run`.
+//! Runs the application's processes beside the node, for `starling start`.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -151,7 +151,7 @@ async fn supervise(context: &Arc<Context>, launch: Launch, shared: &Shared, trou
             Ok(result?)
         }
         Err(error) = group::reap_orphans() => Err(error.into()),
-        Err(error) = signals::pass_on(), if context.settings().config.is_start() => Err(error.into()),
+        Err(error) = signals::pass_on() => Err(error.into()),
         never = run_stragglers => match never {},
         never = control.serve() => match never {},
         never = local_socket::serve(context, &environment) => match never {},

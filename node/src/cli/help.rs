@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Everyday commands", &["start", "restart", "reload", "status", "console", "trace"]),
     ("Commands for rooms and clients", &["top", "rooms", "sockets", "tap", "publish", "explain", "token"]),
     ("Commands for operators", &["config", "doctor", "history", "drain", "rebalance", "bootstrap"]),
-    ("Commands that run nodes in other ways", &["dev", "serve", "run"]),
+    ("Commands that run nodes in other ways", &["dev", "serve"]),
     ("Other commands", &["copy", "completions", "version"]),
 ];
 

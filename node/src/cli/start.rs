@@ -1,15 +1,20 @@
-//! `starling start`: the supervisor of `run`, with defaults that change nothing that the operator has not requested.
+//! `starling start`: a node in worker mode that also runs the application (`app::supervisor`).
+//!
+//! Invariant: its defaults change nothing about the application that the operator has not requested.
+
+use std::{
+    ffi::OsString,
+    io,
+    net::{Ipv4Addr, TcpListener},
+    path::PathBuf,
+};
 
 use clap::Args;
 
-use super::{
-    ServeArgs,
-    launch::{LaunchArgs, free_addresses},
-    sources,
-};
+use super::{ServeArgs, sources};
 use crate::{
     app::place_store,
-    config::{AdapterMode, Flag, Launch, NodeConfig, Problem, Raw, commands},
+    config::{AdapterMode, Code, Flag, Launch, NodeConfig, Problem, Raw, commands},
 };
 
 #[derive(Debug, Args)]
@@ -32,13 +37,27 @@ pub(super) struct StartArgs {
     /// [cluster.balance = "even"].
     #[arg(long)]
     balance: bool,
-    #[command(flatten)]
-    launch: LaunchArgs,
+    /// Number of processes of the application.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+    workers: u16,
+    /// Clients that reconnect miss no event (the worker option `recover`).
+    #[arg(long)]
+    recover: bool,
+    /// Clients stay connected during a reload (the worker option `resume`).
+    #[arg(long)]
+    resume: bool,
+    /// Configuration file of the node (TOML).
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The command that starts the application, such as `node server.js`.
+    #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
+    command: Vec<OsString>,
 }
 
 /// The configuration of a node that starts the application.
 pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
-    let (launch, serve, mut sources) = arguments.launch.gather(commands::START);
+    let serve = ServeArgs { config: arguments.config, ..ServeArgs::default() };
+    let mut sources = sources::gather(&serve);
     if !arguments.replay.is_empty() {
         sources.flags.push(Flag { name: "--replay", path: "replay.events", raw: Raw::List(arguments.replay) });
     }
@@ -48,9 +67,12 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
     if !arguments.retain.is_empty() {
         sources.flags.push(Flag { name: "--retain", path: "replay.retain", raw: Raw::List(arguments.retain) });
     }
-    let launch = Launch { adapter: arguments.adapter, port: arguments.port, ..launch };
-    let [client, admin] = free_addresses([0, 0]).map_err(|problem| vec![problem])?;
-    let loaded = commands::load_start(launch, [&client, &admin], &sources, overrides).and_then(|config| {
+    let StartArgs { port, adapter, workers: processes, recover, resume, .. } = arguments;
+    let mut command = arguments.command.into_iter();
+    let (program, arguments) = (command.next().unwrap_or_default(), command.collect());
+    let launch = Launch { program, arguments, processes, recover, resume, adapter, port, ..Launch::default() };
+    let [client, admin] = free_addresses()?;
+    let loaded = commands::load_start(launch, [&client, &admin], &mut sources, overrides).and_then(|config| {
         place_store(&config).map_or(Ok(config), |launch| NodeConfig::load_for(Some(launch), &sources, overrides))
     });
     sources::warn_if_unread(&serve, loaded)
@@ -58,8 +80,18 @@ pub(super) fn load(arguments: StartArgs, overrides: &str) -> Result<NodeConfig, 
 
 /// The configuration that `starling start` would have without flags of its own. It creates nothing.
 pub(super) fn plan(arguments: &ServeArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
-    let (mut launch, mut sources) = (Launch { processes: 1, ..Launch::default() }, sources::gather(arguments));
-    commands::add_shared_defaults(commands::START, &mut launch, &mut sources);
-    let [client, admin] = free_addresses([0, 0]).map_err(|problem| vec![problem])?;
-    sources::warn_if_unread(arguments, commands::load_start(launch, [&client, &admin], &sources, overrides))
+    let (launch, mut sources) = (Launch { processes: 1, ..Launch::default() }, sources::gather(arguments));
+    let [client, admin] = free_addresses()?;
+    sources::warn_if_unread(arguments, commands::load_start(launch, [&client, &admin], &mut sources, overrides))
+}
+
+/// Finds two free addresses on loopback.
+fn free_addresses() -> Result<[String; 2], Vec<Problem>> {
+    let find = || -> io::Result<_> {
+        // Both listeners are open at once, so that their ports differ.
+        let [first, second] =
+            [TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?];
+        Ok([first.local_addr()?.to_string(), second.local_addr()?.to_string()])
+    };
+    find().map_err(|error| vec![Problem::new(Code::Value, format!("no port on loopback is free: {error}"))])
 }

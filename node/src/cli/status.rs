@@ -46,7 +46,7 @@ pub(super) struct Readiness {
     ready: bool,
     /// Why the node waits for peers, or which nodes it misses.
     peers: Option<String>,
-    /// What is wrong with the application of `starling run`.
+    /// What is wrong with the application of `starling start`.
     application: Option<String>,
 }
 

@@ -75,7 +75,7 @@ impl Target {
         let is_named = admin.is_some() || port.is_some();
         ensure!(
             is_named || nearest.is_some() || !has_silent,
-            "a `starling start` or `run` of this machine does not respond, and may be that of this folder: use --port or --admin"
+            "a `starling start` of this machine does not respond, and may be that of this folder: use --port or --admin"
         );
         found.retain(|Application { description, .. }| match (&admin, port) {
             (Some(admin), _) => is_address_of(admin, description.admin),

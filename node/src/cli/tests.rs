@@ -40,6 +40,7 @@ fn every_flag_of_serve_sets_a_key_that_exists() {
 fn invalid_arguments_are_usage_errors() {
     for words in [
         &["nonsense"][..],
+        &["run", "--", "node", "server.js"],
         &["--bogus"],
         &["dev", "--nodes", "0"],
         &["dev", "--nodes", "x"],

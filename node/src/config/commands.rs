@@ -1,42 +1,36 @@
-//! The defaults that `starling start` gives to configuration keys, and those that it shares with `starling run`.
+//! The defaults that `starling start` gives to configuration keys.
 //!
 //! Invariants:
 //! - Without a configuration file, the node writes no file unless it has a data directory or a replay.
-//! - Under `start` the admin port needs a key, unless the operator has put it on loopback without one.
+//! - The admin port needs a key, unless the operator has put it on loopback without one.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 
-use super::{Code, Flag, HeldKey, Launch, NodeConfig, Problem, Raw, Role, Sources, launch::LaunchCommand};
+use super::{Code, Flag, HeldKey, Launch, NodeConfig, Problem, Raw, Role, Sources};
 
 pub(crate) const START: &str = "starling start";
-pub(crate) const RUN: &str = "starling run";
 /// Without a configuration file, the application's output comes first.
 const QUIET_LOG: &str = "warn,starling::app::supervisor=info";
 /// The stop of a cluster's member must also fit the ten seconds that Docker allows.
-pub(crate) const DRAIN_WINDOW: &str = "2s";
+const DRAIN_WINDOW: &str = "2s";
 
-/// Adds the defaults of any node that supervises an application. `name` is shown as their origin.
-pub(crate) fn add_shared_defaults(name: &'static str, launch: &mut Launch, sources: &mut Sources) {
-    sources.flags.push(flag(name, "workers.enabled", "true"));
-    launch.defaults.push(flag(name, "server.upstream_pool", "false"));
-    if sources.file.is_none() {
-        launch.defaults.push(flag(name, "log.filter", QUIET_LOG));
-        if sources.variable("STARLING_STORE__DIR").is_none() {
-            launch.defaults.push(flag(name, "store.kind", "memory"));
-        }
-    }
-}
-
-/// The configuration of `starling start`, from a `launch` with the shared defaults. `client` and `admin` are free
-/// addresses on loopback.
+/// The configuration of `starling start`, whose own flag is added to `sources`. `client` and `admin` are free addresses
+/// on loopback.
 pub(crate) fn load_start(
-    launch: Launch,
+    mut launch: Launch,
     [client, admin]: [&str; 2],
-    sources: &Sources,
+    sources: &mut Sources,
     overrides: &str,
 ) -> Result<NodeConfig, Vec<Problem>> {
-    let mut launch = Launch { production: true, command: LaunchCommand::Start, ..launch };
+    sources.flags.push(flag(START, "workers.enabled", "true"));
+    if sources.file.is_none() {
+        launch.defaults.push(flag(START, "log.filter", QUIET_LOG));
+        if sources.variable("STARLING_STORE__DIR").is_none() {
+            launch.defaults.push(flag(START, "store.kind", "memory"));
+        }
+    }
     launch.defaults.extend([
+        flag(START, "server.upstream_pool", "false"),
         flag(START, "server.listen", client),
         flag(START, "server.admin_listen", admin),
         flag(START, "drain.window", DRAIN_WINDOW),

@@ -107,8 +107,7 @@ pub(super) fn defaults(sources: &Sources) -> NodeConfig {
 
 /// Sets the defaults that depend on other values.
 pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) {
-    let is_production = has_file || config.launch.as_ref().is_some_and(|launch| launch.production);
-    let keeps_limits = config.is_start();
+    let has_application = config.has_application();
     let origins = &config.origins;
     let unset = |path: &str| !origins.contains_key(path);
     if config.workers.enabled {
@@ -116,11 +115,11 @@ pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) 
         config.limits.follow_heartbeat(&config.socketio, origins);
     }
     config.limits.follow_max_payload(config.socketio.max_payload, origins);
-    if keeps_limits {
+    if has_application {
         config.limits.leave_to_application(config.socketio.max_payload, origins);
     }
     // A program that lists its namespaces relies on their rules, as the author of a file does.
-    config.development = !is_production && unset("namespace") && config.server.listen.ip().is_loopback();
+    config.development = !has_file && !has_application && unset("namespace") && config.server.listen.ip().is_loopback();
     if config.development {
         if unset("server.demo") {
             // The page needs the built-in events, which workers replace.

@@ -164,7 +164,7 @@ keys! {
         server.upstream: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
             that it does not serve itself.";
         server.upstream_wait: "How long a request waits while server.upstream is unreachable, or while no worker serves HTTP.";
-        server.upstream_pool: "Clients share connections to the application. Otherwise each client's connection gets its own, which is the default of `starling start` and `run`.";
+        server.upstream_pool: "Clients share connections to the application. Otherwise each client's connection gets its own, which is the default of `starling start`.";
 
         admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\". Sign in with a key of \
              admin.keys.";

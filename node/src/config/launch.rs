@@ -1,4 +1,4 @@
-//! What `starling start` or `run` starts, and the defaults that the command and the application give to configuration keys.
+//! What `starling start` starts, and the defaults that the command and the application give to configuration keys.
 //!
 //! Invariant: such a default applies only to a key that no file, variable, flag or override sets.
 
@@ -21,12 +21,9 @@ pub(crate) struct Launch {
     pub(crate) processes: u16,
     pub(crate) recover: bool,
     pub(crate) resume: bool,
-    /// `--production`: the node runs on a platform, usually behind its router.
-    pub(crate) production: bool,
-    pub(crate) command: LaunchCommand,
     /// `--adapter`. Without it, each process decides by whether the application has an adapter.
     pub(crate) adapter: Option<AdapterMode>,
-    /// `start --port`: the port on which the application listens.
+    /// `--port`: the port on which the application listens.
     pub(crate) port: Option<u16>,
     /// Keys of the admin port in addition to `[[admin.keys]]`. The supervisor passes on the first of each role.
     pub(crate) keys: Vec<HeldKey>,
@@ -38,37 +35,12 @@ pub(crate) struct Launch {
     pub(crate) adopted: Vec<Flag>,
     /// The application keeps its polling clients from upgrading, for which the node has no key.
     pub(crate) refuses_upgrades: bool,
-    /// These apply only under `starling start`.
+    /// The application's options for which the node has no keys.
     pub(crate) http_options: HttpOptions,
     /// Why a single instance with `--replay` has no folder for its store.
     pub(crate) store_problem: Option<String>,
     /// The folder that an earlier start with `--replay` has left, if this node does not use it.
     pub(crate) unused_store: Option<PathBuf>,
-}
-
-/// The command that supervises an application.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LaunchCommand {
-    /// `starling run`: the node has its own ports, options and limits, and the application is its worker.
-    #[default]
-    Run,
-    /// `starling start`: the application behaves as it does without Starling.
-    ///
-    /// - `PORT` and the like are unchanged, and the node listens where the application requests.
-    /// - Forwarding headers are unchanged, and a request's peer is the caller.
-    /// - A limit that a stock server lacks applies only if it is configured.
-    /// - Compression, header size, keep-alive and `serveClient` are the application's.
-    /// - The application's adapter stays in use, unless `--adapter` selects another mode.
-    /// - Only this node's own processes serve its visitors.
-    /// - Python links without an edit, and what cannot be a worker serves as a stock server.
-    /// - The application gets the signals that it may handle and the time for its shutdown, and sets the exit code.
-    Start,
-}
-
-impl Launch {
-    pub(crate) fn is_start(&self) -> bool {
-        self.command == LaunchCommand::Start
-    }
 }
 
 /// What becomes of the application's own adapter.
@@ -107,9 +79,18 @@ impl fmt::Debug for HeldKey {
 }
 
 impl NodeConfig {
-    /// Whether the node runs under `starling start`. [`LaunchCommand::Start`] lists what that changes.
-    pub(crate) fn is_start(&self) -> bool {
-        self.launch.as_ref().is_some_and(Launch::is_start)
+    /// Whether the node runs under `starling start`. The application then behaves as it does without Starling:
+    ///
+    /// - `PORT` and the like are unchanged, and the node listens where the application requests.
+    /// - Forwarding headers are unchanged, and a request's peer is the caller.
+    /// - A limit that a stock server lacks applies only if it is configured.
+    /// - Compression, header size, keep-alive and `serveClient` are the application's.
+    /// - The application's adapter stays in use, unless `--adapter` selects another mode.
+    /// - Only this node's own processes serve its visitors.
+    /// - Python links without an edit, and what cannot be a worker serves as a stock server.
+    /// - The application gets the signals that it may handle and the time for its shutdown, and sets the exit code.
+    pub(crate) fn has_application(&self) -> bool {
+        self.launch.is_some()
     }
 
     pub(crate) fn http_options(&self) -> HttpOptions {
@@ -127,7 +108,7 @@ impl NodeConfig {
 
     /// Whether visitors use `server.listen`. Otherwise it is a port on loopback that only the application knows.
     pub(crate) fn has_public_client_port(&self) -> bool {
-        !self.is_start() || self.is_set_by_operator("server.listen")
+        !self.has_application() || self.is_set_by_operator("server.listen")
     }
 
     /// Whether a file, a variable or a flag sets the key, and not merely a default of the command or the application.
@@ -146,13 +127,7 @@ impl NodeConfig {
     /// Whether a caller may be the proxy that stood before the application already. The node does not trust its
     /// forwarding headers, but leaves them to the application.
     pub(crate) fn is_presumed_proxy(&self, caller: IpAddr) -> bool {
-        let has_file = || self.sources.file.is_some();
-        match &self.launch {
-            Some(_) if self.origins.contains_key("server.trusted_proxies") => false,
-            Some(launch) if launch.production => !address::is_public(caller),
-            Some(_) => address::is_localhost(caller) && !has_file(),
-            None => false,
-        }
+        self.has_application() && !self.origins.contains_key("server.trusted_proxies") && !address::is_public(caller)
     }
 
     /// Whether a caller is a trusted or a presumed proxy.

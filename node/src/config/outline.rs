@@ -27,7 +27,7 @@ pub(crate) struct Outline {
 impl NodeConfig {
     pub(crate) fn outline(&self) -> Outline {
         let absolute = |path: &Path| path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let is_limited = !self.is_start() || self.is_set_by_operator("limits.connections");
+        let is_limited = !self.has_application() || self.is_set_by_operator("limits.connections");
         Outline {
             warnings: self.warnings.iter().map(ToString::to_string).collect(),
             seeds: self.cluster.seeds.iter().filter(|_| self.has_mesh()).cloned().collect(),

@@ -90,7 +90,7 @@ impl NodeConfig {
     /// Whether the node carries the links of its own processes over QUIC, and accepts such links.
     pub(crate) fn carries_links(&self) -> bool {
         let is_chosen = match self.workers.links {
-            Links::Auto => self.is_start() && self.workers.route_by.is_none(),
+            Links::Auto => self.has_application() && self.workers.route_by.is_none(),
             Links::Quic => true,
             Links::Tcp => false,
         };

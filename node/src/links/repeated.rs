@@ -16,7 +16,7 @@ pub(super) struct Sample {
 impl Sample {
     /// An operator who has passed `--adapter` has decided how the rooms are shared.
     pub(super) fn new(config: &NodeConfig) -> Sample {
-        let is_default = config.launch.as_ref().is_some_and(|launch| launch.is_start() && launch.adapter.is_none());
+        let is_default = config.launch.as_ref().is_some_and(|launch| launch.adapter.is_none());
         Sample { bytes_left: if is_default { BYTES_MAX } else { 0 } }
     }
 

@@ -71,7 +71,7 @@ pub(crate) async fn serve(node: Node, LinkSocket { stream, rest, local, remote, 
     hello.carrier = carrier;
     hello.is_own = context.application.worker_ids().contains(&hello.id);
     // The private ports of an instance are on loopback, whichever address its admin port has.
-    let is_private = context.settings().config.is_start() && hello.is_own;
+    let is_private = context.settings().config.has_application() && hello.is_own;
     let loopback = Ipv4Addr::LOCALHOST.into();
     hello.addresses = Some(if is_private { (loopback, loopback) } else { (remote.ip(), local.ip()) });
     tracing::info!(worker = hello.id, name = hello.name, %remote, standby = hello.standby, "worker linked");

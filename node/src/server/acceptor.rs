@@ -28,8 +28,8 @@ use tokio_rustls::server::TlsStream;
 
 use super::{
     ClientPort, RETRY_AFTER,
+    application_ports::ApplicationListener,
     connection::{Site, serve},
-    own_port::OwnListener,
     refusals::note_limit,
     remote_addr::{Ends, RemoteAddr},
     reserve::{Reserve, Verdict},
@@ -116,16 +116,16 @@ impl Acceptor {
 
 /// Accepts connections until the shard stops. This continues during graceful shutdown, because remaining local and
 /// forwarded sessions need connections, and new clients must receive the reason for their refusal. Only
-/// `starling run` closes the port earlier.
+/// `starling start` closes the port earlier.
 pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: TcpListener) {
     let new = |is_own| Rc::new(Acceptor::new(port.clone(), is_own, shard.context()));
     let (for_clients, for_own) = (new(false), LazyCell::new(|| new(true)));
     let mut closed = pin!(shard.context().shutdown.port_closed().cancelled());
-    let mut own = OwnListener::new(shard.context().application.ports());
+    let mut own = ApplicationListener::new(shard.context().application.ports());
     loop {
         let (accepted, acceptor) = tokio::select! {
             () = shard.ending() => return,
-            () = &mut closed => return shard.context().application.ports().replace(None),
+            () = &mut closed => return shard.context().application.ports().clear(),
             accepted = listener.accept() => (accepted, &for_clients),
             accepted = own.accept() => (accepted, &*for_own),
             passed = port.packing[0].accept(shard.number()) => (passed, &for_clients),
@@ -262,7 +262,10 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
 /// `None` if the node acts as a proxy, which sets forwarding headers. `is_own` is set for a listener that the
 /// application has requested: only there does an IPv4 address keep the prefix `::ffff:`.
 fn ends_of(tcp: &TcpStream, is_own: bool, config: &NodeConfig) -> Option<Ends> {
-    if !config.is_start() || config.server.upstream.is_some() || config.is_set_by_operator("server.trusted_proxies") {
+    if !config.has_application()
+        || config.server.upstream.is_some()
+        || config.is_set_by_operator("server.trusted_proxies")
+    {
         return None;
     }
     let spelt = |end: SocketAddr| if is_own { end } else { SocketAddr::new(end.ip().to_canonical(), end.port()) };

@@ -116,7 +116,7 @@ pub(super) fn gzip_threshold(shard: &Shard, request: &HeaderMap) -> Option<usize
     let settings = shard.context().settings();
     let config = &settings.config;
     let configured = config.compression.threshold.bytes();
-    let threshold = if config.is_start() && !config.is_set_by_operator("compression.enabled") {
+    let threshold = if config.has_application() && !config.is_set_by_operator("compression.enabled") {
         let adopted = config.http_options().compress_polls_from?;
         if config.is_set_by_operator("compression.threshold") { configured } else { adopted }
     } else {
@@ -134,7 +134,7 @@ pub(super) async fn into_response(shard: &Rc<Shard>, reply: PollReply, threshold
     if let Some(compressed) = compressed {
         *response.body_mut() = compressed;
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        if !settings.config.is_start() {
+        if !settings.config.has_application() {
             response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
         }
     }

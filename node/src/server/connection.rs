@@ -136,7 +136,7 @@ pub(super) async fn serve(
 
 /// Completes when the connection must end after its present response.
 async fn must_close(shard: &Shard, permit: &HttpPermit) {
-    let is_supervisor = shard.context().settings().config.launch.is_some();
+    let is_supervisor = shard.context().settings().config.has_application();
     tokio::select! {
         biased;
         () = shard.context().shutdown.port_closed().cancelled(), if is_supervisor => {}
@@ -210,7 +210,7 @@ async fn handle_request(
             visit.tunnel.set(upgraded);
             response.map(Either::Right)
         }
-        Err((StatusCode::BAD_GATEWAY, _)) if settings.config.launch.is_some() && !context.shutdown.is_accepting() => {
+        Err((StatusCode::BAD_GATEWAY, _)) if settings.config.has_application() && !context.shutdown.is_accepting() => {
             return None;
         }
         // A balancer repeats the request on a new connection, which reaches the stock server.

@@ -1,6 +1,6 @@
 //! Decides whether a request is for Engine.IO, and which of the node's decisions about it are left to the application.
 //!
-//! Invariant: a decision is left to the application only under `starling run`, and only while every worker that serves
+//! Invariant: a decision is left to the application only under `starling start`, and only while every worker that serves
 //! clients passes handshakes through its HTTP server.
 
 use std::sync::Arc;
@@ -35,13 +35,13 @@ impl Delegation {
             return site::is_engine_io_path(uri, &config.socketio.path).then(Delegation::default);
         }
         // Some servers find their path in an absolute target, and others do not.
-        let is_absolute = config.is_start() && uri.authority().is_some();
+        let is_absolute = config.has_application() && uri.authority().is_some();
         let is_outside = is_absolute || site::is_for_application(uri, &config.socketio.path);
         let query = Query::parse(uri.query().unwrap_or_default());
         if is_outside && (query.transport.is_none() || query.eio.is_none()) {
             return None;
         }
-        if config.launch.is_none() || !config.workers.serve_http || !all_workers_replay(node) {
+        if !config.has_application() || !config.workers.serve_http || !all_workers_replay(node) {
             return (!is_outside).then(Delegation::default);
         }
         let cors = !config.is_set_by_operator("server.allowed_origins");
@@ -55,9 +55,9 @@ impl Delegation {
             Some(_) => Some(Delegation { cors, ..Delegation::default() }),
             None if has_only_pages => None,
             // Each kind of server has its own refusal of such a method.
-            None if config.is_start() && !matches!(request.method().as_str(), "GET" | "POST" | "OPTIONS") => None,
+            None if !matches!(request.method().as_str(), "GET" | "POST" | "OPTIONS") => None,
             None => {
-                let transport = config.is_start() && !config.is_set_by_operator("socketio.transports");
+                let transport = !config.is_set_by_operator("socketio.transports");
                 Some(Delegation { cors, other_path: is_outside, transport })
             }
         }

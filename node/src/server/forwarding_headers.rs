@@ -74,7 +74,7 @@ fn warn_if_proxy(headers: &HeaderMap, peer: IpAddr, config: &NodeConfig) {
         if headers.contains_key(FORWARDED_FOR) {
             warn_limited!(%peer, "ignoring X-Forwarded-For; if this peer is your proxy, add it to server.trusted_proxies");
         }
-    } else if config.launch.is_some() && headers.keys().any(|name| is_forwarding(name.as_str())) {
+    } else if config.has_application() && headers.keys().any(|name| is_forwarding(name.as_str())) {
         PUBLIC.call_once(|| {
             tracing::warn!(
                 %peer,

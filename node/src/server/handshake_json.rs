@@ -38,7 +38,7 @@ pub(super) fn describe<B>(
         handshake["url"] = request.uri().to_string().into();
         handshake["ends"] = json!({"port": remote.port(), "local_address": local.ip(), "local_port": local.port()});
     }
-    if config.is_start() {
+    if config.has_application() {
         handshake["own_options"] = true.into();
     }
     if http_syntax::lacks_host(request) {

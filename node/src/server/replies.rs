@@ -9,7 +9,7 @@ use crate::{
 };
 
 pub(super) fn into_response(config: &NodeConfig, reply: PollReply) -> Response<Body> {
-    if !config.is_start() {
+    if !config.has_application() {
         return reply.into_response();
     }
     let is_python = config.http_options().replies == Replies::Python;

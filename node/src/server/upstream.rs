@@ -130,7 +130,11 @@ impl Upstream {
                     return Err(refused(failure));
                 }
                 let (failure, is_closed) = (failed(&error), matches!(error, Undelivered::Http(HttpError::Broken(_))));
-                return if is_closed && settings.config.is_start() { Ok(Forwarded::Closed) } else { Err(failure) };
+                return if is_closed && settings.config.has_application() {
+                    Ok(Forwarded::Closed)
+                } else {
+                    Err(failure)
+                };
             }
         };
         // A stopping worker waits for its responses, but an event stream never ends, and its client reconnects.

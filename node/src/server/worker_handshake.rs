@@ -237,7 +237,7 @@ pub(super) fn add_headers(response: &mut Response<Body>, mut headers: HeaderMap)
 }
 
 fn refusal(config: &NodeConfig, status: StatusCode, headers: HeaderMap, body: String) -> Box<Response<Body>> {
-    let closes = config.is_start() && status == NO_RESPONSE && headers.is_empty() && body.is_empty();
+    let closes = config.has_application() && status == NO_RESPONSE && headers.is_empty() && body.is_empty();
     let mut response = Response::new(Body::new(Bytes::from(body)));
     *response.status_mut() = status;
     add_headers(&mut response, headers);

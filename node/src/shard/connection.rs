@@ -151,7 +151,7 @@ impl Connection {
     /// counts only under `starling start`, because a stock server's process also ends without a close frame.
     pub(crate) fn note_websocket(&mut self, is_bare: bool, config: &NodeConfig) {
         if let CloseFrames::Unknown { is_bare: noted } = &mut self.close_frames {
-            *noted = is_bare && config.is_start();
+            *noted = is_bare && config.has_application();
         }
     }
 

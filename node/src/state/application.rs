@@ -15,14 +15,14 @@ use std::{
 };
 
 use self::{
-    certificates::OwnCertificates, early_pages::EarlyPages, ports::OwnPorts, repeats::Repeats, sharing::Sharing,
+    certificates::OwnCertificates, early_pages::EarlyPages, ports::ApplicationPorts, repeats::Repeats, sharing::Sharing,
 };
 use crate::config::NodeConfig;
 
 #[derive(Default)]
 pub(crate) struct Application {
     early_pages: Mutex<Vec<Weak<EarlyPages>>>,
-    ports: OwnPorts,
+    ports: ApplicationPorts,
     certificates: OwnCertificates,
     sharing: Sharing,
     repeats: Repeats,
@@ -31,7 +31,6 @@ pub(crate) struct Application {
     /// Each other copy stands for a process whose inspector is open.
     inspectors: Arc<()>,
     has_had_worker: AtomicBool,
-    has_served: AtomicBool,
     wants_admin_port: AtomicBool,
 }
 
@@ -71,20 +70,8 @@ impl Application {
     }
 
     /// Whether the node keeps its visitors away from this worker, because it is not one of its own processes.
-    ///
-    /// Every supervising node does so until its own application has served, so that a broken release fails its probes.
     pub(crate) fn is_foreign(&self, config: &NodeConfig, worker: &str) -> bool {
-        let keeps_visitors = config.is_start() || !self.has_served();
-        config.launch.is_some() && keeps_visitors && !self.workers().contains(worker)
-    }
-
-    /// Records that a process serves. Returns whether it is the first.
-    pub(crate) fn note_served(&self) -> bool {
-        !self.has_served.swap(true, Ordering::Relaxed)
-    }
-
-    pub(crate) fn has_served(&self) -> bool {
-        self.has_served.load(Ordering::Relaxed)
+        config.has_application() && !self.workers().contains(worker)
     }
 
     /// Records an open inspector, for as long as the caller keeps the result.
@@ -116,7 +103,7 @@ impl Application {
         &self.repeats
     }
 
-    pub(crate) fn ports(&self) -> &OwnPorts {
+    pub(crate) fn ports(&self) -> &ApplicationPorts {
         &self.ports
     }
 

@@ -32,7 +32,7 @@ pub(crate) enum Condition {
     Draining,
 }
 
-/// What is wrong with the application of `starling run`.
+/// What is wrong with the application of `starling start`.
 #[derive(Debug)]
 pub(crate) struct ApplicationTrouble {
     pub(crate) why: &'static str,

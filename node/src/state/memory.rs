@@ -127,7 +127,7 @@ impl Sampler {
         let held = held(context);
         let shortage = self.assess(context, resident, held);
         // The application's memory raises the level only if shedding can make a difference.
-        let limit = match self.shared.filter(|_| settings.config.launch.is_some() && shortage.holds_much) {
+        let limit = match self.shared.filter(|_| settings.config.has_application() && shortage.holds_much) {
             Some(shared) => Limit::Remainder(resident.saturating_add(shared.available)),
             None => self.fixed_limit(context).unwrap_or(Limit::Configured(u64::MAX)),
         };

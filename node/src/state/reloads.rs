@@ -1,4 +1,4 @@
-//! The reloads of the application under `starling run`: the admin port requests one, and the supervisor performs it.
+//! The reloads of the application under `starling start`: the admin port requests one, and the supervisor performs it.
 //!
 //! Invariant: at most one reload runs. The results of the last few stay available to the commands that wait for them.
 

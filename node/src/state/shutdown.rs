@@ -146,7 +146,7 @@ impl Shutdown {
         &self.drain_ended
     }
 
-    /// Cancelled when the client port closes because the application of `starling run` stops. A proxy retries a refused
+    /// Cancelled when the client port closes because the application of `starling start` stops. A proxy retries a refused
     /// connection, and would pass an error page on.
     pub(crate) fn port_closed(&self) -> &CancellationToken {
         &self.port_closed

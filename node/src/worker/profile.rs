@@ -33,7 +33,7 @@ pub(crate) struct Profile {
     http_port: Option<u16>,
     /// It has a handler for `online` or `offline`.
     presence: bool,
-    /// It runs under `starling run`, and passes handshakes through the application's HTTP server.
+    /// It runs under `starling start`, and passes handshakes through the application's HTTP server.
     replays: bool,
     /// It has a listener for `connection_error`.
     connection_errors: bool,

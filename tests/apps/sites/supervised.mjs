@@ -1,4 +1,4 @@
-// An unedited application under `starling start` or `starling run`. A restart is that of the command itself.
+// An unedited application under `starling start`. A restart is that of the command itself.
 
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
@@ -8,19 +8,14 @@ import { reserveBlock } from "../../support/ports.mjs";
 import { Admin } from "./admin.mjs";
 import { PROCESS_MS, Program } from "./program.mjs";
 
-/** The deploy that the manual teaches for each command. */
-const DEPLOYS = { start: "restart", run: "reload" };
-
 /** @type {import("../trial.mjs").StartSite} */
 export async function start(trial) {
-  const [port, adminPort, ...spare] = await reserveBlock();
+  const [port, adminPort] = await reserveBlock();
   const [url, adminUrl] = [`http://127.0.0.1:${port}`, `http://127.0.0.1:${adminPort}`];
   const admin = new Admin(adminUrl);
   const flags = [...(trial.level === "default" ? [] : [`--${trial.level}`]), "--"];
-  const options =
-    trial.mode === "start"
-      ? { port, launcher: [installed(), "start", ...flags], env: { STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${adminPort}`, PYTHONPATH: undefined } }
-      : { port: spare.at(-1), launcher: [starling(), "run", "--port", String(port), ...flags] };
+  const env = { STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${adminPort}`, PYTHONPATH: undefined };
+  const options = { port, launcher: [installed(), "start", ...flags], env };
   /** @type {Program} */
   let run;
 
@@ -38,7 +33,7 @@ export async function start(trial) {
     url,
     admin,
     faults: {
-      deploy: () => promisify(execFile)(starling(), [DEPLOYS[trial.mode], "--admin", adminUrl, "--timeout", String(PROCESS_MS / 1000)]),
+      deploy: () => promisify(execFile)(starling(), ["restart", "--admin", adminUrl, "--timeout", String(PROCESS_MS / 1000)]),
       async kill() {
         // A worker's name is its host and its process id.
         const [{ id, name }] = (await admin.report()).workers;

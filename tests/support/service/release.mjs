@@ -16,7 +16,7 @@ import { installed } from "../installed.mjs";
  */
 
 /**
- * The steps from stock servers with Redis to a cluster without it, and `starling run`. `words` follow `starling`.
+ * The steps from stock servers with Redis to a cluster without it. `words` follow `starling`.
  * @satisfies {Record<string, { words?: string[], hasRedis?: boolean, isClustered?: boolean }>}
  */
 export const MODES = {
@@ -26,7 +26,6 @@ export const MODES = {
   listen: { words: ["start", "--adapter", "listen"], hasRedis: true, isClustered: true },
   replace: { words: ["start", "--adapter", "replace"], hasRedis: true, isClustered: true },
   mesh: { words: ["start"], isClustered: true },
-  run: { words: ["run"], hasRedis: true },
 };
 
 /** A request that opens a session. */

@@ -89,17 +89,3 @@ for (const flag of ["--recover", "--resume"]) {
     assert.notEqual(await program.exited, 0);
   });
 }
-
-for (const STYLE of ["call", "late"]) {
-  test(`run serves with the Streams adapter, and warns about what it cuts off: ${STYLE}`, async (t) => {
-    const { service } = await createService(t, { ADAPTER: "streams with node-redis", STYLE });
-    const instance = await service.add({ mode: "run", flags: ["--production"] });
-    const client = await clientOf(instance);
-    if (STYLE === "late") await client.call("setAdapter");
-    await instance.program.printed(/RedisStreamsAdapter, so .* cut off from the other instances and the jobs/);
-    await client.call("emit", "all", "served");
-    await received([client], "served");
-    client.disconnect();
-    assert.equal(await service.stop(instance), 0);
-  });
-}

@@ -1,4 +1,4 @@
-// The console in Chromium: under `starling run`, and on a cluster with keys.
+// The console in Chromium: under `starling start`, and on a cluster with keys.
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
@@ -8,7 +8,7 @@ import { chromium } from "playwright-core";
 import { faint, tabTo, unnamed } from "../../support/look.mjs";
 import { saved } from "../../support/scratch.mjs";
 import { connect, sharedNodes, startWorker } from "../../support/workers/harness.mjs";
-import { Application, server } from "../run/harness.mjs";
+import { Application, server } from "../start/harness.mjs";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 
@@ -57,7 +57,7 @@ test("it marks the replayed events, and a name that the application does not sen
   assert.deepEqual(faults, []);
 });
 
-test("under starling run it shows a slow handler, a deploy, a timeline and a crash, by keyboard", async (context) => {
+test("under starling start it shows a slow handler, a deploy, a timeline and a crash, by keyboard", async (context) => {
   const app = await Application.create(context);
   const handler = `async (ack) => ack(await require("timers/promises").setTimeout(200))`;
   app.write("server.js", server(`io.on("connection", (socket) => socket.on("save", ${handler}).on("open", (file) => file.name));`));

@@ -7,7 +7,7 @@ import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as harness from "../../support/workers/harness.mjs";
 import { dataDirectory, signIn, startOffice } from "../../support/workers/users.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "../start/harness.mjs";
 
 const { eventually, next, range, received } = harness;
 
@@ -113,7 +113,7 @@ describe("the only node, without a data directory", () => {
   });
 });
 
-test("sessions survive a restart of `starling run`, with the events of the old process's last handlers", async (t) => {
+test("sessions survive a restart of `starling start`, with the events of the old process's last handlers", async (t) => {
   const application = await Application.create();
   t.after(() => application.kill());
   application.write("starling.toml", 'store = { kind = "sled", dir = "data" }');

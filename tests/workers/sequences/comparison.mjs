@@ -6,7 +6,7 @@ import { starling } from "../../support/cluster.mjs";
 import { script } from "../../support/service/release.mjs";
 import { until } from "../../support/wait.mjs";
 import { Random } from "../differential/random.mjs";
-import { Application, inPackage } from "../run/harness.mjs";
+import { Application, inPackage } from "../start/harness.mjs";
 import { missing, Player, Refused } from "./player.mjs";
 import { generate } from "./steps.mjs";
 

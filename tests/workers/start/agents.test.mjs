@@ -5,7 +5,7 @@ import { createServer } from "node:http";
 import { describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { listen } from "../../support/ports.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { clientAt, edit, greeting, start } from "./service.mjs";
 
 const HEADERS = { origin: "https://chat.example", cookie: "user=ann", traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01` };
@@ -31,24 +31,22 @@ async function checkHandshake(app, port, transport) {
 
 describe("tracing agents", { concurrency: 2 }, () => {
   for (const agent of ["opentelemetry", "datadog", "sentry"]) {
-    for (const command of ["run", "start"]) {
-      test(`a handshake keeps its headers with ${agent} under ${command}`, async (t) => {
-        const app = await Application.create(t);
-        let own;
-        const collector = createServer((request, response) => {
-          if (request.url === "/own") own = request.headers;
-          request.resume().on("end", () => response.end("{}"));
-        });
-        t.after(() => collector.close());
-        const variables = { COLLECTOR_URL: await listen(collector) };
-        edit(app, source(agent));
-        await (command === "run" ? app.start(["node", "server.js"], variables) : start(app, [], variables)).serving();
-        await app.until(() => own);
-        assert.ok(own.traceparent ?? own["sentry-trace"], "the agent traces the application's own requests");
-        // The process relays the clients of its private port to the node.
-        for (const port of [app.port, Number(app.log[0])])
-          for (const transport of ["polling", "websocket"]) await checkHandshake(app, port, transport);
+    test(`a handshake keeps its headers with ${agent}`, async (t) => {
+      const app = await Application.create(t);
+      let own;
+      const collector = createServer((request, response) => {
+        if (request.url === "/own") own = request.headers;
+        request.resume().on("end", () => response.end("{}"));
       });
-    }
+      t.after(() => collector.close());
+      const variables = { COLLECTOR_URL: await listen(collector) };
+      edit(app, source(agent));
+      await start(app, [], variables).serving();
+      await app.until(() => own);
+      assert.ok(own.traceparent ?? own["sentry-trace"], "the agent traces the application's own requests");
+      // The process relays the clients of its private port to the node.
+      for (const port of [app.port, Number(app.log[0])])
+        for (const transport of ["polling", "websocket"]) await checkHandshake(app, port, transport);
+    });
   }
 });

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { WebSocket } from "ws";
 import { issue } from "../../support/certificates.mjs";
 import { freePort } from "../../support/ports.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { edit, linked, restart, service, start } from "./service.mjs";
 
 const OKHTTP = "okhttp/4.12.0";

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { example } from "../../support/cluster.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { edit, greeting, linked, page, site } from "./service.mjs";
 
 for (const [name, call] of [["chat", "cli::run"], ["overrides", "cli::run_with"]]) {

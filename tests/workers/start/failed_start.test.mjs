@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { assertGuardedStock, GUARDED, startWithFault } from "./faults.mjs";
 import { clusterOf, edit, greeting, page, service, site, start } from "./service.mjs";
 

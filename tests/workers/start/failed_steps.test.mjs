@@ -1,7 +1,7 @@
 // After an error in any step of the worker's start, a Node.js application serves as a stock server with its guards.
 
 import { describe, test } from "node:test";
-import { inPackage } from "../run/harness.mjs";
+import { inPackage } from "./harness.mjs";
 import { assertGuardedStock, GUARDED, startWithFault } from "./faults.mjs";
 
 /** In the order of the start. */

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { describe, test } from "node:test";
 import { issue } from "../../support/certificates.mjs";
 import { starling } from "../../support/cluster.mjs";
-import { Application, inPackage } from "../run/harness.mjs";
+import { Application, inPackage } from "./harness.mjs";
 import { edit, greeting, page, restart, service, site, start } from "./service.mjs";
 
 const { cert, key } = issue("127.0.0.1");

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
 import { starling } from "../../support/cluster.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { clientAt, edit, site } from "./service.mjs";
 
 /** Each guard refuses the clients whose query has its name. `addGuards` adds those that need no option. */

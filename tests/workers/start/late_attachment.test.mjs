@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { clusterOf, edit, greeting, page, restart, service, site, start } from "./service.mjs";
 
 const HANDSHAKE = "/socket.io/?EIO=4&transport=polling";

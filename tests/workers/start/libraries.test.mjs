@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { request } from "node:http";
 import { test } from "node:test";
 import { WebSocket } from "ws";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { edit, linked, restart, start } from "./service.mjs";
 
 /** The close code with which `ws` reports a stream that has ended without a close frame. */

@@ -5,7 +5,7 @@ import { describe, test } from "node:test";
 import { freeze } from "../../support/freeze.mjs";
 import { installed } from "../../support/installed.mjs";
 import { pause } from "../../support/wait.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 
 const SERVERS = {
   node: [process.execPath, "server.cjs", `

@@ -5,7 +5,7 @@ import { lookup } from "node:dns/promises";
 import { once } from "node:events";
 import { Agent, createServer } from "node:http";
 import { describe, test } from "node:test";
-import { Application, inPackage } from "../run/harness.mjs";
+import { Application, inPackage } from "./harness.mjs";
 import { clientAt, edit, greeting, linked, page, restart, service, site, start } from "./service.mjs";
 
 const REFUSED = "ECONNREFUSED";
@@ -244,18 +244,3 @@ async function bothChildrenServe(app) {
   assert.deepEqual([...greetings(), await page(app.port, ELSEWHERE)], ["1 as a worker", "2 as a worker", REFUSED]);
   for (const client of clients) client.disconnect();
 }
-
-describe("the addresses that starling run changes", { concurrency: 2 }, () => {
-  const warnings = [
-    ["a loopback service", `PORT, "127.0.0.1"`, /listens on loopback \(127.0.0.1\), but the node serves it on/],
-    ["a Unix socket", `"chat.sock"`, /closes the Unix socket chat.sock/],
-  ];
-  for (const [name, where, warning] of warnings) {
-    test(`it warns of ${name}`, async (t) => {
-      const app = await Application.create(t);
-      edit(app, `${site("page")} server.listen(${where});`);
-      await app.start(["--production", "node", "server.js"]).serving();
-      assert.match(app.output, warning);
-    });
-  }
-});

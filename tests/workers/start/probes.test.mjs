@@ -5,7 +5,7 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { clusterOf, edit, greeting, page, site } from "./service.mjs";
 
 const CLEARED = 'env -i PATH="$PATH" PORT=$OWN';

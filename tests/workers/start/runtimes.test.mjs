@@ -5,7 +5,7 @@ import { copyFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
-import { Application, inPackage } from "../run/harness.mjs";
+import { Application, inPackage } from "./harness.mjs";
 import { clusterOf, edit, greeting, linked, site } from "./service.mjs";
 
 const PERMISSION = process.allowedNodeEnvironmentFlags.has("--permission") ? "--permission" : "--experimental-permission";

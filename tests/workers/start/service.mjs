@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { get } from "node:http";
 import { starling } from "../../support/cluster.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 
 /** The source of `server` and `io`. A page is `name`, and the greeting also states who holds the connection. */
 export const site = (name, options = "{}") => `

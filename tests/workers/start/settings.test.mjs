@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { edit, greeting, linked, service, site } from "./service.mjs";
 
 const SERVER = `${site("page")} io.on("connection", (socket) => socket.emit("said", process.pid)); server.listen(PORT);`;

@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
 import { saved } from "../../support/scratch.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "./harness.mjs";
 import { edit, greeting, page, restart, service, site } from "./service.mjs";
 
 const LISTEN = `server.listen(PORT, "127.0.0.1");`;
@@ -61,6 +61,25 @@ describe("the process", () => {
     assert.equal(await (await service(context, "process.exit(9)")).exited, 9);
   });
 
+  test("has process.send only if the parent of starling has a channel, as without Starling", async (context) => {
+    const source = `${site("chat")} server.listen(PORT, "127.0.0.1", () => (process.send ? process.send("ready") : log("no parent")));`;
+    const alone = await service(context, source);
+    await alone.until(() => alone.log.includes("no parent"));
+
+    const managed = await Application.create(context);
+    edit(managed, source);
+    managed.write("manager.js", `
+      const [program, ...words] = process.argv.slice(2), stdio = ["ignore", "inherit", "inherit", "ipc"];
+      const child = require("child_process").spawn(program, words, { stdio }).on("message", (text) => console.log(">", text));
+      process.stdin.resume().on("end", () => child.kill());`);
+    await managed.start(["node", "server.js"], {}, { launcher: ["node", "manager.js"] }).serving();
+    await managed.deploy("restart");
+    await managed.until(() => managed.log.length === 2);
+    managed.child.stdin.end();
+    await managed.exited;
+    assert.deepEqual(managed.log, ["ready", "ready"]);
+  });
+
   test("finishes a slow response in its own shutdown", async (context) => {
     const source = `
       const server = require("http").createServer((_, response) => {
@@ -100,37 +119,22 @@ describe("the process", () => {
   });
 });
 
-describe("an application that requests the admin port of run", () => {
-  const source = (port) => `${site("chat")} server.listen(${port}, "127.0.0.1");`;
-
-  test("is refused in production", async (context) => {
-    const app = await Application.create(context);
-    edit(app, source(app.port + 1));
-    assert.equal(await app.start(["--production", "node", "server.js"]).exited, 1);
-    assert.match(app.output, /is Starling's admin port/);
-  });
-
-  test("serves in development, where its proxy gets no access to the API", async (context) => {
-    const app = await Application.create(context);
-    edit(app, source(app.port + 1));
-    await app.start(["node", "server.js"]).serving();
-    const call = async (headers) => (await fetch(`${app.admin[1]}/api/trace`, { headers })).status;
-    assert.deepEqual([await call(), await call({ "x-forwarded-for": "192.0.2.1" })], [200, 403]);
-    assert.match(app.output, /is Starling's admin port/);
-  });
+test("an application that requests an admin port without a key is refused", async (context) => {
+  const app = await Application.create(context);
+  edit(app, `${site("chat")} server.listen(PORT + 1, "127.0.0.1");`);
+  assert.equal(await app.start(["node", "server.js"]).exited, 1);
+  assert.match(app.output, /is Starling's admin port/);
 });
 
 describe("in a cluster", () => {
   /** Starts one instance for each source, with the same command. */
-  async function instances(context, command, sources) {
+  async function instances(context, sources) {
     const apps = await Promise.all(sources.map(() => Application.create(context)));
     const key = saved(randomBytes(32).toString("hex"));
     return apps.map((app, index) => {
       edit(app, sources[index]);
-      return app.spawn([starling(), ...command, "--", "node", "server.js"], {
-        PORT: app.port,
+      return app.start(["node", "server.js"], {
         STARLING_SERVER__LISTEN: `127.0.0.1:${app.port}`,
-        STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${app.port + 1}`,
         STARLING_SERVER__HEALTH_PATH: "/healthz",
         STARLING_SERVER__UPSTREAM_WAIT: "200ms",
         STARLING_CLUSTER__NODE: `web-${index}`,
@@ -150,7 +154,7 @@ describe("in a cluster", () => {
 
   test("an instance serves its own visitors, and shares its rooms", async (context) => {
     const relay = `io.on("connection", (socket) => socket.on("say", (text) => io.emit("said", text)));`;
-    const apps = await instances(context, ["start"], ["blue", "green"].map((name) => site(name) + relay + LISTEN));
+    const apps = await instances(context, ["blue", "green"].map((name) => site(name) + relay + LISTEN));
     await Promise.all(apps.map((app) => app.serving()));
     await linked(apps[0], 2);
     const [blue, green] = apps.map((app) => Array.from({ length: 4 }, () => app.client()));
@@ -162,14 +166,12 @@ describe("in a cluster", () => {
     await apps[0].until(() => green.every(({ seen }) => seen.said.includes("hello")));
   });
 
-  for (const command of [["start"], ["run", "--production"]]) {
-    test(`an instance of ${command[0]} whose application has never served fails its probes`, async (context) => {
-      const [good, broken] = await instances(context, command, [site("good") + LISTEN, "setInterval(() => {}, 1000)"]);
-      await good.serving();
-      await linked(good, 1);
-      assert.match(await broken.page("/"), /^502/);
-      assert.match(await broken.page("/healthz"), /^503/);
-      assert.match(await good.page("/healthz"), /^200/);
-    });
-  }
+  test("an instance whose application has never served fails its probes", async (context) => {
+    const [good, broken] = await instances(context, [site("good") + LISTEN, "setInterval(() => {}, 1000)"]);
+    await good.serving();
+    await linked(good, 1);
+    assert.match(await broken.page("/"), /^502/);
+    assert.match(await broken.page("/healthz"), /^503/);
+    assert.match(await good.page("/healthz"), /^200/);
+  });
 });

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Application, inPackage } from "../run/harness.mjs";
+import { Application, inPackage } from "./harness.mjs";
 import { clusterOf, edit, linked, service, site, start } from "./service.mjs";
 
 const count = (app, pattern) => app.output.split(pattern).length - 1;

@@ -1,5 +1,5 @@
-// Runs scenarios on a stock server and under Starling's commands, and fails where the results differ in a way that is not allowed.
-// selection.mjs chooses the scenarios, unless SCENARIOS is set to a pattern for their names. COMMANDS can select `start` or `run`.
+// Runs scenarios on a stock server and under `starling start`, and fails where the results differ in a way that is not allowed.
+// selection.mjs chooses the scenarios, unless SCENARIOS is set to a pattern for their names.
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -14,7 +14,7 @@ import { TIMED_OUT } from "./visitors.mjs";
  * @typedef {{path: string, stock: any, ours: any}} Difference `path` is the scenario's name and the keys to the value, joined by dots.
  */
 
-const { SCENARIOS, COMMANDS } = process.env;
+const { SCENARIOS } = process.env;
 /** Headers that describe one hop's framing, or that change with every request. */
 const UNCOMPARED = /^(date|connection|keep-alive|content-length|transfer-encoding|sec-websocket-(key|accept))$/;
 
@@ -40,36 +40,32 @@ function differences(path, stock, ours) {
   return keys.flatMap((key) => differences(`${path}.${key}`, stock[key], ours[key]));
 }
 
-/** @param {string} scenario @param {"start" | "run"} command @param {Difference[]} found @param {string} output */
-function assertAllowed(scenario, command, found, output) {
-  const unlisted = found.filter((difference) => !ALLOWED[command].some((entry) => allows(entry, difference)));
-  const gone = ALLOWED[command].filter((entry) => entry.shownBy === scenario && !found.some((difference) => allows(entry, difference)));
+/** @param {string} scenario @param {Difference[]} found @param {string} output */
+function assertAllowed(scenario, found, output) {
+  const unlisted = found.filter((difference) => !ALLOWED.some((entry) => allows(entry, difference)));
+  const gone = ALLOWED.filter((entry) => entry.shownBy === scenario && !found.some((difference) => allows(entry, difference)));
   const faults = [
-    ...unlisted.map(({ path, stock, ours }) => `${path}: ${JSON.stringify(stock)} on a stock server, ${JSON.stringify(ours)} under ${command}`),
+    ...unlisted.map(({ path, stock, ours }) => `${path}: ${JSON.stringify(stock)} on a stock server, ${JSON.stringify(ours)} under start`),
     ...gone.map(({ name }) => `the allowed difference "${name}" no longer occurs`),
   ];
   assert.ok(faults.length === 0, [...faults, output.slice(-1500)].join("\n"));
 }
 
 /**
- * Declares a test for each selected scenario and command.
- * @param {Scenario[]} scenarios @param {(way: "stock" | "start" | "run") => Subject} create @param {import("node:test").TestOptions} [options]
+ * Declares a test for each selected scenario.
+ * @param {Scenario[]} scenarios @param {(way: "stock" | "start") => Subject} create @param {import("node:test").TestOptions} [options]
  */
 export function compareAll(scenarios, create, options = {}) {
   // The sites have process groups of their own, which only an orderly exit ends.
   for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => process.exit(1));
   describe("Starling differs from a stock server only as allowed", options, () => {
-    for (const { scenario, commands } of select(scenarios, { share: shareOfCommit(), pattern: SCENARIOS, commands: COMMANDS?.split(",") })) {
+    for (const scenario of select(scenarios, { share: shareOfCommit(), pattern: SCENARIOS })) {
       const { name } = scenario;
-      test(name, { concurrency: 1 }, async (t) => {
+      test(`${name}, under starling start`, async () => {
         const stock = await observe(create("stock"), scenario);
         assert.ok(!JSON.stringify(stock).includes(TIMED_OUT), `there is nothing to compare: ${JSON.stringify(stock)}`);
-        for (const command of commands) {
-          await t.test(`under starling ${command}`, async () => {
-            const site = create(command);
-            assertAllowed(name, command, differences(name, stock, await observe(site, scenario)), site.output);
-          });
-        }
+        const site = create("start");
+        assertAllowed(name, differences(name, stock, await observe(site, scenario)), site.output);
       });
     }
   });

@@ -3,7 +3,7 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import ts from "typescript";
-import { inPackage } from "../run/harness.mjs";
+import { inPackage } from "../start/harness.mjs";
 
 /** @returns {string[]} */
 export function nodeOptions() {

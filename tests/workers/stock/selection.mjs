@@ -1,7 +1,7 @@
 // Chooses the comparisons of a run, because all of them would take too long for CI.
 //
-// Each run compares the scenarios marked `always` under `starling start`. It also compares one of `SHARES` equal shares
-// of all scenarios under both commands. The commit decides which, so a second run of a commit repeats the first.
+// Each run compares the scenarios marked `always`, and one of `SHARES` equal shares of all scenarios.
+// The commit decides which, so a second run of a commit repeats the first.
 
 import { spawnSync } from "node:child_process";
 
@@ -20,14 +20,9 @@ export const always = (scenarios) => scenarios.map((scenario) => ({ ...scenario,
 
 /**
  * @param {Scenario[]} scenarios
- * @param {{ share?: number, pattern?: string, commands?: string[] }} choice A pattern for the names replaces the marks and the share.
- * @returns {{ scenario: Scenario, commands: string[] }[]}
+ * @param {{ share?: number, pattern?: string }} choice A pattern for the names replaces the marks and the share.
+ * @returns {Scenario[]}
  */
-export function select(scenarios, { share, pattern, commands = ["start", "run"] }) {
-  return scenarios.flatMap((scenario, index) => {
-    const isChosen = pattern ? new RegExp(pattern).test(scenario.name) : index % SHARES === share;
-    const runs = { start: isChosen || (!pattern && scenario.always), run: isChosen && !scenario.startOnly };
-    const selected = commands.filter((command) => runs[command]);
-    return selected.length > 0 ? [{ scenario, commands: selected }] : [];
-  });
+export function select(scenarios, { share, pattern }) {
+  return scenarios.filter(({ name, always }, index) => (pattern ? new RegExp(pattern).test(name) : always || index % SHARES === share));
 }

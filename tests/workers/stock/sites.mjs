@@ -1,4 +1,4 @@
-// One scenario's application, on a stock server, under `starling run` or under `starling start`. All get the same files, command and variables.
+// One scenario's application, on a stock server or under `starling start`. Both get the same files, command and variables.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -9,7 +9,7 @@ import { starling } from "../../support/cluster.mjs";
 import { reserveBlock } from "../../support/ports.mjs";
 import { freshFolder } from "../../support/scratch.mjs";
 import { until } from "../../support/wait.mjs";
-import { inPackage } from "../run/harness.mjs";
+import { inPackage } from "../start/harness.mjs";
 
 /**
  * @typedef {object} Scenario
@@ -23,8 +23,7 @@ import { inPackage } from "../run/harness.mjs";
  * @property {boolean} [redis] Whether it needs a Redis server at `REDIS_URL`.
  * @property {boolean} [pagesOnly] Whether it cannot be a worker, so that its own engine serves its clients.
  * @property {string[]} [job] A command that sends to the room in its last argument.
- * @property {boolean} [startOnly] Whether it covers what only `starling start` keeps.
- * @property {boolean} [always] Whether every commit compares it under `starling start`. All guards have this mark.
+ * @property {boolean} [always] Whether every commit compares it. All guards have this mark.
  */
 
 /** @typedef {{command(words: string[]): string[], listens(port: number): Promise<boolean>, port(): number | Promise<number>}} Host Where a site runs. */
@@ -185,22 +184,6 @@ class StockSite extends Site {
   }
 }
 
-class RunSite extends Site {
-  start() {
-    return super.start([starling(), "run", "--port", this.port, "--"]);
-  }
-
-  serves() {
-    return this.output.includes(this.scenario.pagesOnly ? "forwarding pages" : "the application serves");
-  }
-
-  /** @param {string[]} words A deploy command. */
-  async deploy(...words) {
-    await this.run([starling(), ...words, "--admin", `127.0.0.1:${this.port + 1}`, "--timeout", START_MS / 1000]);
-    await this.started();
-  }
-}
-
 /** As on a stock server, visitors come as soon as the port is open. */
 class StartSite extends Site {
   start() {
@@ -227,4 +210,4 @@ class StartSite extends Site {
   }
 }
 
-export const SITES = { stock: StockSite, run: RunSite, start: StartSite };
+export const SITES = { stock: StockSite, start: StartSite };

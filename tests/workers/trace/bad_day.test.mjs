@@ -7,7 +7,7 @@ import { describe, test } from "node:test";
 import { starling } from "../../support/cluster.mjs";
 import { follow, has } from "../../support/trace.mjs";
 import { pause } from "../../support/wait.mjs";
-import { Application, inPackage } from "../run/harness.mjs";
+import { Application, inPackage } from "../start/harness.mjs";
 import { metric, serve } from "../traffic/service.mjs";
 
 const SECRET = "ann@example.com";

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Application, server } from "../run/harness.mjs";
+import { Application, server } from "../start/harness.mjs";
 
 test("restart counts the clients, their refusals and the failed requests, and the trace names it", async (t) => {
   const app = await Application.create(t);

@@ -11,7 +11,7 @@ import { io } from "socket.io-client";
 import { listen } from "../../support/ports.mjs";
 import { saved } from "../../support/scratch.mjs";
 import { pause, until } from "../../support/wait.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "../start/harness.mjs";
 
 const GUIDE = readFileSync(new URL("../../../docs/how-to/troubleshooting.md", import.meta.url), "utf8");
 const SERVER = `

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Container } from "../../support/container.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "../start/harness.mjs";
 import { crowd, metric, serve } from "./service.mjs";
 
 const MIB = 2 ** 20;

@@ -8,7 +8,7 @@ import { parseArgs } from "node:util";
 import { Container } from "../../support/container.mjs";
 import { addAddresses, isolate } from "../../support/machines.mjs";
 import { pause } from "../../support/wait.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "../start/harness.mjs";
 import { floodOfPolls } from "./polls.mjs";
 import { crowd, flood, KEEPS_ALIVE, metric, PAGE_REQUEST, serve, WEBSOCKET_REQUEST } from "./service.mjs";
 

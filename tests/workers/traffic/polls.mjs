@@ -3,7 +3,7 @@
 import http from "node:http";
 import { flood } from "./service.mjs";
 
-/** @typedef {import("../run/harness.mjs").Application} Application */
+/** @typedef {import("../start/harness.mjs").Application} Application */
 
 const PATH = "/socket.io/?EIO=4&transport=polling";
 const HANDSHAKES_AT_ONCE = 50;

@@ -5,7 +5,7 @@ import http from "node:http";
 import { test } from "node:test";
 import { Container } from "../../support/container.mjs";
 import { addAddresses, isolate } from "../../support/machines.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "../start/harness.mjs";
 import { page } from "../start/service.mjs";
 import { floodOfPolls } from "./polls.mjs";
 import { crowd, flood, KEEPS_ALIVE, metric, serve, WEBSOCKET_REQUEST } from "./service.mjs";

@@ -3,9 +3,9 @@
 import { once } from "node:events";
 import net from "node:net";
 import { starling } from "../../support/cluster.mjs";
-import { server } from "../run/harness.mjs";
+import { server } from "../start/harness.mjs";
 
-/** @typedef {import("../run/harness.mjs").Application} Application */
+/** @typedef {import("../start/harness.mjs").Application} Application */
 
 /** The delays of an unconfigured client, which the harness would shorten. */
 export const STOCK_DELAYS = { reconnectionDelay: 1000, reconnectionDelayMax: 5000 };

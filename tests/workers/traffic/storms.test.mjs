@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { Application } from "../run/harness.mjs";
+import { Application } from "../start/harness.mjs";
 import { crowd, metric, serve } from "./service.mjs";
 
 /** Blocks the start while the file `hold` has content. */

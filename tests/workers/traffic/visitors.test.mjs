@@ -5,7 +5,7 @@ import { once } from "node:events";
 import http from "node:http";
 import { describe, test } from "node:test";
 import { addAddresses, isolate } from "../../support/machines.mjs";
-import { Application } from "../run/harness.mjs";
+import { Application } from "../start/harness.mjs";
 import { crowd, flood, KEEPS_ALIVE, metric, PAGE_REQUEST, serve, WEBSOCKET_REQUEST } from "./service.mjs";
 
 const [SCHOOL, OTHER] = ["203.0.113.7", "203.0.113.8"];
@@ -18,7 +18,7 @@ const statuses = (sockets) => [...new Set(sockets.map(({ status }) => status))].
 describe("visitors", { concurrency: 3 }, () => {
   test("a client that pauses for 12 s, in reading or in a POST, loses nothing", async (t) => {
     const app = await Application.create(t);
-    await serve(app, STREAM, { words: ["run", "--production"] });
+    await serve(app, STREAM);
     const [phone, other] = await crowd(app, 2);
     const path = "/socket.io/?EIO=4&transport=polling";
     const { sid } = JSON.parse((await app.page(path)).slice("200 0".length));
@@ -47,10 +47,10 @@ describe("visitors", { concurrency: 3 }, () => {
   }
 
   for (const [what, options, request, count, expected] of [
-    ["run does not count idle page connections", { words: ["run", "--production"] }, PAGE_REQUEST, 1050, [200]],
-    ["run limits the sessions of an address", { words: ["run", "--production"] }, WEBSOCKET_REQUEST, 1050, [101, 429]],
-    ["start does not limit them", {}, WEBSOCKET_REQUEST, 1050, [101]],
+    ["start does not limit the idle page connections of an address", {}, PAGE_REQUEST, 1050, [200]],
+    ["start does not limit the sessions of an address", {}, WEBSOCKET_REQUEST, 1050, [101]],
     ["start obeys limits.per_ip", { variables: { STARLING_LIMITS__PER_IP: 10 } }, PAGE_REQUEST, 20, [200, 429]],
+    ["start obeys limits.per_ip for sessions", { variables: { STARLING_LIMITS__PER_IP: 10 } }, WEBSOCKET_REQUEST, 20, [101, 429]],
   ]) {
     test(what, async (t) => {
       const app = await Application.create(t);

@@ -38,9 +38,9 @@ const RULES: &[Rule] = &[
             "tests/workers/api/features",
             "tests/workers/api/ordinary",
             "tests/workers/history/history",
+            "tests/workers/http/pages",
             "tests/workers/protocol",
             "tests/workers/resume/resume",
-            "tests/workers/run/run_pages",
             "tests/workers/setup/options",
             "tests/workers/start/supervisor",
         ],
@@ -52,13 +52,13 @@ const RULES: &[Rule] = &[
         &[
             "tests/workers/adapters/other_steps",
             "tests/workers/cluster/returns",
+            "tests/workers/deploys/deploys",
             "tests/workers/http/balancers",
             "tests/workers/http/sites",
             "tests/workers/presence/statuses_outages",
             "tests/workers/replay/retain_deploys",
             "tests/workers/replay/returns",
             "tests/workers/routing/routing",
-            "tests/workers/run/run_deploys",
             "tests/workers/scaling/moves",
             "tests/workers/scaling/waits",
             "tests/workers/setup/package",
@@ -258,11 +258,11 @@ mod tests {
 
     #[test]
     fn a_name_selects_a_folder_or_one_file() {
-        let selects = |name: &str| selects(name, "tests/workers/run/run_site.test.mjs");
-        for name in ["workers", "workers/run/", "workers/run/run_site", "./tests/workers/run/run_site.test.mjs"] {
+        let selects = |name: &str| selects(name, "tests/workers/start/servers.test.mjs");
+        for name in ["workers", "workers/start/", "workers/start/servers", "./tests/workers/start/servers.test.mjs"] {
             assert!(selects(name), "{name}");
         }
-        for name in ["work", "run", "workers/run/run"] {
+        for name in ["work", "start", "workers/start/serve"] {
             assert!(!selects(name), "{name}");
         }
     }

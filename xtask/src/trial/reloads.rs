@@ -1,7 +1,8 @@
 //! `cargo xtask trial reloads`: deploys an unmodified chat with `starling reload`, under load, in Chromium and behind
 //! Caddy.
 //!
-//! The trial is `tests/workers/run/trial.mjs`. `tests/workers/run/launch_time.mjs` measures what `run` adds to the start.
+//! The trial is `tests/workers/deploys/trial.mjs`. `launch_time.mjs` beside it measures what `starling start` adds to the
+//! application's start.
 
 use crate::{install, run};
 use anyhow::Result;
@@ -40,8 +41,8 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         node.arg("--test-reporter=spec").arg(file).env("STARLING_BIN", &binary);
         node
     };
-    let starts_fast = run::tee(&mut script(install::tests().join("workers/run/launch_time.mjs")))?.success;
-    let mut trial = script(install::tests().join("workers/run/trial.mjs"));
+    let starts_fast = run::tee(&mut script(install::tests().join("workers/deploys/launch_time.mjs")))?.success;
+    let mut trial = script(install::tests().join("workers/deploys/trial.mjs"));
     trial.args([format!("--reloads={reloads}"), format!("--clients={clients}"), format!("--requests={requests}")]);
     Ok(run::tee(trial.env("CHROMIUM", install::chromium()?))?.success && starts_fast)
 }

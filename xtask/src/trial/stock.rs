@@ -12,13 +12,10 @@ pub(crate) struct Options {
     /// Only the scenarios whose name matches this regular expression.
     #[arg(long, default_value = ".")]
     only: String,
-    /// The commands to compare with a stock server.
-    #[arg(long, value_delimiter = ',', value_parser = ["start", "run"], default_value = "start,run")]
-    commands: Vec<String>,
 }
 
-/// Returns whether the commands differed from a stock server in exactly the documented ways.
-pub(crate) fn command(Options { only, commands }: &Options) -> Result<bool> {
+/// Returns whether `starling start` differed from a stock server in exactly the documented ways.
+pub(crate) fn command(Options { only }: &Options) -> Result<bool> {
     install::npm()?;
     install::worker_js()?;
     install::agents()?;
@@ -28,11 +25,11 @@ pub(crate) fn command(Options { only, commands }: &Options) -> Result<bool> {
     let mut node = run::command("node");
     node.args(["--test", "--test-concurrency=1", "--test-reporter=spec"]);
     node.args(["stock.test.mjs", "deployments.test.mjs"].map(|file| install::tests().join("workers/stock").join(file)));
-    node.env("SCENARIOS", only).env("COMMANDS", commands.join(",")).env("WORKER_PYTHON", install::worker_python()?);
+    node.env("SCENARIOS", only).env("WORKER_PYTHON", install::worker_python()?);
     if std::env::var_os("STARLING_BIN").is_none() {
         binaries::with_binaries(&mut node)?;
     }
     let outcome = run::tee(&mut node)?;
-    ensure!(!outcome.success || outcome.output.contains("under starling"), "no scenario matches `{only}`");
+    ensure!(!outcome.success || outcome.output.contains("under starling start"), "no scenario matches `{only}`");
     Ok(outcome.success)
 }

@@ -1,10 +1,7 @@
 //! The configuration of a simulated node: the defaults of its command, and the variables that an operator would set.
 
 use super::plan::{Features, Layout};
-use crate::config::{
-    Launch, NodeConfig, Sources,
-    commands::{self, RUN, START},
-};
+use crate::config::{Launch, NodeConfig, Sources, commands};
 
 const SEED: &str = "simulated";
 const SECRET: &str = "8f14e45fceea167a5a36dedd4bea2543c9f0f895fb98ab9159f51fd0297e236d";
@@ -12,21 +9,12 @@ const SECRET: &str = "8f14e45fceea167a5a36dedd4bea2543c9f0f895fb98ab9159f51fd029
 pub(super) fn of_node(index: usize, features: Features) -> NodeConfig {
     let mut sources = Sources { environment: variables(index, features), ..Sources::of_text(None) };
     let Features { recover, resume, .. } = features;
-    let mut launch = Launch { processes: 1, recover, resume, production: true, ..Launch::default() };
-    let mut config = match features.layout {
-        Layout::Start => {
-            commands::add_shared_defaults(START, &mut launch, &mut sources);
-            return commands::load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &sources, "").unwrap();
-        }
-        Layout::Run => {
-            commands::add_shared_defaults(RUN, &mut launch, &mut sources);
-            NodeConfig::load_for(Some(launch), &sources, "").unwrap()
-        }
-        Layout::Separate => {
-            sources.file = Sources::of_text(Some("store.kind = 'memory'\nworkers.enabled = true")).file;
-            NodeConfig::load(&sources, "").unwrap()
-        }
-    };
+    if features.layout == Layout::Start {
+        let launch = Launch { processes: 1, recover, resume, ..Launch::default() };
+        return commands::load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &mut sources, "").unwrap();
+    }
+    sources.file = Sources::of_text(Some("store.kind = 'memory'\nworkers.enabled = true")).file;
+    let mut config = NodeConfig::load(&sources, "").unwrap();
     // Configured seeds would need a key file.
     config.cluster.seeds = vec![SEED.to_owned()];
     config

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     app::{handover, mesh_events::Peers, shard_thread, start, worker_tasks},
     config::NodeConfig,
-    links::{session, simulated, vetting::Vetting},
+    links::{session, simulated},
     runtime::{
         clock, mailbox,
         time::{sleep, timeout},
@@ -141,12 +141,9 @@ impl Node {
         self.tasks.spawn_local(async move { context.workers.close().await })
     }
 
-    /// Records what the supervisor would: that a process of this node has this worker, and serves.
+    /// Records what the supervisor would: that a process of this node has this worker.
     pub(super) fn supervise(&self, worker: &str) {
         self.context.application.add_worker(worker);
-        if self.context.application.note_served() {
-            Vetting(&self.context).review();
-        }
     }
 
     /// Returns the worker's end of a new link from a machine.

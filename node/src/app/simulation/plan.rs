@@ -219,8 +219,6 @@ impl Incident {
 pub(super) enum Layout {
     /// No node supervises a worker.
     Separate,
-    /// Each node has a worker, which serves the clients of all nodes.
-    Run,
     /// Each node has a worker, which serves those of other nodes only with `route_by`.
     Start,
 }
@@ -262,7 +260,7 @@ impl Features {
     fn draw(scenario: Scenario, seed: u64, rng: &mut Rng) -> Features {
         let [recover, resume, route_by, history] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
         let (presence, shards) = (rng.index(4) == 0, 1 + usize::from(rng.index(4) == 0));
-        let layout = [Layout::Separate, Layout::Run, Layout::Start][rng.index(3)];
+        let layout = if rng.index(3) == 0 { Layout::Separate } else { Layout::Start };
         let (announcements, short_history) = (rng.index(2) == 0, scenario == Scenario::Pauses && rng.index(2) == 0);
         let short_timeout = matches!(scenario, Scenario::Pauses | Scenario::Mixed);
         let mut links = Rng(!rng.0);

@@ -191,7 +191,7 @@ impl Worker {
         }
         for node in 0..NODES {
             let Some(socket) = self.dialler.poll(node, &mut self.links.transports, network, now) else { continue };
-            if self.features.layout != Layout::Separate && node == self.place {
+            if self.features.layout == Layout::Start && node == self.place {
                 network.node(node).unwrap().supervise(&self.id);
             }
             self.reset(node, now, ledger);

@@ -10,12 +10,8 @@ use crate::{
 const OF_ONE_MACHINE: [&str; 2] = ["ClusterAdapter", "NodeClusterAdapter"];
 
 /// Fails with the next step if the process would lose or repeat events. `adapter` is what it has announced.
-pub(super) fn check(config: &NodeConfig, adapter: Option<&AdapterUse>) -> Result<(), String> {
-    if !config.is_start() {
-        return Ok(());
-    }
-    let AdapterUse { mode, name } =
-        adapter.ok_or("the application's package starling-worker is too old for `starling start`: upgrade it")?;
+pub(super) fn check(config: &NodeConfig, adapter: &AdapterUse) -> Result<(), String> {
+    let AdapterUse { mode, name } = adapter;
     if *mode != AdapterMode::Replace && name.is_some() && config.bridge.redis.url.is_some() {
         let text = "the Redis bridge and the application's adapter would both deliver each event: remove \
                     bridge.redis, or use --adapter replace";
@@ -85,9 +81,7 @@ pub(super) fn report_local_rooms(node: &NodeState, table: &str, workers: usize) 
 
 /// Logs an error if the modes of the cluster's instances lose broadcasts.
 pub(super) async fn compare_with_peers(node: &NodeState) {
-    if node.settings().config.is_start()
-        && let Some(problem) = directory::report(node).await.mixed_modes()
-    {
+    if let Some(problem) = directory::report(node).await.mixed_modes() {
         tracing::error!("{problem}");
     }
 }

@@ -2,14 +2,10 @@
 
 mod http;
 
-use std::{
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use serde::Deserialize;
 
-use super::ports::check_admin_port;
 use crate::{
     config::{Flag, Launch, NodeConfig, Origin, Problem, Raw, canonical_origin, changes, merge_reloadable},
     state::{NodeState, settings::Settings},
@@ -25,7 +21,7 @@ const DURATION_MS: (f64, f64) = (50.0, 3_600_000.0);
 #[serde(default)]
 pub(super) struct ServerOptions {
     path: Option<String>,
-    /// These apply only while a worker of an older release keeps CORS from being left to the application.
+    /// These apply only if the node forwards no pages to its workers, and so cannot leave CORS to the application.
     origins: Option<Vec<String>>,
     max_payload: Option<f64>,
     ping_interval_ms: Option<f64>,
@@ -34,52 +30,12 @@ pub(super) struct ServerOptions {
     /// The transports, if the application does not allow both.
     transports: Option<Vec<String>>,
     allow_upgrades: Option<bool>,
-    own: Option<Requested>,
     #[serde(flatten)]
     http: http::Announced,
 }
 
-/// The address at which the application has requested to listen. Port 0 stands for none.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-pub(super) struct Requested {
-    host: Option<String>,
-    port: u16,
-}
-
-impl Requested {
-    /// Makes the node listen there in the application's place. Fails if the application must not serve.
-    pub(super) fn adopt(&self, node: &NodeState) -> Result<(), String> {
-        if !node.settings().config.is_start() {
-            let address = self.address(node.settings().config.server.listen);
-            address.map_or(Ok(()), |address| check_admin_port(node, address))?;
-            node.application.ports().replace(address);
-        }
-        Ok(())
-    }
-
-    /// An application that requests all interfaces gets those of the client port.
-    fn address(&self, client_port: SocketAddr) -> Option<SocketAddr> {
-        if self.port == 0 || self.port == client_port.port() {
-            return None;
-        }
-        // Loopback is no wider than any host name, and needs no lookup.
-        let resolve = |host: &str| host.trim_matches(['[', ']']).parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let host = match self.host.as_deref().filter(|host| !host.is_empty()).map(resolve) {
-            Some(host @ IpAddr::V4(_)) if client_port.ip().is_unspecified() => host,
-            Some(host) if !host.is_unspecified() => host,
-            Some(_) | None => client_port.ip(),
-        };
-        Some((host, self.port).into())
-    }
-}
-
 impl ServerOptions {
-    /// As [`Requested::adopt`], if the options include an address.
-    pub(super) fn adopt_port(&self, node: &NodeState) -> Result<(), String> {
-        self.own.as_ref().map_or(Ok(()), |own| own.adopt(node))
-    }
-
-    fn flags(&self, config: &NodeConfig) -> Vec<Flag> {
+    fn flags(&self) -> Vec<Flag> {
         // An entry that is no origin matches no browser on a stock server either.
         let is_origin = |origin: &&String| *origin == "*" || canonical_origin(origin).is_some();
         let origins = self.origins.as_ref().map(|all| Raw::List(all.iter().filter(is_origin).cloned().collect()));
@@ -93,8 +49,11 @@ impl ServerOptions {
             ("socketio.transports", self.transports.clone().map(Raw::List)),
             ("socketio.allow_eio3", self.allow_eio3.map(Raw::Bool)),
         ];
-        let kept = self.http.values().into_iter().filter(|_| config.is_start());
-        values.into_iter().chain(kept).filter_map(|(path, raw)| Some(Flag { name: SOURCE, path, raw: raw? })).collect()
+        values
+            .into_iter()
+            .chain(self.http.values())
+            .filter_map(|(path, raw)| Some(Flag { name: SOURCE, path, raw: raw? }))
+            .collect()
     }
 }
 
@@ -109,7 +68,7 @@ pub(super) fn adopt(node: &NodeState, options: &ServerOptions) {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
         tracing::warn!(problems = problems.join("; "), "the node cannot use an option of the application");
     };
-    let mut flags = options.flags(&before.config);
+    let mut flags = options.flags();
     let loaded = with_adopted(&before.config, flags.clone()).or_else(|_| {
         flags.retain(|flag| with_adopted(&before.config, vec![flag.clone()]).map_err(warn).is_ok());
         with_adopted(&before.config, flags.clone())
@@ -155,7 +114,7 @@ mod tests {
         let launch = Launch::default();
         let running =
             NodeConfig::load_for(Some(launch), &Sources::of_text(Some(file)), "workers.enabled = true").unwrap();
-        let flags = serde_json::from_value::<ServerOptions>(options).unwrap().flags(&running);
+        let flags = serde_json::from_value::<ServerOptions>(options).unwrap().flags();
         changes(&running, &with_adopted(&running, flags).unwrap())
     }
 
@@ -164,22 +123,6 @@ mod tests {
         let options = json!({"path": "/live", "ping_timeout_ms": 5000, "origins": ["https://a.example", "a:1"]});
         let expected = ["server.allowed_origins = [\"https://a.example\"]", "socketio.path = \"/live/\""];
         assert_eq!(adopted("socketio.ping_timeout = '7s'", options), expected);
-    }
-
-    #[test]
-    fn the_own_port_is_never_wider_than_requested() {
-        for (host, client_port, expected) in [
-            (None, "127.0.0.1:3000", Some("127.0.0.1:80")),
-            (Some("0.0.0.0"), "127.0.0.1:3000", Some("127.0.0.1:80")),
-            (Some("0.0.0.0"), "[::]:3000", Some("0.0.0.0:80")),
-            (Some("::"), "0.0.0.0:3000", Some("0.0.0.0:80")),
-            (Some("localhost"), "[::]:3000", Some("127.0.0.1:80")),
-            (Some("::1"), "0.0.0.0:3000", Some("[::1]:80")),
-            (None, "127.0.0.1:80", None),
-        ] {
-            let address = Requested { host: host.map(str::to_owned), port: 80 }.address(client_port.parse().unwrap());
-            assert_eq!(address.map(|address| address.to_string()).as_deref(), expected, "{host:?} {client_port}");
-        }
     }
 
     #[test]

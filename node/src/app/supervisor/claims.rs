@@ -13,7 +13,7 @@ use std::{
 
 use serde::Deserialize;
 
-use super::{adoption::Requested, site::Site};
+use super::site::Site;
 use crate::{
     runtime::clock,
     state::{NodeState, application::early_pages::EarlyPages},
@@ -27,8 +27,6 @@ pub(super) struct Request {
     /// Whether the process has called `useStarling`, so that it is a worker before it has a claim.
     #[serde(default)]
     is_worker: bool,
-    /// The address that the process has given up.
-    own: Option<Requested>,
     /// Its HTTP server, while that has no Socket.IO server.
     pages: Option<(SocketAddr, PeerToken)>,
 }
@@ -74,8 +72,7 @@ pub(super) struct Grant {
 #[derive(Default)]
 pub(super) struct Claims(Mutex<Vec<Weak<Grant>>>);
 
-/// The variables by which a process recognizes the node's ports, and whether they may be public. `previous` is the
-/// port of its predecessor.
+/// The variables by which a process recognizes the node's ports. `previous` is the port of its predecessor.
 pub(super) fn variables(
     node: &NodeState,
     previous: Option<u16>,
@@ -87,9 +84,7 @@ pub(super) fn variables(
     let url = is_plain.then(|| format!("http://{}", SocketAddr::new(host, server.listen.port())));
     let own = previous.or_else(|| node.application.ports().numbers().first().copied());
     [
-        ("STARLING_RUN_DEVELOPMENT", node.settings().config.development.then(|| "1".to_owned())),
         ("STARLING_RUN_NODE_URL", url),
-        ("STARLING_RUN_NODE_HOST", Some(server.listen.ip().to_string())),
         ("STARLING_RUN_OWN_PORT", own.map(|port| port.to_string())),
         ("STARLING_RUN_CLUSTER", node.mesh.as_ref().map(|_| "1".to_owned())),
     ]
@@ -107,15 +102,12 @@ impl Claims {
         request: Request,
         has_workers: bool,
     ) -> Option<Arc<Grant>> {
-        let Request { claim, own, pages, .. } = request;
+        let Request { claim, pages, .. } = request;
         let is_python = has_workers && self.held().is_empty();
         drop(previous);
         let held = self.held();
         if (is_python && !request.is_worker) || held.iter().any(|grant| grant.claim.excludes(claim)) {
             return None;
-        }
-        if let Some(Err(reason)) = own.map(|own| own.adopt(node)) {
-            site.refuse(reason);
         }
         let pages = pages.map(|(address, token)| {
             tracing::info!(

@@ -45,6 +45,7 @@ const FIRST_LINE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a process whose worker has failed waits for its siblings to fail too. They must all leave the node's port.
 const SIBLINGS_TIMEOUT: Duration = Duration::from_secs(15);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const TOO_OLD: &str = "the application's package starling-worker is older than 0.7.0: upgrade it";
 
 #[derive(Deserialize)]
 struct Announcement {
@@ -53,8 +54,6 @@ struct Announcement {
     worker: String,
     /// Its process, if that should get the stop signal before the rest of the group.
     pid: Option<u32>,
-    #[serde(default)]
-    revision: u8,
     /// Whether the application has no adapter, is no `cluster`, and uses neither the package nor its options.
     #[serde(default)]
     plain: bool,
@@ -116,8 +115,6 @@ impl Control {
         let mut serving = self.context.workers.links().into_iter().rev().filter(|link| link.takes_clients());
         if let Some((member, site)) = serving.find_map(|link| find(&link.hello().id)) {
             ports::apply_certificate(&self.context, site, &site.bindings());
-            // This address has been accepted before.
-            let _ = member.options.adopt_port(&self.context);
             adopt(&self.context, &member.options);
             member.adapter.iter().for_each(|adapter| _ = self.context.application.sharing().set_adapter(adapter));
         }
@@ -245,13 +242,12 @@ impl Control {
     /// Applies an announcement. Returns the reply, or the reason for refusing the execution.
     fn accept(&self, members: &Members, id: &str, announcement: Announcement) -> Result<String, String> {
         let (node, Announcement { pid, plain, settings, server, adapter, .. }) = (&self.context, announcement);
-        let adapter = adapter.filter(|_| node.settings().config.is_start());
-        adapter::check(&node.settings().config, adapter.as_ref())?;
-        settings.adopt_port(node)?;
+        let adapter = adapter.ok_or(TOO_OLD)?;
+        adapter::check(&node.settings().config, &adapter)?;
         adopt(node, &settings);
-        adapter.iter().for_each(|adapter| adapter::report(node, &server, adapter));
+        adapter::report(node, &server, &adapter);
         members.site().set_stock(None);
-        members.update(id, |it| (it.pid, it.is_plain, it.options, it.adapter) = (pid, plain, settings, adapter));
+        members.update(id, |it| (it.pid, it.is_plain, it.options, it.adapter) = (pid, plain, settings, Some(adapter)));
         node.application.add_worker(id);
         // A Python process can link before it knows that it is no job.
         if node.workers.links().iter().any(|link| link.is_foreign() && link.hello().id == id) {
@@ -280,14 +276,14 @@ impl Control {
         }
         let first: Announcement = serde_json::from_slice(&first).map_err(|_| "its first line is malformed")?;
         let members = self.execution(&first.token)?;
-        let (id, is_revised, mut announced) = (first.worker.clone(), first.revision >= 2, Some(first));
+        let (id, mut announced) = (first.worker.clone(), Some(first));
         let (mut requests, mut sent) = (members.requests(), Requests::default());
         loop {
             let mut text = String::new();
             if let Some(announcement) = announced.take() {
                 text = self.accept(&members, &id, announcement).unwrap_or_else(|reason| members.site().refuse(reason));
             }
-            text += &sent.advance(*requests.borrow_and_update(), is_revised);
+            text += &sent.advance(*requests.borrow_and_update());
             // A write fails only if the process has ended, which the next read reports.
             let _ = writer.write_all(text.as_bytes()).await;
             tokio::select! {

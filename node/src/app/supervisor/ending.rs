@@ -5,8 +5,6 @@ use std::{
     process::{ExitCode, ExitStatus},
 };
 
-use crate::config::NodeConfig;
-
 /// Why an execution no longer runs.
 pub(super) enum Ending {
     Exited(io::Result<ExitStatus>),
@@ -15,10 +13,10 @@ pub(super) enum Ending {
 }
 
 impl Ending {
-    /// The exit code of a failure, if the command passes it on.
-    pub(super) fn passed_code(&self, config: &NodeConfig) -> Option<u8> {
+    /// The exit code of a failure, which the command passes on.
+    pub(super) fn passed_code(&self) -> Option<u8> {
         let Ending::Exited(Ok(status)) = self else { return None };
-        u8::try_from(status.code()?).ok().filter(|code| *code != 0 && config.is_start())
+        u8::try_from(status.code()?).ok().filter(|code| *code != 0)
     }
 }
 

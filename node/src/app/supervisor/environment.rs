@@ -7,7 +7,7 @@ use std::{
     env,
     ffi::{OsStr, OsString},
     io::{self, IsTerminal},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::{
         Mutex, MutexGuard, PoisonError,
@@ -28,6 +28,9 @@ use crate::{
 const INSTANCE: &str = "NODE_APP_INSTANCE";
 /// These connect the application to its service manager, so an update does not change them.
 const MANAGER_VARIABLES: [&str; 4] = [INSTANCE, "NODE_CHANNEL_FD", "NODE_CHANNEL_SERIALIZATION_MODE", "NOTIFY_SOCKET"];
+/// The packages of 0.7.0 take a supervisor that lacks this revision or one of these settings for an older one.
+const REVISION: &str = "2";
+const SETTINGS: &str = "own_ports,stock_fallback,auto_link,own_options,placement";
 
 /// What a deploy can change.
 #[derive(Clone)]
@@ -135,19 +138,18 @@ impl Environment {
         let inherited = variable(INSTANCE).unwrap_or_else(|| "0".into());
         // node-config also allows a name there.
         if let Ok(number) = inherited.to_string_lossy().parse::<u16>()
-            && (launch.processes > 1 || !launch.is_start())
+            && launch.processes > 1
         {
             command.env(INSTANCE, (u32::from(number) * u32::from(launch.processes) + u32::from(runner)).to_string());
         }
         let options = [("STARLING_RECOVER", launch.recover), ("STARLING_RESUME", launch.resume)];
         command.env("STARLING_RUN", control).envs(options.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, "1")));
-        command.env("STARLING_RUN_REVISION", "2");
         command.env("STARLING_URL", format!("http://{admin}")).env("STARLING_KEY", worker_key(config)?);
         command.env("STARLING_RUN_PROCESSES", launch.processes.to_string());
         add_settings(&mut command, config, launch);
-        let port = config.workers.serve_http.then(|| private_port(config)).transpose().context("no port is free")?;
+        let port = config.workers.serve_http.then(PrivatePort::reserve).transpose().context("no port is free")?;
         if let Some(port) = &port {
-            add_ports(&mut command, config, port.address(), variable("GUNICORN_CMD_ARGS"));
+            add_ports(&mut command, config, port.address());
         }
         // The output is a pipe, which would otherwise be buffered and lose its colours.
         let has_colour = io::stdout().is_terminal() && variable("NO_COLOR").is_none();
@@ -156,9 +158,7 @@ impl Environment {
         if !self.omits_preload() {
             preload::add(&mut command, &directory, variable("NODE_OPTIONS"));
         }
-        if launch.is_start() {
-            preload::add_python(&mut command, variable("PYTHONPATH"));
-        }
+        preload::add_python(&mut command, variable("PYTHONPATH"));
         Ok((command, port))
     }
 
@@ -176,40 +176,18 @@ impl Environment {
     }
 }
 
-/// Passes on what the worker packages must leave as it is.
+/// Passes on what the supervisor can do, and what it needs of the application.
 fn add_settings(command: &mut Command, config: &NodeConfig, launch: &Launch) {
-    if !launch.is_start() {
-        return;
-    }
-    let mut settings = vec!["own_ports", "stock_fallback", "auto_link", "own_options", "placement"];
-    if facts::feature_that_needs_a_worker(config).is_some() {
-        settings.push("needs_worker");
-    }
-    command.env("STARLING_RUN_SETTINGS", settings.join(","));
+    let need = if facts::feature_that_needs_a_worker(config).is_some() { ",needs_worker" } else { "" };
+    command.env("STARLING_RUN_REVISION", REVISION).env("STARLING_RUN_SETTINGS", format!("{SETTINGS}{need}"));
     command.env("STARLING_RUN_ADAPTER", launch.adapter.map_or("auto", AdapterMode::as_str));
 }
 
-/// Under `run` the application binds the port itself, perhaps without `SO_REUSEADDR`, so it cannot be reserved.
-fn private_port(config: &NodeConfig) -> io::Result<PrivatePort> {
-    match &config.cluster.key_file {
-        _ if config.is_start() => PrivatePort::reserved(Ipv4Addr::LOCALHOST.into()),
-        // Other nodes connect to the address from which the worker has linked to them.
-        Some(_) => PrivatePort::free(wildcard(config.cluster.mesh_listen)),
-        None => PrivatePort::free(admin_address(config).ip()),
-    }
-}
-
-/// Passes the process its private `address`. `gunicorn` are the operator's options for that server.
-fn add_ports(command: &mut Command, config: &NodeConfig, address: SocketAddr, gunicorn: Option<OsString>) {
-    let (host, port) = (address.ip().to_string(), address.port().to_string());
-    command.env("STARLING_HTTP_HOST", &host).env("STARLING_HTTP_PORT", &port);
+/// Passes the process its private `address`.
+fn add_ports(command: &mut Command, config: &NodeConfig, address: SocketAddr) {
+    command.env("STARLING_HTTP_HOST", address.ip().to_string()).env("STARLING_HTTP_PORT", address.port().to_string());
     if config.has_public_client_port() {
         command.env("STARLING_RUN_NODE_PORT", config.server.listen.port().to_string());
-    }
-    if !config.is_start() {
-        command.envs(["PORT", "UVICORN_PORT", "FLASK_RUN_PORT"].map(|name| (name, &port)));
-        command.envs(["UVICORN_HOST", "FLASK_RUN_HOST"].map(|name| (name, &host)));
-        command.env("GUNICORN_CMD_ARGS", gunicorn_options(address, gunicorn));
     }
 }
 
@@ -221,10 +199,6 @@ fn is_of_manager(name: &OsStr) -> bool {
 pub(super) fn admin_address(config: &NodeConfig) -> SocketAddr {
     let listener = config.server.admin_listen;
     if listener.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, listener.port()).into() } else { listener }
-}
-
-fn wildcard(family_of: SocketAddr) -> IpAddr {
-    if family_of.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
 /// The key with which the application links; empty if the node needs none. It never gets a key with more rights.
@@ -245,23 +219,30 @@ fn worker_key(config: &NodeConfig) -> anyhow::Result<String> {
     Ok(String::from_utf8(read_api_key(&row.key_file).map_err(|why| anyhow!(why))?)?)
 }
 
-/// Gunicorn has no variable for its host, and with `PORT` it would listen on every interface.
-fn gunicorn_options(address: SocketAddr, existing: Option<OsString>) -> OsString {
-    let mut options = existing.unwrap_or_default();
-    if !options.to_string_lossy().split_whitespace().any(|word| word.starts_with("-b") || word.starts_with("--bind")) {
-        options.push(format!(" --bind {address}"));
-    }
-    options
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Sources, commands};
+
+    /// The value of a variable for an application with so many processes.
+    fn variable(processes: u16, name: &str) -> String {
+        let launch = Launch { program: "true".into(), processes, ..Launch::default() };
+        let addresses = ["127.0.0.1:1", "127.0.0.1:2"];
+        let config = commands::load_start(launch.clone(), addresses, &mut Sources::of_text(None), "").unwrap();
+        let (command, _port) = Environment::new(launch).unwrap().command(&config, "1:token", 0).unwrap();
+        let (_, value) = command.as_std().get_envs().find(|(found, _)| *found == name).unwrap();
+        value.unwrap().to_str().unwrap().to_owned()
+    }
 
     #[test]
-    fn gunicorn_is_bound_to_the_address_unless_the_user_has_chosen_one() {
-        let options = |existing: &str| gunicorn_options((Ipv6Addr::LOCALHOST, 8).into(), Some(existing.into()));
-        assert_eq!(options("--backlog 9"), "--backlog 9 --bind [::1]:8");
-        assert_eq!([options("-b :7"), options("--bind=:7")], ["-b :7", "--bind=:7"]);
+    fn a_process_gets_the_revision_that_the_packages_of_0_7_0_read() {
+        assert_eq!(variable(1, "STARLING_RUN_REVISION"), "2");
+    }
+
+    #[test]
+    fn a_process_gets_all_settings_that_the_packages_of_0_7_0_read() {
+        let settings = "own_ports,stock_fallback,auto_link,own_options,placement";
+        assert_eq!(variable(1, "STARLING_RUN_SETTINGS"), settings);
+        assert_eq!(variable(2, "STARLING_RUN_SETTINGS"), format!("{settings},needs_worker"));
     }
 }

@@ -40,15 +40,16 @@ use crate::{config::NodeConfig, shard::context::Context, state::shutdown::Urgenc
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long HTTP responses delay the signal while no other process serves.
 const RESPONSES_BEFORE_SIGNAL: Duration = Duration::from_secs(2);
-/// How long they continue after it. A server that waits for an endless one can then still exit within Docker's 10 s.
+/// How long they continue after it in a deploy, so that a server which waits for an endless one can exit.
 const RESPONSES_AFTER_SIGNAL: Duration = Duration::from_secs(4);
 /// How long a plain process keeps its clients after its signal, and how long a hung one delays a reload.
 const FAREWELL: Duration = Duration::from_secs(2);
-/// How long the processes may take to exit after their signal.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same if the application keeps its own shutdown: in a deploy, and in a stop, which a service manager cuts short.
-const OWN_DEPLOY_TIMEOUT: Duration = Duration::from_secs(60);
-const OWN_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the processes may take to exit after their signal: in a deploy, and in a stop, which a service manager cuts
+/// short.
+const DEPLOY_TIMEOUT: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the processes that outlive the command may ignore SIGINT, or keep its output open.
+const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long killed processes may take to end. One that has left the group can keep the output open for ever.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -76,10 +77,9 @@ impl Occasion {
 
     /// How long HTTP responses continue after the signal, and how much longer the processes have to exit.
     fn limits(self, config: &NodeConfig) -> (Duration, Duration) {
-        let (responses, exit) = match (config.is_start(), self) {
-            (false, _) => (RESPONSES_AFTER_SIGNAL, EXIT_TIMEOUT),
-            (true, Occasion::Shutdown) => (OWN_SHUTDOWN_TIMEOUT, OWN_SHUTDOWN_TIMEOUT),
-            (true, _) => (RESPONSES_AFTER_SIGNAL, OWN_DEPLOY_TIMEOUT),
+        let (responses, exit) = match self {
+            Occasion::Shutdown => (SHUTDOWN_TIMEOUT, SHUTDOWN_TIMEOUT),
+            Occasion::Reload | Occasion::Restart | Occasion::Discard => (RESPONSES_AFTER_SIGNAL, DEPLOY_TIMEOUT),
         };
         (responses.max(config.drain.grace), exit - responses)
     }
@@ -293,17 +293,15 @@ impl<'a> Execution<'a> {
         members.until_all(|member| member.pid.is_none_or(|pid| !pids.contains(&pid))).await;
         self.group.signal(signal);
         let _ = self.group.exited().await;
-        if self.node.settings().config.is_start() {
-            // A shell exits on its signal while the server that it has started still shuts down. A job in its
-            // background ignores SIGINT.
-            if signal == Signal::INT && timeout(EXIT_TIMEOUT, self.group.emptied()).await.is_err() {
-                self.group.signal(Signal::TERM);
-            }
-            self.group.emptied().await;
+        // A shell exits on its signal while the server that it has started still shuts down. A job in its
+        // background ignores SIGINT.
+        if signal == Signal::INT && timeout(LEFTOVERS_TIMEOUT, self.group.emptied()).await.is_err() {
+            self.group.signal(Signal::TERM);
         }
+        self.group.emptied().await;
         // A daemon that the command has started can keep the output open for ever.
         let grace = self.node.settings().config.drain.grace;
-        if timeout(EXIT_TIMEOUT + grace, self.output.ended()).await.is_err() {
+        if timeout(LEFTOVERS_TIMEOUT + grace, self.output.ended()).await.is_err() {
             tracing::warn!(pid = self.pid, "processes of the application have outlived its command; killing them");
         }
     }

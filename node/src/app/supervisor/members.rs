@@ -46,8 +46,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// The lines that bring a worker from `self` to `wanted`. Unless `is_revised`, it knows only `drain WINDOW`.
-    pub(super) fn advance(&mut self, wanted: Requests, is_revised: bool) -> String {
+    /// The lines that bring a worker from `self` to `wanted`.
+    pub(super) fn advance(&mut self, wanted: Requests) -> String {
         let sent = std::mem::replace(self, wanted);
         let Settle { responses, needs_handler, .. } = wanted.settle;
         let lines = [
@@ -55,11 +55,11 @@ impl Requests {
             (wanted.is_leaving != sent.is_leaving, format!("leaving {}\n", u8::from(wanted.is_leaving))),
             (wanted.settle != sent.settle, format!("settle {} {}\n", responses.as_millis(), u8::from(needs_handler))),
         ];
-        let drain = wanted.drain.filter(|_| wanted.drain != sent.drain).map(|Drain { window, responses }| {
-            let responses = if is_revised { format!(" {}", responses.as_millis()) } else { String::new() };
-            format!("drain {}{responses}\n", window.as_millis())
-        });
-        lines.into_iter().filter(|(is_new, _)| *is_new && is_revised).map(|(_, line)| line).chain(drain).collect()
+        let drain = wanted
+            .drain
+            .filter(|_| wanted.drain != sent.drain)
+            .map(|Drain { window, responses }| format!("drain {} {}\n", window.as_millis(), responses.as_millis()));
+        lines.into_iter().filter(|(is_new, _)| *is_new).map(|(_, line)| line).chain(drain).collect()
     }
 }
 
@@ -147,12 +147,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_gets_each_request_once_and_only_the_lines_that_it_knows() {
+    fn a_worker_gets_each_request_once() {
         let members = Members::default();
         members.isolate(true);
         members.drain(Drain { window: Duration::from_secs(5), responses: Duration::from_secs(2) });
         let (wanted, mut sent) = (*members.requests().borrow(), Requests::default());
-        assert_eq!(Requests::default().advance(wanted, false), "drain 5000\n");
-        assert_eq!([sent.advance(wanted, true), sent.advance(wanted, true)], ["isolate 1\ndrain 5000 2000\n", ""]);
+        assert_eq!([sent.advance(wanted), sent.advance(wanted)], ["isolate 1\ndrain 5000 2000\n", ""]);
     }
 }

@@ -38,9 +38,7 @@ impl<'a> Ports<'a> {
 
     /// Closes the addresses of earlier versions.
     pub(super) async fn close_unused(&self) {
-        if self.node.settings().config.is_start() {
-            self.node.application.ports().close(|held| !self.is_requested(held)).await;
-        }
+        self.node.application.ports().close(|held| !self.is_requested(held)).await;
     }
 
     /// Closes a port, unless a running execution has requested it.
@@ -103,7 +101,7 @@ pub(super) fn check_admin_port(node: &NodeState, requested: SocketAddr) -> Resul
         "the application requests port {}, which is Starling's admin port: move that with STARLING_SERVER__ADMIN_LISTEN",
         requested.port()
     );
-    if !config.development && config.admin.keys.is_empty() && config.held_keys().is_empty() {
+    if config.admin.keys.is_empty() && config.held_keys().is_empty() {
         return Err(text);
     }
     if is_new {

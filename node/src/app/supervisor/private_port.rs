@@ -5,7 +5,7 @@
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
 };
 
 use socket2::Socket;
@@ -19,15 +19,10 @@ pub(super) struct PrivatePort {
 }
 
 impl PrivatePort {
-    /// A port that is free now.
-    pub(super) fn free(host: IpAddr) -> io::Result<PrivatePort> {
-        Ok(PrivatePort { address: TcpListener::bind((host, 0))?.local_addr()?, _reservation: None })
-    }
-
-    /// A port that the kernel assigns to no other socket until this value is dropped. Only a server with
+    /// A port on loopback that the kernel assigns to no other socket until this value is dropped. Only a server with
     /// `SO_REUSEADDR` can listen there. On a system that would refuse that server too, the port is merely free.
-    pub(super) fn reserved(host: IpAddr) -> io::Result<PrivatePort> {
-        let socket = platform::bound_socket((host, 0).into(), |_| Ok(()))?;
+    pub(super) fn reserve() -> io::Result<PrivatePort> {
+        let socket = platform::bound_socket((Ipv4Addr::LOCALHOST, 0).into(), |_| Ok(()))?;
         let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
         Ok(PrivatePort { address, _reservation: TcpListener::bind(address).is_ok().then_some(socket) })
     }

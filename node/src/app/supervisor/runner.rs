@@ -17,7 +17,6 @@ use super::{
     workers::POLL_INTERVAL,
 };
 use crate::{
-    links::vetting::Vetting,
     runtime::time::{IDLE_TICK, next_tick},
     state::reloads::Hold,
 };
@@ -116,12 +115,13 @@ impl<'a> Runner<'a> {
         self.due = Instant::now();
     }
 
-    /// Stops the process for good. Fails if it exits with an error that the command passes on.
+    /// Stops the process for good. Fails if it exits with an error code.
     pub(super) async fn shut_down(self) -> anyhow::Result<()> {
         let Some(execution) = self.current else { return Ok(()) };
         let ending = execution.stop(Occasion::Shutdown).await.ending;
-        let code = ending.passed_code(&self.launcher.node().settings().config);
-        code.map_or(Ok(()), |code| Err(ApplicationExit::new(code, format!("the application ended ({ending})")).into()))
+        ending
+            .passed_code()
+            .map_or(Ok(()), |code| Err(ApplicationExit::new(code, format!("the application ended ({ending})")).into()))
     }
 
     /// Cancel safe.
@@ -163,7 +163,7 @@ impl<'a> Runner<'a> {
                 let absence = unloaded::reason_for_taken_port(node, environment, execution.workers().members());
                 let output = execution.kill().await.output;
                 let mut absence = absence.filter(|_| preload::shows_taken_port(&output));
-                if !self.has_served && node.settings().config.is_start() && preload::shows_denial(&output) {
+                if !self.has_served && preload::shows_denial(&output) {
                     if stock::check(node, preload::DENIED).is_err() {
                         absence = Some(preload::DENIED.to_owned());
                     } else if environment.omit_preload() {
@@ -192,7 +192,7 @@ impl<'a> Runner<'a> {
         let config = &self.launcher.node().settings().config;
         let hint = preload::hint_after_exit(output, config.server.listen);
         let message = format!("the application ended before it served ({ending}){hint}");
-        ApplicationExit::new(ending.passed_code(config).unwrap_or(1), message).into()
+        ApplicationExit::new(ending.passed_code().unwrap_or(1), message).into()
     }
 
     fn set_current(&mut self, execution: Execution<'a>) -> Option<Execution<'a>> {
@@ -217,9 +217,6 @@ impl<'a> Runner<'a> {
             Some(workers) if workers.serves_only_pages() || workers.is_stock() => State::Serving,
             Some(_) | None => State::Down,
         };
-        if state == State::Serving && node.application.note_served() {
-            Vetting(node).review();
-        }
         let now = Instant::now();
         self.vitals.observe(state, now);
         self.troubles.report(node, self.number, &self.vitals);
@@ -229,7 +226,7 @@ impl<'a> Runner<'a> {
             // An application may change its user only after it listens.
             privileges::warn_if_only_node_is_root(execution.processes(), execution.workers().members()).await;
         }
-        if self.vitals.has_hung_too_long(node.settings().own_pause(), now) && !node.settings().config.development {
+        if self.vitals.has_hung_too_long(node.settings().own_pause(), now) {
             self.stop(Occasion::Restart).await;
             self.back_off("it has not responded for five minutes");
         }

@@ -61,7 +61,7 @@ pub(super) async fn detect(node: &NodeState, environment: &Environment, processe
             && node.application.ports().addresses().is_empty()
     };
     let mut listened = 0;
-    while node.settings().config.is_start() && is_unknown() {
+    while is_unknown() {
         if listened == CHECKS {
             // The port may be one for metrics during a slow start, so the process is left running.
             let reason = if environment.omits_preload() { preload::DENIED } else { UNKNOWN };

@@ -64,7 +64,7 @@ pub(super) async fn watch(
     let is_undecided = || members.all().is_empty() && site.bindings().is_empty();
     let requested = facts::command(node);
     let is_guarded = requested.is_in_cluster || requested.port_for_worker().is_some();
-    while is_guarded && node.settings().config.is_start() && is_undecided() {
+    while is_guarded && is_undecided() {
         pause((start.elapsed() / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX), command, &mut program).await;
         let loaded = site.loaded();
         let reports = loaded.len();

@@ -63,11 +63,9 @@ impl<'a> Workers<'a> {
             return None;
         }
         if self.members.all().is_empty() {
-            let unseen = if self.node.settings().config.is_start() { "bundled" } else { "in Python or bundled" };
-            return Some(format!(
-                "it has no Socket.IO server that listens (it is still starting, or it is {unseen} and does not call the \
-                 worker package)"
-            ));
+            let text = "it has no Socket.IO server that listens (it is still starting, or it is bundled and does not \
+                        call the worker package)";
+            return Some(text.to_owned());
         }
         let mut obstacle = "its worker has not linked to the node".to_owned();
         for link in self.links() {
@@ -78,10 +76,7 @@ impl<'a> Workers<'a> {
 
     async fn obstacle_of(&self, link: &Link) -> Option<String> {
         let obstacles = [
-            (
-                link.is_starting() || !link.is_open(),
-                "its worker is not ready; does its HTTP server listen, on the port in PORT?",
-            ),
+            (link.is_starting() || !link.is_open(), "its worker is not ready; does its HTTP server listen?"),
             (!link.is_serving(), "its Socket.IO server has no middleware or handlers"),
             (link.is_silent(), "it does not respond"),
             (!self.node.workers.is_complete(), "the workers of other nodes have not linked to this one"),
@@ -91,7 +86,7 @@ impl<'a> Workers<'a> {
         }
         let address = link.http_address().filter(|_| self.node.settings().config.workers.serve_http)?;
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-        (!matches!(connected, Ok(Ok(_)))).then(|| format!("nothing listens on {address}: use the port in PORT"))
+        (!matches!(connected, Ok(Ok(_)))).then(|| format!("nothing listens on its private address {address}"))
     }
 
     pub(super) fn is_stock(&self) -> bool {

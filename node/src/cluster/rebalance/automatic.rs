@@ -82,9 +82,9 @@ pub(crate) async fn run(coordinator: Coordinator) {
 
 fn sample(context: &Context) -> Sample {
     let (now, links) = (clock::now(), context.workers.links());
-    // Under any other command, all nodes share their workers, so another node would not help.
-    let is_start = context.settings().config.is_start();
-    let own = links.iter().filter(|link| is_start && link.hello().is_own);
+    // Without an application, all nodes share their workers, so another node would not help.
+    let has_application = context.settings().config.has_application();
+    let own = links.iter().filter(|link| has_application && link.hello().is_own);
     let wait = own.map(|link| (link.wait().duration(now), link.wait().is_blocked(now))).max().unwrap_or_default();
     let is_deploying = context.reloads.report(None).is_some_and(|reload| reload.running);
     let open = Transport::ALL.iter().map(|transport| context.metrics.connections.of(*transport).get());

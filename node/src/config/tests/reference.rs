@@ -50,9 +50,8 @@ fn page() -> String {
 
 /// What differs between the two commands without any settings, as table cells.
 fn defaults_of_start() -> BTreeMap<&'static str, String> {
-    let (mut launch, mut sources) = (Launch::default(), Sources::of_text(None));
-    commands::add_shared_defaults(commands::START, &mut launch, &mut sources);
-    let start = commands::load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &sources, "").unwrap();
+    let (launch, mut sources) = (Launch::default(), Sources::of_text(None));
+    let start = commands::load_start(launch, ["127.0.0.1:1", "127.0.0.1:2"], &mut sources, "").unwrap();
     let values = |config: &NodeConfig| -> BTreeMap<_, _> {
         let value = |line: Line| if let Rendered::Value(value) = line.shown { Some((line.path, value)) } else { None };
         lines(KEYS, config).into_iter().filter_map(value).collect()

@@ -1,4 +1,4 @@
-//! What `/proc` shows about other processes, for `starling run`. One that has ended or is not readable is left out.
+//! What `/proc` shows about other processes, for `starling start`. One that has ended or is not readable is left out.
 
 use std::{
     collections::HashSet,

@@ -41,7 +41,7 @@ impl IdleLimits {
             limits.header_timeout
         };
         let first = own.saturating_sub(waited);
-        if !config.is_start() {
+        if !config.has_application() {
             return IdleLimits { first, later: first, stated: first };
         }
         let adopted = config.http_options().keep_alive.filter(|_| !config.is_set_by_operator("limits.keep_alive"));

@@ -87,7 +87,7 @@ impl Gateway {
         if worker.is_some_and(|conn| !mover::attach(self, conn, key, now)) {
             return self.close(key, CloseReason::Rebalanced, now);
         }
-        if self.env.settings.config.is_start()
+        if self.env.settings.config.has_application()
             && self.workers.connections.has_tolerant_worker(key)
             && let Some(connection) = self.clients.get_mut(key)
         {

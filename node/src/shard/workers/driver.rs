@@ -119,7 +119,7 @@ impl<'a, G: Host> Driver<'a, G> {
         Balancer::new(self.gateway, self.now).note_workers_changed();
         // The connections of a stock server end with its process. A client that stays connected for longer loses the
         // events that it would have buffered, and its retries begin later.
-        let close_by = if self.gateway.env().settings.config.is_start() { self.now } else { close_by };
+        let close_by = if self.gateway.env().settings.config.has_application() { self.now } else { close_by };
         self.schedule(&link, Step::Shared(Shared::Stop(close_by)), None);
     }
 

@@ -20,8 +20,8 @@ use crate::net::dual_stack::{self, Binding};
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
-pub(crate) struct OwnPorts {
-    open: watch::Sender<Vec<OwnPort>>,
+pub(crate) struct ApplicationPorts {
+    open: watch::Sender<Vec<ApplicationPort>>,
     /// Locked while the shards may still listen at an address that has left `open`.
     closing: Mutex<()>,
     /// A port whose interfaces the application has yet to choose.
@@ -30,17 +30,15 @@ pub(crate) struct OwnPorts {
 
 /// One such address. A shard keeps its copy of `listener` for as long as it accepts there.
 #[derive(Clone)]
-pub(crate) struct OwnPort {
+pub(crate) struct ApplicationPort {
     pub(crate) binding: Binding,
-    pub(crate) listener: Result<Arc<TcpListener>, io::ErrorKind>,
+    pub(crate) listener: Arc<TcpListener>,
 }
 
-impl OwnPorts {
-    /// Listens at `address` instead of all others. If that fails, the shards call [`OwnPorts::retry`].
-    pub(crate) fn replace(&self, address: Option<SocketAddr>) {
-        if self.addresses() != address.as_slice() {
-            self.open.send_replace(address.map(|address| OwnPort::bind(address.into())).into_iter().collect());
-        }
+impl ApplicationPorts {
+    /// Closes all addresses, without waiting until they are free.
+    pub(crate) fn clear(&self) {
+        self.open.send_if_modified(|all| !std::mem::take(all).is_empty());
     }
 
     /// Holds a port without listening there, until it is added or closed. If it is taken, the application reports that.
@@ -56,8 +54,8 @@ impl OwnPorts {
     pub(crate) fn add(&self, binding: Binding) -> io::Result<()> {
         self.reserved().take_if(|(port, _)| *port == binding.address.port());
         if self.open.borrow().iter().all(|own| own.binding != binding) {
-            let listener = Ok(Arc::new(dual_stack::bind(binding)?));
-            self.open.send_modify(|all| all.push(OwnPort { binding, listener }));
+            let listener = Arc::new(dual_stack::bind(binding)?);
+            self.open.send_modify(|all| all.push(ApplicationPort { binding, listener }));
         }
         Ok(())
     }
@@ -72,18 +70,9 @@ impl OwnPorts {
         });
         // The wait follows the choice, or `matches` could be outdated and close a newer address.
         let _closing = self.closing.lock().await;
-        while closed.iter().flat_map(|own| &own.listener).any(|listener| Arc::strong_count(listener) > 1) {
+        while closed.iter().any(|own| Arc::strong_count(&own.listener) > 1) {
             sleep(CLOSE_POLL_INTERVAL).await;
         }
-    }
-
-    /// Tries again to listen on a port that was taken.
-    pub(crate) fn retry(&self) {
-        self.open.send_if_modified(|all| {
-            let Some(own) = all.iter_mut().find(|own| own.listener.is_err()) else { return false };
-            *own = OwnPort::bind(own.binding);
-            own.listener.is_ok()
-        });
     }
 
     /// The addresses, oldest first.
@@ -96,18 +85,12 @@ impl OwnPorts {
         self.addresses().iter().map(SocketAddr::port).chain(self.reserved_port()).collect()
     }
 
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<OwnPort>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<ApplicationPort>> {
         self.open.subscribe()
     }
 
     fn reserved(&self) -> MutexGuard<'_, Option<(u16, Socket)>> {
         self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl OwnPort {
-    fn bind(binding: Binding) -> OwnPort {
-        OwnPort { binding, listener: dual_stack::bind(binding).map(Arc::new).map_err(|error| error.kind()) }
     }
 }
 
@@ -121,7 +104,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_second_close_waits_until_the_first_has_freed_the_port() {
-        let ports = OwnPorts::default();
+        let ports = ApplicationPorts::default();
         ports.add(SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         let at_shard = ports.subscribe().borrow().clone();
         let (mut first, mut second) = (pin!(ports.close(|_| true)), pin!(ports.close(|_| true)));

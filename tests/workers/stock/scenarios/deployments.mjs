@@ -145,4 +145,4 @@ export default [
   program("a crowd at one public address", ADDRESS_LIST, { visit: crowd }),
   asgi("public visitors of Uvicorn", { command: PUBLIC_UVICORN, visit: publicVisitors }),
   wsgi("public visitors of Gunicorn", { command: PUBLIC_GUNICORN, visit: publicVisitors }),
-].map((scenario) => ({ ...scenario, startOnly: true }));
+];

@@ -25,7 +25,7 @@ export function asgi(name, parts) {
   const mount = { socketio_server: "sio", other_asgi_app: "asgi_pages", on_startup: "start", on_shutdown: 'lambda: record("shutdown", list(sio.manager.rooms))', ...parts.mount };
   return program(name, `sio = socketio.AsyncServer(${keywords(options)})
 serve(sio)
-async def start(): await link_async(sio)
+async def start(): pass
 app = inner = socketio.ASGIApp(${keywords(mount)})
 ${parts.setUp ?? ""}`, { command: UVICORN, ...parts, options, mount });
 }
@@ -37,7 +37,6 @@ export function wsgi(name, parts) {
   return program(name, `sio = socketio.Server(${keywords(options)})
 serve(sio)
 app = inner = socketio.WSGIApp(${keywords(mount)})
-link(sio)
 ${parts.setUp ?? ""}`, { command: GUNICORN, ...parts, options, mount });
 }
 
@@ -60,7 +59,6 @@ sio = flask_socketio.SocketIO(app, async_mode="threading")
 serve(sio.server)
 ${WSGI_GUARD}
 inner, app.wsgi_app = app.wsgi_app, guard
-link(sio)
 if __name__ == "__main__": sio.run(app, port=PORT, allow_unsafe_werkzeug=True)`;
 const AIOHTTP = `from aiohttp import web
 @web.middleware
@@ -74,7 +72,6 @@ app.router.add_get("/page", page)
 sio = socketio.AsyncServer(async_mode="aiohttp")
 serve(sio)
 sio.attach(app, socketio_path="live")
-app.on_startup.append(lambda _: link_async(sio))
 web.run_app(app, host=HOST, port=PORT)`;
 
 /** @param {import("../sites.mjs").Site} site */

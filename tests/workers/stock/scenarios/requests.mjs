@@ -71,4 +71,4 @@ export default [
     options: { allowRequest: '(_, done) => done("full", io.engine.clientsCount < 2)' },
     visit: (site) => each({ first: 0, second: 0, third: 0 }, async () => (await client(site)).refusal ?? "admitted"),
   }),
-].map((scenario) => ({ ...scenario, startOnly: true }));
+];

@@ -1,4 +1,4 @@
-//! The options of the application that the node adopts only under `starling start`, and otherwise warns about.
+//! The application's options for HTTP and compression, which the node adopts or else warns about.
 
 use std::time::Duration;
 
@@ -48,12 +48,10 @@ impl Announced {
 
     /// Names the options that have no effect, except those whose key the operator has set.
     pub(super) fn warn_if_ignored(&self, config: &NodeConfig) {
-        let (limits, is_kept) = (&config.limits, config.is_start());
+        let limits = &config.limits;
         let options = [
             ("serveClient", "socketio.serve_client", self.serve_client == Some(false) && config.socketio.serve_client),
             ("maxHeaderSize", "limits.header_bytes", self.header_bytes.map(size) > Some(limits.header_bytes.bytes())),
-            ("keepAliveTimeout", "limits.keep_alive", !is_kept && self.options().keep_alive > Some(limits.keep_alive)),
-            ("upgradeTimeout", "socketio.upgrade_timeout", !is_kept && self.upgrade_timeout_ms.is_some()),
         ];
         let ignored = options.iter().filter(|(_, key, differs)| *differs && !config.is_set_by_operator(key));
         let (options, keys): (Vec<&str>, Vec<&str>) = ignored.map(|(option, key, _)| (*option, *key)).unzip();

@@ -1,4 +1,4 @@
-// `cargo xtask trial reloads`: an unmodified chat under `starling run --recover`. Needs CHROMIUM, and `caddy` on the PATH.
+// `cargo xtask trial reloads`: an unmodified chat under `starling start --recover`. Needs CHROMIUM, and `caddy` on the PATH.
 //
 // It checks reloads under load, two browser tabs through an edit, and the files of docs/how-to/one-machine.md.
 
@@ -13,9 +13,8 @@ import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { parseArgs } from "node:util";
 import { io } from "socket.io-client";
-import { starling } from "../../support/cluster.mjs";
 import { freshFolder } from "../../support/scratch.mjs";
-import { Application, chat, inPackage } from "./harness.mjs";
+import { Application, chat, inPackage } from "../start/harness.mjs";
 
 const options = { reloads: { type: "string" }, clients: { type: "string" }, requests: { type: "string" } };
 const size = Object.fromEntries(Object.entries(parseArgs({ options }).values).map(([name, value]) => [name, +value]));
@@ -110,8 +109,7 @@ test("the recipe for one machine serves HTTP/2 and WebSockets through Caddy, and
   const app = await Application.create(t);
   app.write("server.js", chat(0, app.port, `app.get("/headers", ({ headers }, response) => response.json(headers));`));
   app.write("starling.toml", recipe("starling.toml").replace("/var/lib/chat", freshFolder()));
-  const variables = { STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${app.port + 1}` };
-  await app.spawn([starling(), "start", "--recover", "--config", "starling.toml", "--", "node", "server.js"], variables).serving();
+  await app.start(["--recover", "--config", "starling.toml", "--", "node", "server.js"]).serving();
   const [home, plain, secure] = [freshFolder(), app.port + 10, app.port + 11];
   // Only on loopback, and with Caddy's own authority, which is not installed on this machine.
   const local = `{\nadmin off\nlocal_certs\nskip_install_trust\ndefault_bind 127.0.0.1\nhttp_port ${plain}\nhttps_port ${secure}\n}\n`;

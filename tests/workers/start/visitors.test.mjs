@@ -7,7 +7,7 @@ import { describe, test } from "node:test";
 import { caller, launch, POLLING, rawRequest, upgrade } from "./callers.mjs";
 import { inPackage, server } from "./harness.mjs";
 
-const [RUN, START] = [["run", "--production"], ["start"]];
+const START = ["start"];
 const node = (t, words, source, variables) => launch(t, words, "node server.js", { "server.js": source }, variables);
 const FORWARDED = ["Host: chat.example", "Connection: close", "X-Forwarded-For: 203.0.113.5", "X-Forwarded-Proto: https"];
 
@@ -24,21 +24,19 @@ io.on("connection", (socket) => socket.on("me", (reply) => reply(user(socket.req
 const ANN = { authorization: "ann" };
 
 describe("connections to the application", { concurrency: 2 }, () => {
-  for (const words of [RUN, START]) {
-    test(`under ${words[0]}, a stranger gets neither the state nor the errors of another visitor`, async (t) => {
-      const app = await node(t, words, STATEFUL);
-      const [ann, stranger] = [caller(app, "127.0.0.2"), caller(app, "127.0.0.2")];
-      for (const transport of ["polling", "websocket"]) {
-        assert.equal((await ann("/me", { headers: ANN })).body, "ann");
-        assert.equal((await stranger("/me")).body, "nobody");
-        assert.equal((await ann("/sign-up", { method: "POST" })).status, 200);
-        assert.equal((await stranger("/order", { method: "POST" })).status, 200);
-        const clients = [{}, ANN, {}].map((headers) => app.client({ transports: [transport], extraHeaders: { ...headers } }));
-        const users = () => Promise.all(clients.map((client) => client.emitWithAck("me")));
-        assert.deepEqual([await users(), await users()], Array(2).fill(["nobody", "ann", "nobody"]));
-      }
-    });
-  }
+  test("a stranger gets neither the state nor the errors of another visitor", async (t) => {
+    const app = await node(t, START, STATEFUL);
+    const [ann, stranger] = [caller(app, "127.0.0.2"), caller(app, "127.0.0.2")];
+    for (const transport of ["polling", "websocket"]) {
+      assert.equal((await ann("/me", { headers: ANN })).body, "ann");
+      assert.equal((await stranger("/me")).body, "nobody");
+      assert.equal((await ann("/sign-up", { method: "POST" })).status, 200);
+      assert.equal((await stranger("/order", { method: "POST" })).status, 200);
+      const clients = [{}, ANN, {}].map((headers) => app.client({ transports: [transport], extraHeaders: { ...headers } }));
+      const users = () => Promise.all(clients.map((client) => client.emitWithAck("me")));
+      assert.deepEqual([await users(), await users()], Array(2).fill(["nobody", "ann", "nobody"]));
+    }
+  });
 
   test("a visitor stays on its connection and its process, and visitors spread over the processes", async (t) => {
     const app = await node(t, [...START, "--workers", "2"], server(`
@@ -55,7 +53,7 @@ describe("connections to the application", { concurrency: 2 }, () => {
   });
 
   test("server.upstream_pool shares them", async (t) => {
-    const app = await node(t, RUN, STATEFUL, { STARLING_SERVER__UPSTREAM_POOL: "true" });
+    const app = await node(t, START, STATEFUL, { STARLING_SERVER__UPSTREAM_POOL: "true" });
     await app.until(async () => {
       await caller(app, "127.0.0.2")("/me", { headers: ANN });
       return (await caller(app, "127.0.0.3")("/me")).body === "ann";
@@ -172,10 +170,9 @@ describe("headers, peers and options", { concurrency: 2 }, () => {
     assert.deepEqual([await upgrade(app), (await caller(app, "127.0.0.2")("/")).headers["keep-alive"]], ["101", "timeout=90"]);
   });
 
-  test("run names the options that it ignores, and the public proxy whose headers it replaces", async (t) => {
-    const app = await node(t, RUN, OPTIONS, { STARLING_SERVER__PROXY_PROTOCOL: "true", STARLING_SERVER__TRUSTED_PROXIES: "127.0.0.1/32" });
+  test("with server.trusted_proxies, the node names a public proxy whose headers it replaces", async (t) => {
+    const app = await node(t, START, OPTIONS, { STARLING_SERVER__PROXY_PROTOCOL: "true", STARLING_SERVER__TRUSTED_PROXIES: "127.0.0.1/32" });
     await rawRequest(app, "127.0.0.1", ["PROXY TCP4 198.51.100.5 127.0.0.1 1 2", "GET / HTTP/1.1", ...FORWARDED]);
     await app.until(() => /server\.trusted_proxies.*198\.51\.100\.5/.test(app.output));
-    await app.until(() => app.output.includes("serveClient, maxHeaderSize, keepAliveTimeout, upgradeTimeout"));
   });
 });

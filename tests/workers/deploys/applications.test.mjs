@@ -1,19 +1,13 @@
-// `starling run` and `starling reload` with real applications. Needs WORKER_PYTHON.
+// `starling start` and `starling reload` with real applications. Needs WORKER_PYTHON.
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import { delimiter, join } from "node:path";
 import { describe, test } from "node:test";
 import { saved } from "../../support/scratch.mjs";
-import { Application, chat, inPackage } from "./harness.mjs";
-
-async function create(t) {
-  const application = await Application.create();
-  t.after(() => application.kill());
-  return application;
-}
+import { Application, chat, inPackage } from "../start/harness.mjs";
 
 const pids = ({ output }, version) => [...output.matchAll(`started ${version} as (\\d+)`)].map(([, pid]) => Number(pid));
 
@@ -34,9 +28,9 @@ function traffic(application) {
   };
 }
 
-describe("starling run", { concurrency: 3 }, () => {
+describe("applications under starling start", { concurrency: 3 }, () => {
   test("an unmodified chat is reloaded without a loss, and a broken version is refused", async (t) => {
-    const app = await create(t);
+    const app = await Application.create(t);
     app.write("server.js", chat(1, app.port));
     await app.start(["--recover", "--", "node", "server.js"]).serving();
     const client = app.client();
@@ -66,19 +60,18 @@ describe("starling run", { concurrency: 3 }, () => {
   });
 
   test("an ES module under npm keeps its options and its signal handler, and --stop-first never runs it twice", async (t) => {
-    const app = await create(t);
+    const app = await Application.create(t);
     app.write("package.json", '{"type": "module", "scripts": {"start": "node server.js"}}');
     app.write("server.js", `
       import { createServer } from "node:http";
       import { setTimeout as sleep } from "node:timers/promises";
       import { Server } from "socket.io";
-      const server = createServer((_, response) => response.end("page")).listen(${app.port + 5});
+      const server = createServer((_, response) => response.end("page")).listen(${app.port});
       createServer((_, response) => response.end("metrics")).listen(${app.port + 6}, "127.0.0.1");
       await sleep(50);
       const cors = { origin: (origin, decide) => decide(null, origin === "https://friend.test") };
       const io = new Server(server, { path: "/live", pingInterval: 7000, maxHttpBufferSize: 5e6, cors });
       io.on("connection", () => {});
-      setTimeout(() => io.adapter(class {}), 1500).unref();
       process.once("SIGTERM", () => sleep(200).then(() => process.exit(console.log("saved"))));
       console.log("loaded");`);
     await app.start(["npm", "start"], { STARLING_SOCKETIO__PING_TIMEOUT: "9s" }).serving();
@@ -87,7 +80,6 @@ describe("starling run", { concurrency: 3 }, () => {
     const foreign = await fetch(`${app.url}/live/?EIO=4&transport=polling`, { headers: { origin: "https://other.test" } });
     assert.equal(foreign.headers.get("access-control-allow-origin"), null);
     assert.equal(await (await fetch(`http://127.0.0.1:${app.port + 6}`)).text(), "metrics");
-    assert.equal(await (await fetch(`http://127.0.0.1:${app.port + 5}`)).text(), "page");
 
     assert.match((await app.reload("--force")).output, /EADDRINUSE.*starling restart/s);
     app.output = "";
@@ -99,7 +91,7 @@ describe("starling run", { concurrency: 3 }, () => {
   });
 
   test("the application's own call wins, and its clients wait for the middleware that precedes listen", async (t) => {
-    const app = await create(t);
+    const app = await Application.create(t);
     app.write("server.mjs", `
       import { createServer } from "node:http";
       import { Server } from "socket.io";
@@ -121,7 +113,7 @@ describe("starling run", { concurrency: 3 }, () => {
   });
 
   test("two processes share the requests, a crashed one is restarted, and a second signal kills both", async (t) => {
-    const app = await create(t);
+    const app = await Application.create(t);
     const extra = `app.get("/pid", (_, response) => response.send(String(process.pid)));
       process.on("SIGTERM", () => console.log("ignored"));`;
     app.write("server.js", chat(1, "process.env.PORT", extra));
@@ -138,8 +130,8 @@ describe("starling run", { concurrency: 3 }, () => {
     assert.match(app.output, /killing the application/);
   });
 
-  test("two members of a cluster with keys serve each other's pages through a reload and a stop", async (t) => {
-    const apps = [await create(t), await create(t)];
+  test("a member of a configured cluster keeps the application's options at SIGHUP, and serves while another is reloaded and stopped", async (t) => {
+    const apps = [await Application.create(t), await Application.create(t)];
     const [cluster, worker, admin] = [1, 2, 3].map(() => saved(randomBytes(32).toString("base64")));
     for (const [index, app] of apps.entries()) {
       app.write("server.js", chat(index, app.port).replace("(server)", "(server, { pingInterval: 7000 })"));
@@ -155,7 +147,6 @@ describe("starling run", { concurrency: 3 }, () => {
     }
     const [first, second] = apps;
     for (const app of apps) await app.serving();
-    await first.until(async () => (await first.page()) === "200 version 1");
     assert.match(readFileSync(join(first.folder, "starling-data/.gitignore"), "utf8"), /^\/\*$/m);
     first.child.kill("SIGHUP");
     await first.until(() => first.output.includes("the configuration was read again"));
@@ -171,20 +162,18 @@ describe("starling run", { concurrency: 3 }, () => {
   });
 
   test("a command that cannot serve fails with the reason", async (t) => {
-    const twice = `const { Server } = require("socket.io"); new Server(0); new Server(0);`;
-    for (const [command, reason] of [
-      [["no-such-program"], /cannot run no-such-program/],
-      [["node", "-e", "process.exit(7)"], /ended before it served \(exit status: 7\)/],
-      [["node", "-e", twice], /serves one Socket.IO server/],
+    for (const [command, code, reason] of [
+      [["no-such-program"], 1, /cannot run no-such-program/],
+      [["node", "-e", "process.exit(7)"], 7, /ended before it served \(exit status: 7\)/],
     ]) {
-      const app = await create(t);
-      assert.equal(await app.start(command).exited, 1);
+      const app = await Application.create(t);
+      assert.equal(await app.start(command).exited, code);
       assert.match(app.output, reason);
     }
   });
 
   test("a Flask application with the one line is reloaded", async (t) => {
-    const app = await create(t);
+    const app = await Application.create(t);
     const edit = (version) => app.write("app.py", `
 import flask, flask_socketio, starling_worker, time
 app = flask.Flask(__name__)
@@ -194,8 +183,8 @@ app.post("/say/<text>", endpoint="say")(lambda text: time.sleep(0.2) or text)
 sio.on("connect")(lambda auth=None: flask_socketio.emit("hello", ${version}))
 starling_worker.use_starling(sio)`);
     edit(1);
-    const python = [process.env.WORKER_PYTHON, "-B", "-m", "flask", "run"];
-    await app.start(python, { PYTHONPATH: inPackage("../python/src") }).serving();
+    const python = [process.env.WORKER_PYTHON, "-B", "-m", "flask", "run", "--port", app.port];
+    await app.start(python, { PYTHONPATH: ["src", ""].map((folder) => inPackage(`../python/${folder}`)).join(delimiter) }).serving();
     assert.match(await app.page("/socket.io/?EIO=4&transport=polling"), /"pingInterval":7000/);
     const [client, end] = [app.client(), traffic(app)];
     await app.until(() => client.seen.hello.includes(1));

@@ -1,9 +1,9 @@
-// Part of `cargo xtask trial reloads`: what `starling run` adds to the start of a chat. It needs an optimized build.
+// Part of `cargo xtask trial reloads`: what `starling start` adds to the start of a chat. It needs an optimized build.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test } from "node:test";
-import { Application, chat } from "./harness.mjs";
+import { Application, chat } from "../start/harness.mjs";
 
 const ROUNDS = 9;
 const ADDED_MS_MAX = 1000;
@@ -11,7 +11,7 @@ const ADDED_MS_MAX = 1000;
 /** @type {Record<string, (app: Application) => unknown>} */
 const STARTS = {
   direct: (app) => (app.child = spawn("node", ["server.js"], { cwd: app.folder, stdio: "ignore" })),
-  run: (app) => app.start(["--", "node", "server.js"]),
+  start: (app) => app.start(["--", "node", "server.js"]),
 };
 
 /**
@@ -34,17 +34,17 @@ async function timed(start) {
   }
 }
 
-test("starling run adds under a second to the application's start", async (t) => {
-  const times = { direct: [], run: [] };
+test("starling start adds under a second to the application's start", async (t) => {
+  const times = { direct: [], start: [] };
   // The two alternate, so that other load on the machine affects both.
   for (let round = 0; round < ROUNDS; round++) {
     for (const [name, start] of Object.entries(STARTS)) times[name].push(await timed(start));
   }
-  const [direct, run] = Object.entries(times).map(([name, values]) => {
+  const [direct, supervised] = Object.entries(times).map(([name, values]) => {
     const median = values.sort((a, b) => a - b)[(ROUNDS - 1) / 2];
     t.diagnostic(`${name}: median ${median} ms of ${ROUNDS} starts, from ${values[0]} to ${values.at(-1)} ms`);
     return median;
   });
-  t.diagnostic(`run adds ${run - direct} ms, and takes ${(run / direct).toFixed(2)} times as long`);
-  assert.ok(run - direct < ADDED_MS_MAX);
+  t.diagnostic(`start adds ${supervised - direct} ms, and takes ${(supervised / direct).toFixed(2)} times as long`);
+  assert.ok(supervised - direct < ADDED_MS_MAX);
 });

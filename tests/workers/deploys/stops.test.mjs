@@ -1,9 +1,9 @@
-// How `starling run` stops a process, and what it shows to its host.
+// How `starling start` stops a process, and what it shows to its host.
 
 import assert from "node:assert/strict";
 import { connect } from "node:net";
 import { describe, test } from "node:test";
-import { Application, server } from "./harness.mjs";
+import { Application, server } from "../start/harness.mjs";
 
 const isRefused = (port) =>
   new Promise((resolve) => {
@@ -11,7 +11,7 @@ const isRefused = (port) =>
     socket.on("error", ({ code }) => resolve(code === "ECONNREFUSED"));
   });
 
-describe("stopping under starling run", { concurrency: 3 }, () => {
+describe("stopping under starling start", { concurrency: 3 }, () => {
   test("a plain process finishes its handlers, gets its signal with its sockets, and loses them when its server closes", async (t) => {
     const app = await Application.create(t);
     app.write("server.js", server(`
@@ -105,7 +105,7 @@ describe("stopping under starling run", { concurrency: 3 }, () => {
 
   test("under nohup a hang-up stops nothing, and each generation reads the standard input", async (t) => {
     const app = await Application.create(t);
-    app.write("server.js", server(`require("readline").createInterface(process.stdin).on("line", log); process.send("ready");`));
+    app.write("server.js", server(`require("readline").createInterface(process.stdin).on("line", log);`));
     await app.start(["node", "server.js"], {}, { launcher: ["nohup"] }).serving();
     app.child.kill("SIGHUP");
     app.child.stdin.write("one\n");

@@ -1,4 +1,4 @@
-// An application's folder, and `starling run` in it.
+// An application's folder, and `starling start` in it.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -71,9 +71,10 @@ export class Application {
     writeFileSync(join(this.folder, name), text);
   }
 
-  /** Runs `starling run` with these words. `exited` resolves to its exit code. */
+  /** Runs `starling start` with these words, `port` in PORT, and the next one as the admin port. `exited` resolves to its exit code. */
   start(words, variables = {}, { launcher = [], cwd } = {}) {
-    return this.spawn([...launcher, starling(), "run", "--port", this.port, ...words], variables, cwd);
+    const ports = { PORT: this.port, STARLING_SERVER__ADMIN_LISTEN: `127.0.0.1:${this.port + 1}` };
+    return this.spawn([...launcher, starling(), "start", ...words], { ...ports, ...variables }, cwd);
   }
 
   /** As `start`, for a whole command line. */

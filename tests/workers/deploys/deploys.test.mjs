@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { mkdirSync, rmSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
-import { Application, server } from "./harness.mjs";
+import { Application, server } from "../start/harness.mjs";
 
 async function assertFails(command, pattern) {
   const { code, output } = await command;
@@ -12,7 +12,7 @@ async function assertFails(command, pattern) {
   assert.match(output, pattern);
 }
 
-describe("deploys under starling run", { concurrency: 3 }, () => {
+describe("deploys", { concurrency: 3 }, () => {
   test("a restart stops all processes before it starts any, while requests wait", async (t) => {
     const app = await Application.create(t);
     app.write("server.js", server(`
