@@ -11,6 +11,22 @@ const isRefused = (port) =>
     socket.on("error", ({ code }) => resolve(code === "ECONNREFUSED"));
   });
 
+/** Starts a server that exits only after a stream and a long poll, which never end. `broken` resolves when both have failed. */
+async function withEndlessResponses(t, signal) {
+  const app = await Application.create(t);
+  app.write("server.js", server(`
+    app.get("/stream", (_, response) => process.on("SIGTERM", () => response.write("last")) && response.write("first "));
+    app.get("/poll", () => log("polled"));
+    io.on("connection", (socket) => socket.on("disconnect", () => log("left")));
+    process.on("SIGTERM", () => http.close(() => process.exit(log("saved"))) && log("signal"));`));
+  await app.start(["--recover", "node", "server.js"]).serving();
+  const [client, stream, chunks] = [app.client({ transports: ["websocket"] }), await fetch(`${app.url}/stream`, { signal }), []];
+  const requests = [app.page("/poll", { signal }), stream.body.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) }))];
+  const broken = Promise.all(requests.map((request) => assert.rejects(request)));
+  await app.until(() => client.connected && app.log.length === 1);
+  return { app, streamed: () => String(Buffer.concat(chunks)), broken };
+}
+
 describe("stopping under starling start", { concurrency: 3 }, () => {
   test("a plain process finishes its handlers, gets its signal with its sockets, and loses them when its server closes", async (t) => {
     const app = await Application.create(t);
@@ -56,20 +72,21 @@ describe("stopping under starling start", { concurrency: 3 }, () => {
     assert.deepEqual([foreign, client.seen.disconnect], [[], ["transport close"]]);
   });
 
-  test("a stop closes the port, relays a stream past the signal, and ends what the server waits for", async (t) => {
-    const app = await Application.create(t);
-    app.write("server.js", server(`
-      app.get("/stream", (_, response) => process.on("SIGTERM", () => response.write("last")) && response.write("first "));
-      app.get("/poll", () => log("polled"));
-      io.on("connection", (socket) => socket.on("disconnect", () => log("left")));
-      process.on("SIGTERM", () => http.close(() => process.exit(log("saved"))) && log("signal"));`));
-    await app.start(["--recover", "node", "server.js"]).serving();
-    const [client, stream, chunks] = [app.client({ transports: ["websocket"] }), await fetch(`${app.url}/stream`), []];
-    const broken = [app.page("/poll"), stream.body.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) }))];
-    await app.until(() => client.connected && app.log.length === 1);
-    const refused = app.until(() => app.log.includes("signal")).then(() => isRefused(app.port));
-    await Promise.all([app.stop(), ...broken.map((request) => assert.rejects(request))]);
-    assert.deepEqual([await refused, String(Buffer.concat(chunks)), app.log], [true, "first last", ["polled", "left", "signal", "saved"]]);
+  test("a stop closes the port, and relays a stream past the signal until its visitor leaves", async (t) => {
+    const visitors = new AbortController();
+    const { app, streamed, broken } = await withEndlessResponses(t, visitors.signal);
+    const stopped = app.stop();
+    await app.until(() => app.log.includes("signal") && streamed() === "first last");
+    assert.deepEqual([await isRefused(app.port), app.log], [true, ["polled", "left", "signal"]]);
+    visitors.abort();
+    await Promise.all([stopped, broken]);
+    assert.equal(app.log.at(-1), "saved");
+  });
+
+  test("a restart relays a stream past the signal, and ends what the server waits for", async (t) => {
+    const { app, streamed, broken } = await withEndlessResponses(t);
+    await Promise.all([app.deploy("restart"), broken]);
+    assert.deepEqual([streamed(), app.log], ["first last", ["polled", "left", "signal", "saved"]]);
   });
 
   test("the probes show a hang and a crash loop, and a reload does not wait for a hung process", async (t) => {
