@@ -184,11 +184,20 @@ mod tests {
     use super::*;
     use crate::{
         config::{NodeConfig, Sources},
+        formats::envelope,
         state::settings::Settings,
     };
 
     fn fact(room: &str, until: u64) -> Tombstone {
         ("/".to_owned(), room.to_owned(), until)
+    }
+
+    #[test]
+    fn a_deletion_that_release_0_2_0_has_stored_gives_its_room_the_same_epoch() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("epochs.json"), "[[2421463151129164032,1798540316927]]").unwrap();
+        let [of_slot, of_room] = ["9LDTfQnmC6k", "1dNVCvEjpbE"].map(|epoch| envelope::lineage(epoch).unwrap());
+        assert_eq!(of_slot ^ Tombstones::read(dir.path()).epoch_mask(&RoomKey::new("/", "room-0")), of_room);
     }
 
     #[test]

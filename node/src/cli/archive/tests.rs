@@ -90,15 +90,23 @@ fn a_complete_file_is_counted() {
     assert_eq!(read(&lines), Ok((1, Totals { slots: 1, messages: 2 })));
 }
 
+/// The files of other releases than 0.3.0 are excerpts, in which only the totals of the last line are changed. From 0.2.0
+/// on they have a removed message, an edited one and a deletion.
 #[test]
-fn an_export_and_a_backup_from_release_0_3_0_are_read_whole() {
+fn the_exports_and_backups_of_earlier_releases_are_read_whole() {
     let fields = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap();
-    for file in [include_str!("tests/export-0.3.0.jsonl"), include_str!("tests/backup-0.3.0.jsonl")] {
+    for (file, messages) in [
+        (include_str!("tests/export-0.1.0.jsonl"), 12),
+        (include_str!("tests/backup-0.2.0.jsonl"), 12),
+        (include_str!("tests/export-0.3.0.jsonl"), 4),
+        (include_str!("tests/backup-0.3.0.jsonl"), 4),
+        (include_str!("tests/export-0.7.0.jsonl"), 12),
+    ] {
         let mut validator = FileValidator::default();
         for line in file.lines() {
             assert_eq!(fields(&text(&validator.handle_line(line).unwrap())), fields(line));
         }
-        assert_eq!(validator.finish().unwrap().1.messages, 4);
+        assert_eq!(validator.finish().unwrap().1.messages, messages);
     }
 }
 

@@ -1,20 +1,31 @@
-//! The events that a released version has stored must still be replayed.
+//! The events and the values that a released version has stored must still be sent.
+//!
+//! Each fixture is the folder of `starling start --replay said` after SIGTERM, one file per line as `path hex`. The
+//! namespace and the room `lobby` each have three events. A fixture never changes.
 
 use std::{fs, sync::mpsc};
 
 use persistence::{Config, Cursor, Kind};
+use tempfile::TempDir;
 
 use super::*;
-use crate::{config::Replay, worker::replay};
+use crate::{
+    config::Replay,
+    policy::value_log,
+    worker::{
+        replay,
+        retained::{self, RetainedNames},
+    },
+};
 
-/// The folder of `starling start --replay said` 0.6.0 after SIGTERM, one file per line as `path hex`. The namespace and
-/// the room `lobby` each have three events. A fixture never changes.
-const FIXTURE: &str = include_str!("../../../../tests/fixtures/replay-0.6.0.txt");
+const OF_0_6_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/replay-0.6.0.txt"));
+/// It also ran with `--retain score`, and `lobby` got the values 1, 2 and 3.
+const OF_0_7_0: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/replay-0.7.0.txt"));
 
-#[test]
-fn the_events_that_version_0_6_0_has_stored_are_replayed() {
+/// Unpacks a fixture, and returns its folder and its stored frames.
+fn open(fixture: &str) -> (TempDir, Vec<Frame>) {
     let dir = tempfile::tempdir().unwrap();
-    for (name, hex) in FIXTURE.lines().map(|line| line.split_once(' ').unwrap_or((line, ""))) {
+    for (name, hex) in fixture.lines().map(|line| line.split_once(' ').unwrap_or((line, ""))) {
         let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap());
         fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
         fs::write(dir.path().join(name), Vec::from_iter(bytes)).unwrap();
@@ -23,15 +34,39 @@ fn the_events_that_version_0_6_0_has_stored_are_replayed() {
     let generation = fs::read_to_string(dir.path().join("generation")).unwrap();
     let written_ms = generation.split_whitespace().next().unwrap().parse().unwrap();
     let opened = persistence::open(Kind::Sled(Config::new(dir.path())), written_ms).unwrap();
+    assert!(opened.clean);
     let (reply, page) = mpsc::channel();
     opened.store.scan(|_| true, Cursor::default(), usize::MAX, move |page| reply.send(page).unwrap()).unwrap();
-    let frames = page.recv().unwrap().unwrap().records.into_iter().map(|record| Frame::decode(record.body).unwrap());
+    let records = page.recv().unwrap().unwrap().records;
+    (dir, records.into_iter().map(|record| Frame::decode(record.body).unwrap()).collect())
+}
 
+#[test]
+fn the_events_that_earlier_releases_have_stored_are_replayed() {
     let config = Replay { events: vec!["said".to_owned()], ..Replay::default() };
-    let replayed =
-        frames.filter(|frame| is_for_whole_room(frame) && replay::index_of(&config, &frame.payload).is_some());
-    let mut rooms = Vec::from_iter(replayed.map(|frame| frame.room.room().to_owned()));
-    rooms.sort();
-    assert!(opened.clean);
-    assert_eq!(rooms, ["", "", "", "lobby", "lobby", "lobby"]);
+    for (_dir, frames) in [OF_0_6_0, OF_0_7_0].map(open) {
+        let replayed = frames
+            .iter()
+            .filter(|frame| is_for_whole_room(frame) && replay::index_of(&config, &frame.payload).is_some());
+        let mut rooms = Vec::from_iter(replayed.map(|frame| frame.room.room()));
+        rooms.sort_unstable();
+        assert_eq!(rooms, ["", "", "", "lobby", "lobby", "lobby"]);
+    }
+}
+
+#[test]
+fn the_value_that_release_0_7_0_has_retained_is_found_and_still_valid() {
+    let (config, (dir, frames)) = (Replay { retain: vec!["score".to_owned()], ..Replay::default() }, open(OF_0_7_0));
+    let log = value_log::of(&RoomKey::new("/", "lobby"), "score");
+    let value = frames.iter().filter(|frame| frame.room == log).max_by_key(|frame| frame.n).unwrap();
+    assert!(value.payload.ends_with(br#"42["score",3]"#));
+    assert_eq!(retained::index_of(&config, &value.payload), Some(0));
+
+    let start = |config: &Replay| {
+        let names = RetainedNames::default();
+        names.open(config, Some(dir.path()), value.time_ms + 1);
+        names
+    };
+    assert_eq!(start(&config).floor("score"), Some(0));
+    assert_eq!(start(&Replay::default()).known(), ["score"], "the file of the floors names it");
 }
