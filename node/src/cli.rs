@@ -239,7 +239,7 @@ enum ConfigCommand {
         #[command(flatten)]
         serve: ServeArgs,
     },
-    /// Write an example file with every key, to FILE or to standard output.
+    /// Write an example file with the usual keys, to FILE or to standard output.
     Init {
         /// File to create; an existing file is not overwritten.
         file: Option<PathBuf>,

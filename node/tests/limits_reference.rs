@@ -1,43 +1,38 @@
 //! The table in `docs/reference/limits.md` lists every configurable limit with the default that the code has.
 //!
-//! The defaults are read from `node/starling.toml`, which a unit test compares with the code.
+//! The defaults are read from `docs/reference/configuration-keys.md`, which a unit test compares with the code.
 
 use std::collections::BTreeMap;
 
 const PAGE: &str = include_str!("../../docs/reference/limits.md");
-const DEFAULTS: &str = include_str!("../starling.toml");
+const DEFAULTS: &str = include_str!("../../docs/reference/configuration-keys.md");
 
-/// The commented-out values of the default configuration, by their full key.
-fn defaults() -> BTreeMap<String, &'static str> {
-    let (mut section, mut values) = ("", BTreeMap::new());
-    for line in DEFAULTS.lines() {
-        if let Some(name) = line.trim_start_matches('#').strip_prefix('[') {
-            section = name.trim_matches(['[', ']']);
-        } else if let Some((key, value)) = line.strip_prefix('#').and_then(|line| line.split_once(" = "))
-            && !key.contains(' ')
-        {
-            values.insert(format!("{section}.{key}"), value.trim_matches('"'));
-        }
-    }
-    values
+/// The default of each key.
+fn defaults() -> BTreeMap<&'static str, &'static str> {
+    column(DEFAULTS, 2).into_iter().map(|(key, default)| (key, default.trim_matches(['`', '"']))).collect()
 }
 
-/// Parses the table of limits in `PAGE` into each key and its default as written there.
+/// Each key in the table of limits, and its default as written there.
 fn rows() -> BTreeMap<&'static str, &'static str> {
+    column(PAGE, 1)
+}
+
+/// One column of a page's tables, by the key that begins each row.
+fn column(page: &'static str, number: usize) -> BTreeMap<&'static str, &'static str> {
     let row = |line: &'static str| {
         let (key, rest) = line.strip_prefix("| `")?.split_once('`')?;
-        Some((key, rest.split('|').nth(1)?.trim()))
+        Some((key, rest.split('|').nth(number)?.trim()))
     };
-    PAGE.lines().filter_map(row).collect()
+    page.lines().filter_map(row).collect()
 }
 
 #[test]
 fn every_key_of_the_limits_section_has_a_row() {
     let (defaults, rows) = (defaults(), rows());
-    let keys: Vec<&String> = defaults.keys().filter(|key| key.starts_with("limits.")).collect();
-    assert!(keys.len() > 20, "the default configuration was not understood: {keys:?}");
+    let keys: Vec<&str> = defaults.into_keys().filter(|key| key.starts_with("limits.")).collect();
+    assert!(keys.len() > 20, "the key reference was not understood: {keys:?}");
     for key in keys {
-        assert!(rows.contains_key(key.as_str()), "{key} has no row");
+        assert!(rows.contains_key(key), "{key} has no row");
     }
 }
 

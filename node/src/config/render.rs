@@ -11,6 +11,30 @@ use super::defaults::defaults;
 use super::key::{Line, Rendered, lines};
 use super::{ApiKey, Channel, HostInfo, KEYS, Key, Namespace, NodeConfig, Origin, Role, RoomRule, Sources, TlsFiles};
 
+/// The keys whose defaults suit nearly everyone. The example file omits them, and the key reference lists them last.
+pub(super) const RARELY_NEEDED: [&str; 20] = [
+    "server.demo",
+    "socketio.upgrade_timeout",
+    "socketio.builtin_prefix",
+    "cluster.presence_ghost",
+    "backend.concurrency",
+    "limits.fragments",
+    "limits.packets_per_poll",
+    "limits.json_depth",
+    "limits.attachments",
+    "limits.connect_bytes",
+    "limits.assembly_timeout",
+    "limits.tls_timeout",
+    "limits.header_timeout",
+    "limits.headers",
+    "limits.body_timeout",
+    "limits.name_bytes",
+    "limits.namespaces",
+    "drain.handover",
+    "workers.resume_timeout",
+    "workers.links",
+];
+
 impl NodeConfig {
     /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
     pub(crate) fn show(&self, origin: bool) -> String {
@@ -35,11 +59,12 @@ impl NodeConfig {
     }
 }
 
-/// The example file: every key with its description and default. All but the required lines are commented out.
+/// The example file: the usual keys with descriptions and defaults. All but the required lines are commented out.
 pub(crate) fn example() -> String {
-    let header = "# Starling configuration: every key with its default. Remove the leading # of a line to change it.\n# \
-         Environment variables (STARLING_SECTION__KEY) override this file, and flags override both.\n# Durations and \
-         sizes are strings with a unit: \"25s\", \"64KiB\". An unknown key is an error.\n\n";
+    let header = "# Starling configuration: the keys with their defaults. Remove the leading # of a line to change it.\n\
+        # A few rarely needed keys are omitted; `starling config show` prints all.\n\
+        # Environment variables (STARLING_SECTION__KEY) override this file, and flags override both.\n\
+        # Durations and sizes are strings with a unit: \"25s\", \"64KiB\". An unknown key is an error.\n\n";
     let rule = RoomRule { pattern: "user:{user}:*".to_owned(), ..RoomRule::default() };
     let namespace = Namespace { name: "/".to_owned(), rooms: vec![rule], ..Namespace::default() };
     let key = ApiKey { role: Role::Publish, key_file: "/run/secrets/starling-backend.key".into() };
@@ -48,7 +73,8 @@ pub(crate) fn example() -> String {
     config.admin.keys = vec![key];
     config.bridge.redis.channels = vec![Channel { name: "news".to_owned(), ..Channel::default() }];
     config.server.certificates = vec![TlsFiles::default()];
-    let body = layout(&toml_lines(lines(KEYS, &config)), |piece| {
+    let usual = lines(KEYS, &config).into_iter().filter(|line| !RARELY_NEEDED.contains(&line.path)).collect();
+    let body = layout(&toml_lines(usual), |piece| {
         let doc: String = piece.doc.lines().map(|line| format!("# {line}\n")).collect();
         let is_needed = piece.kind == Kind::Section || ["namespace[0]", "namespace[0].name"].contains(&&*piece.path);
         format!("{doc}{}{}\n", if is_needed { "" } else { "#" }, piece.text)

@@ -3,7 +3,7 @@
 mod reference;
 mod spellings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -684,8 +684,9 @@ fn the_example_file_is_current_and_every_line_of_it_is_the_default() {
     let key_file = dir.path().join("api.key");
     fs::write(&key_file, "0123456789abcdefghijklmnopqrstuvwxyz").unwrap();
     let loaded = from_file(&active.replace("/run/secrets/starling-backend.key", key_file.to_str().unwrap())).unwrap();
-    let shown = loaded.show(true);
-    assert!(!shown.lines().any(|line| line.ends_with("# default")), "{shown}");
+    let shown = loaded.show_json();
+    let unset = shown.as_object().unwrap().iter().filter(|(_, key)| key["origin"] == "default");
+    assert_eq!(unset.map(|(path, _)| path.as_str()).collect::<BTreeSet<_>>(), BTreeSet::from(render::RARELY_NEEDED));
     let mut expected = from_file("").unwrap();
     (expected.cluster.node, expected.cluster.ordinal) = ("starling-0".to_owned(), 0);
     expected.bridge.redis.channels = vec![Channel { name: "news".to_owned(), namespace: "/".to_owned() }];

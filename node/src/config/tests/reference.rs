@@ -7,6 +7,7 @@ use crate::config::{
     ApiKey, Channel, KEYS, Launch, Namespace, NodeConfig, RoomRule, Sources, commands,
     defaults::defaults,
     key::{Line, Rendered, lines},
+    render::RARELY_NEEDED,
 };
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration-keys.md");
@@ -25,6 +26,8 @@ Where a default depends on the host or on other keys, the table shows an example
 `\"\"` means that a key is not set. \"Under `start`\" has the default of `starling start` where that differs.
 That command also [adopts the application's options](handshakes.md), and `starling config show --start` prints the values for your own settings.
 ";
+const RARE_HEADING: &str =
+    "Rarely needed\n\nThe defaults of these keys suit nearly every service, so `starling config init` omits them.";
 
 #[test]
 fn the_key_reference_is_current() {
@@ -44,7 +47,12 @@ fn page() -> String {
     config.bridge.redis.channels = vec![Channel::default()];
     config.server.certificates = vec![config.server.tls.clone()];
     let mut page = HEAD.to_owned();
-    write_tables(&mut page, "", &lines(KEYS, &config), &defaults_of_start());
+    let (rare, usual): (Vec<_>, Vec<_>) =
+        lines(KEYS, &config).into_iter().partition(|line| RARELY_NEEDED.contains(&line.path));
+    let of_start = defaults_of_start();
+    write_tables(&mut page, "", &usual, &of_start);
+    write_heading(&mut page, RARE_HEADING);
+    rare.iter().for_each(|line| write_line(&mut page, "", line, &of_start));
     page
 }
 
@@ -67,20 +75,26 @@ fn defaults_of_start() -> BTreeMap<&'static str, String> {
 fn write_tables(page: &mut String, parent: &str, lines: &[Line], of_start: &BTreeMap<&str, String>) {
     let mut section = "";
     for line in lines {
-        let (path, meaning) = (format!("{parent}{}", line.path), escape(line.doc));
-        match &line.shown {
-            Rendered::Value(default) => {
-                let own = line.path.split('.').next().unwrap();
-                if parent.is_empty() && std::mem::replace(&mut section, own) != own {
-                    write_heading(page, &format!("`[{own}]`"));
-                }
-                let (kind, start) = (type_of(&path, default), of_start.get(path.as_str()).map_or("", String::as_str));
-                writeln!(page, "| `{path}` | {kind} | `{default}` | {start} | {meaning} |").unwrap();
-            }
-            Rendered::Rows(rows) => {
-                write_heading(page, &format!("`[[{path}]]`\n\n{meaning}"));
-                write_tables(page, &format!("{path}."), &rows[0], of_start);
-            }
+        let own = line.path.split('.').next().unwrap();
+        let is_value = matches!(line.shown, Rendered::Value(_));
+        if is_value && parent.is_empty() && std::mem::replace(&mut section, own) != own {
+            write_heading(page, &format!("`[{own}]`"));
+        }
+        write_line(page, parent, line, of_start);
+    }
+}
+
+/// Writes the row of a value, or the whole table of a repeated one.
+fn write_line(page: &mut String, parent: &str, line: &Line, of_start: &BTreeMap<&str, String>) {
+    let (path, meaning) = (format!("{parent}{}", line.path), escape(line.doc));
+    match &line.shown {
+        Rendered::Value(default) => {
+            let (kind, start) = (type_of(&path, default), of_start.get(path.as_str()).map_or("", String::as_str));
+            writeln!(page, "| `{path}` | {kind} | `{default}` | {start} | {meaning} |").unwrap();
+        }
+        Rendered::Rows(rows) => {
+            write_heading(page, &format!("`[[{path}]]`\n\n{meaning}"));
+            write_tables(page, &format!("{path}."), &rows[0], of_start);
         }
     }
 }
