@@ -61,7 +61,7 @@ use tokio::sync::Semaphore;
 use crate::{
     links::directory::KnownPeers,
     metrics::{Format, Metrics},
-    shard::handler::Node,
+    shard::{context::Context, handler::Node},
     state::{distance, peers::Census},
 };
 
@@ -94,6 +94,8 @@ pub(crate) struct State {
     pub(crate) metrics: Arc<Metrics>,
     /// The handle for operations on sockets and rooms.
     pub(crate) node: Node,
+    /// The node's shared state and its shards.
+    pub(crate) context: Arc<Context>,
     /// The cluster as this node sees it.
     pub(crate) cluster: Arc<dyn ClusterInfo>,
     /// Moves connections between nodes.
@@ -165,7 +167,7 @@ async fn live(Extract(state): Extract<Shared>) -> Response {
 async fn ready(Extract(state): Extract<Shared>) -> Response {
     let mut report = state.health.ready();
     // Missing nodes are reported but do not affect `ok`, so that a partition cannot take every node out of service.
-    let problems = Census::of(state.node.context()).shortfall().into_iter().chain(state.health.unlinked_workers());
+    let problems = Census::of(&state.context).shortfall().into_iter().chain(state.health.unlinked_workers());
     let problems = problems.chain(state.health.is_distant().then(|| distance::DESCRIPTION.to_owned()));
     if let Some(why) =
         problems.reduce(|all, next| format!("{all}; {next}")).filter(|_| state.health.is(Condition::Joined))

@@ -273,6 +273,7 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: TcpL
         health: context.health.clone(),
         metrics: context.metrics.clone(),
         node: handler::Node::new(context.clone()),
+        context: context.clone(),
         cluster: Arc::new(Cluster::new(context.clone())),
         rebalance: Arc::new(Coordinator::new(context.clone(), services.rebalancer.clone())),
         stop: Arc::new(Stop(context.clone())),

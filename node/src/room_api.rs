@@ -268,7 +268,7 @@ impl Handler for Builtin {
     fn on_start(&self, node: &Node) {
         if !self.live.load().config.workers.enabled {
             let names = ACTIONS.iter().map(|(name, _)| format!("{}{name}", self.names.builtin_prefix()));
-            names.chain([REFRESH.to_owned()]).for_each(|name| drop(node.context().metrics.events.declare(&name)));
+            names.chain([REFRESH.to_owned()]).for_each(|name| drop(node.state().metrics.events.declare(&name)));
         }
         self.program.on_start(node);
     }

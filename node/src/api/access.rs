@@ -216,7 +216,7 @@ fn check_loopback(state: &Shared, request: &Request) -> Result<(), ApiError> {
     if !request.headers().get(header::HOST).is_none_or(names_loopback) {
         return Err(ApiError::forbidden("the Host header must name the loopback address, unless admin.keys has a key"));
     }
-    if state.node.context().application.wants_admin_port() && is_proxied(request) {
+    if state.context.application.wants_admin_port() && is_proxied(request) {
         return Err(ApiError::forbidden("this is Starling's admin port, which the application has requested too"));
     }
     if !request.method().is_safe() && is_cross_origin(request.headers()) {

@@ -54,7 +54,7 @@ pub(crate) struct SlotsAnswer {
 
 /// `GET /api/history/slots`
 pub(super) async fn slots(caller: Caller, _: Nothing) -> Result<SlotsAnswer, ApiError> {
-    let (node, context) = (&caller.state.node, caller.state.node.context());
+    let (node, context) = (&caller.state.node, &caller.state.context);
     let (slots, census) = (StoredHistory::of(context).slots().await?, Census::of(context));
     let expected_nodes = census.expected().max(census.present.len() + Census::crashed(context));
     let mut damaged = repair::damaged_rooms(context).await;
@@ -105,7 +105,7 @@ pub(super) async fn scan(caller: Caller, request: ScanRequest) -> Result<ScanAns
     let node = &caller.state.node;
     let first =
         request.upto.as_ref().map(|(epoch, n)| Position { lineage: envelope::lineage(epoch).unwrap_or(0), n: *n });
-    let page = StoredHistory::of(node.context())
+    let page = StoredHistory::of(&caller.state.context)
         .scan(request.slot, Scan::page(request.after, first, !request.headers_only))
         .await?;
     let upto = Some((envelope::epoch(page.lineage), page.head));
@@ -160,7 +160,7 @@ pub(super) async fn restore(caller: Caller, request: RestoreRequest) -> Result<R
     }
     let added = match frames.first() {
         Some(_) if request.dry_run => frames.len(),
-        Some(first) => StoredHistory::of(node.context()).restore(first.slot, frames).await?,
+        Some(first) => StoredHistory::of(&caller.state.context).restore(first.slot, frames).await?,
         None => 0,
     };
     Ok(RestoreAnswer { handled: indexes.get(added).copied().unwrap_or(count), added })
@@ -178,12 +178,12 @@ fn retained_size(node: &Node, frame: &Frame) -> Option<u32> {
 }
 
 fn is_deleted(node: &Node, frame: &Frame) -> bool {
-    frame.time_ms < node.context().tombstones.deleted_before(&frame.room)
+    frame.time_ms < node.state().tombstones.deleted_before(&frame.room)
 }
 
 /// How much of a room's history can be read; `None` if the room has none.
 fn history_limits(node: &Node, room: &RoomKey) -> Option<RetentionLimits> {
-    let settings = node.context().settings();
+    let settings = node.state().settings();
     let policy = &settings.policy;
     let has_history = !is_internal(node, room) && (!room.room().is_empty() || policy.is_replay_room(room));
     Some(policy.show(room)).filter(|shown| shown.size > 0 && has_history)

@@ -70,7 +70,7 @@ async fn edit(caller: &Caller, message: Message, content: Option<Bytes>) -> Resu
     let Message { namespace, room, epoch, offset } = message;
     // This validates the namespace.
     drop(caller.emitter(&namespace)?);
-    let history = StoredHistory::of(caller.state.node.context());
+    let history = StoredHistory::of(&caller.state.context);
     let is_found = history.edit(&RoomKey::new(&namespace, &room), (&epoch, offset), content).await?;
     is_found
         .then_some(EditAnswer {})

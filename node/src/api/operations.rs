@@ -30,7 +30,7 @@ pub(crate) struct ClusterStatus {
 
 /// `GET /api/cluster`
 pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterStatus, ApiError> {
-    let node = caller.state.node.context();
+    let node = &caller.state.context;
     let (report, survey, relays) =
         tokio::join!(caller.state.cluster.cluster(), Survey::take(node), RelayReport::of_cluster(node));
     Ok(ClusterStatus { zones: survey.report(&report), report, relays })

@@ -124,8 +124,7 @@ impl Caller {
     /// Returns an emitter for the sockets of a user. In worker mode these are the sockets that a worker has identified,
     /// and those that it has added to the room `user:NAME` itself.
     fn user_target(&self, namespace: &str, user: &str) -> Result<Emitter, ApiError> {
-        let (emitter, context, room) =
-            (self.emitter(namespace)?, self.state.node.context(), [USER_ROOM, user].concat());
+        let (emitter, context, room) = (self.emitter(namespace)?, &self.state.context, [USER_ROOM, user].concat());
         if !context.settings().config.workers.enabled {
             return Ok(emitter.to(&room));
         }

@@ -118,7 +118,7 @@ pub(super) async fn publish(caller: Caller, publish: Publish) -> Result<PublishA
     if let Some(id) = &id {
         emitter = emitter.id(id);
     }
-    let shards = &caller.state.node.context().shards;
+    let shards = &caller.state.context.shards;
     let Some(rooms) = rooms else {
         let reply = send_with_others(shards, || emitter.publish(&event, &args)).await;
         return Ok(PublishAnswer::Room(reply.await?.into()));

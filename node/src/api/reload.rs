@@ -40,7 +40,7 @@ pub(super) async fn reload(caller: Caller, request: ReloadRequest) -> Result<Rel
     if request.timeout_s.is_some_and(|seconds| !(1..=3_600).contains(&seconds)) {
         return Err(ApiError::bad_request("timeout_s must lie between 1 and 3600"));
     }
-    let node = caller.state.node.context();
+    let node = &caller.state.context;
     let processes = node.settings().config.launch.as_ref().map(|launch| launch.processes);
     let processes =
         processes.ok_or_else(|| ApiError::conflict("this node runs no application: start it with `starling start`"))?;
@@ -63,5 +63,5 @@ pub(super) async fn reload(caller: Caller, request: ReloadRequest) -> Result<Rel
 
 /// `GET /api/reload`
 pub(super) async fn reloading(caller: Caller, query: ReloadQuery) -> Result<ReloadReport, ApiError> {
-    caller.state.node.context().reloads.report(query.id).ok_or_else(|| ApiError::not_found("there is no such reload"))
+    caller.state.context.reloads.report(query.id).ok_or_else(|| ApiError::not_found("there is no such reload"))
 }

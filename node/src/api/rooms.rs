@@ -216,9 +216,9 @@ pub(super) async fn erase(caller: Caller, Erase { room, namespace, retained }: E
     let node = &caller.state.node;
     drop(caller.emitter(&namespace)?);
     if room != EVERYONE {
-        node.context().names.room(&room).map_err(ApiError::bad_request)?;
+        node.state().names.room(&room).map_err(ApiError::bad_request)?;
     }
-    retained.iter().try_for_each(|name| node.context().names.room(name)).map_err(ApiError::bad_request)?;
+    retained.iter().try_for_each(|name| node.state().names.room(name)).map_err(ApiError::bad_request)?;
     let room = RoomKey::new(&namespace, &room);
     node.delete_values(&room, &retained).await?;
     Ok(node.delete_history(&room).await?.into())

@@ -101,10 +101,12 @@ fn threads() -> Vec<String> {
 }
 
 pub(super) fn state(loopback: bool) -> State {
+    let context = crate::app::parts_alone("", NoHandler).unwrap().0;
     State {
         health: Arc::new(Health::new(&threads(), start())),
         metrics: Arc::new(Metrics::new(&threads())),
-        node: Node::new(crate::app::parts_alone("", NoHandler).unwrap().0),
+        node: Node::new(context.clone()),
+        context,
         cluster: Arc::new(SingleNode),
         rebalance: Arc::new(FakeRebalance),
         stop: Arc::new(FakeStop::default()),

@@ -93,7 +93,7 @@ pub(super) async fn trace(caller: Caller, query: TraceQuery) -> Result<TraceRepo
     let as_address = search.as_ref().and_then(|text| text.parse().ok());
     let name = search.filter(|_| as_address.is_none());
     let filter = Filter { user, socket, connection, name, room, address: address.or(as_address) };
-    let (node, mut search) = (caller.state.node.context(), Search { filter, since, limit, kind, ..Search::default() });
+    let (node, mut search) = (&caller.state.context, Search { filter, since, limit, kind, ..Search::default() });
     let may_be_room = search.filter.room.is_some() || search.filter.name.is_some();
     if search.filter.is_empty() || (kind.is_some() && !may_be_room) {
         return Ok(collect(node, &search).await);
@@ -169,7 +169,7 @@ struct Follower {
 impl Follower {
     async fn poll(&mut self) -> Vec<Entry> {
         let mut all = Vec::new();
-        for (node, reply) in nodes::send::<Polled>(self.node.context(), &self.request).await {
+        for (node, reply) in nodes::send::<Polled>(self.node.state(), &self.request).await {
             let notice = self.notice(&node, reply.as_ref());
             let notice = notice.map(|text| Note::general(Kind::Notice, text).to_entry(clock::wall_us()));
             let entries = reply.flatten().into_iter().flat_map(|(_, entries)| entries).chain(notice);

@@ -32,7 +32,7 @@ pub(super) struct Count {
 /// `GET /api/count`
 pub(super) async fn count(caller: Caller, Count { namespace, room, timeout_ms }: Count) -> Result<RoomCount, ApiError> {
     let room = room_key(&caller, &namespace, room.as_deref())?;
-    Ok(room_users::count(caller.state.node.context(), &room, wait(timeout_ms)?).await)
+    Ok(room_users::count(&caller.state.context, &room, wait(timeout_ms)?).await)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -54,7 +54,7 @@ pub(super) struct Users {
 pub(super) async fn users(caller: Caller, params: Users) -> Result<UserPage, ApiError> {
     let Users { namespace, room, limit, cursor, timeout_ms } = params;
     let (room, page) = (room_key(&caller, &namespace, room.as_deref())?, page(limit, cursor.as_deref())?);
-    let context = caller.state.node.context();
+    let context = &caller.state.context;
     Ok(room_users::list(context, &room, page.after.to_owned(), page.limit as usize, wait(timeout_ms)?).await)
 }
 
@@ -69,7 +69,7 @@ fn wait(timeout_ms: Option<u64>) -> Result<Duration, ApiError> {
 /// The key of a room, or without one that of the whole namespace. Any string names a room of the workers.
 fn room_key(caller: &Caller, namespace: &str, room: Option<&str>) -> Result<RoomKey, ApiError> {
     drop(caller.emitter(namespace)?);
-    let context = caller.state.node.context();
+    let context = &caller.state.context;
     match room {
         None => Ok(RoomKey::new(namespace, EVERYONE)),
         Some(room) if context.settings().config.workers.enabled => Ok(rooms::room_key(namespace, room)),

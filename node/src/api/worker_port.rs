@@ -68,7 +68,7 @@ impl WorkerPort {
 
 /// Whether the caller has a worker key of the cluster's secret, and so can use the worker ports.
 pub(super) fn has_key(node: &Node, request: &Request) -> bool {
-    let settings = node.context().settings();
+    let settings = node.state().settings();
     let (Some(secret), Some(given)) = (settings.config.secret(), bearer(request.headers())) else { return false };
     // The time that a comparison of digests takes reveals nothing about the key.
     secret.keys(Role::Worker).iter().any(|key| Sha256::digest(&key.text) == Sha256::digest(given))
@@ -79,7 +79,7 @@ async fn require_key(Extract(node): Extract<Node>, request: Request, next: Next)
     if has_key(&node, &request) {
         return next.run(request).await;
     }
-    node.context().metrics.api_requests.of(ApiResult::Refused).inc();
+    node.state().metrics.api_requests.of(ApiResult::Refused).inc();
     warn_limited!("refused a request to the worker port without the worker key");
     ApiError::unauthorized("this port needs the worker key of STARLING_SECRET").into_response()
 }

@@ -35,7 +35,7 @@ pub(super) const LINK_PATH: &str = "/api/workers/link";
 
 /// `GET /api/workers`
 pub(super) async fn list(caller: Caller, _: Nothing) -> Result<WorkersReport, ApiError> {
-    Ok(directory::report(caller.state.node.context()).await)
+    Ok(directory::report(&caller.state.context).await)
 }
 
 /// `GET /api/workers/link`
@@ -50,14 +50,14 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
     }
     state.metrics.api_requests.of(ApiResult::Answered).inc();
     let port = port_for_caller(&state, &request);
-    let (node, upgrade) = (state.node.clone(), hyper::upgrade::on(&mut request));
-    state.node.context().workers.spawn(async move {
+    let (context, upgrade) = (state.context.clone(), hyper::upgrade::on(&mut request));
+    state.context.workers.spawn(async move {
         // An error means that the worker disconnected before the response.
         if let Some(socket) = upgrade.await.ok().and_then(LinkSocket::take) {
-            session::serve(node, socket, port).await;
+            session::serve(context, socket, port).await;
         }
     });
-    let identity = [("starling-node", state.node.context().node.0), ("starling-revision", REVISION)];
+    let identity = [("starling-node", state.context.node.0), ("starling-revision", REVISION)];
     (StatusCode::SWITCHING_PROTOCOLS, identity, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, PROTOCOL)])
         .into_response()
 }
@@ -77,14 +77,14 @@ fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {
 
 fn check_caller(state: &Shared, request: &Request) -> Result<(), ApiError> {
     request.extensions().get().copied().unwrap_or(CallerRole::NONE).require(Role::Worker)?;
-    if !state.node.context().settings().config.workers.enabled {
+    if !state.context.settings().config.workers.enabled {
         return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
     }
     Ok(())
 }
 
 fn check_running(state: &Shared) -> Result<(), ApiError> {
-    let context = state.node.context();
+    let context = &state.context;
     if !state.health.is(Condition::Listening) {
         return Err(Refused::new(Code::Overloaded, "this node is starting").into());
     }

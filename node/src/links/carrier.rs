@@ -28,7 +28,7 @@ use self::{outlet::Outlet, stamper::Stamper, task::Task};
 use super::directory::Port;
 use crate::{
     runtime::clock,
-    shard::handler::Node,
+    shard::context::Context,
     state::Mesh,
     worker::{
         ProtocolError,
@@ -55,7 +55,7 @@ type Outlets<'a> = SmallVec<[&'a Arc<Outlet>; 16]>;
 
 /// The carried links of one worker.
 pub(super) struct Carrier {
-    node: Node,
+    context: Arc<Context>,
     mesh: Mesh,
     home: Arc<Link>,
     port: Port,
@@ -69,11 +69,11 @@ pub(super) struct Carrier {
 
 impl Carrier {
     /// `None` unless this node carries the links of that worker.
-    pub(super) fn of(node: &Node, home: &Arc<Link>, port: Port) -> Option<Carrier> {
-        let mesh = node.context().mesh.clone().filter(|_| node.context().carries_links_of(home.hello()))?;
-        let (node, home, outlets) = (node.clone(), home.clone(), BTreeMap::new());
+    pub(super) fn of(context: &Arc<Context>, home: &Arc<Link>, port: Port) -> Option<Carrier> {
+        let mesh = context.mesh.clone().filter(|_| context.carries_links_of(home.hello()))?;
+        let (context, home, outlets) = (context.clone(), home.clone(), BTreeMap::new());
         let stamper = Stamper::new(home.hello().source());
-        Some(Carrier { node, mesh, home, port, outlets, shared: Vec::new(), stamper, has_news: false })
+        Some(Carrier { context, mesh, home, port, outlets, shared: Vec::new(), stamper, has_news: false })
     }
 
     /// Takes the whole frames from `buffer`, passes on those for other nodes, and adds the rest to `own`.
@@ -81,7 +81,7 @@ impl Carrier {
     /// A broadcast is thus handed to QUIC before this node sends the acks that follow it.
     pub(super) fn forward(&mut self, buffer: &mut BytesMut, own: &mut Commands) -> Result<(), ProtocolError> {
         let result = self.sort(buffer, own);
-        self.stamper.end_read(self.node.context().workers.causes());
+        self.stamper.end_read(self.context.workers.causes());
         if std::mem::take(&mut self.has_news) {
             self.flush();
         }
@@ -151,14 +151,14 @@ impl Carrier {
         }
         let outlet = Arc::new(Outlet::new(buffer_max));
         self.outlets.insert(link, outlet.clone());
-        let task = Task::new(self.node.clone(), self.home.clone(), link, peer, outlet);
-        self.node.context().workers.spawn(task.run(self.mesh.clone(), self.port));
+        let task = Task::new(self.context.clone(), self.home.clone(), link, peer, outlet);
+        self.context.workers.spawn(task.run(self.mesh.clone(), self.port));
         Ok(())
     }
 
     /// Puts a stamp before the first frames for all links in this read. The previous read has left none behind.
     fn stamp_all(&mut self) {
-        self.stamper.stamp_all(self.node.context().workers.causes(), &mut self.shared);
+        self.stamper.stamp_all(self.context.workers.causes(), &mut self.shared);
     }
 
     /// Stamps the frames for one link, if they need that.
@@ -167,7 +167,7 @@ impl Carrier {
             // Only the other links get this stamp. It names operations that the new link's node may never receive.
             self.stamp_all();
         } else if let Some(outlet) = self.outlets.get(&link).filter(|_| envelope::is_relay(frames)) {
-            let stamp = Bytes::from(self.stamper.stamp_one(self.node.context().workers.causes()));
+            let stamp = Bytes::from(self.stamper.stamp_one(self.context.workers.causes()));
             outlet.with_outbox(|outbox| outbox.push(stamp, false));
         }
     }
@@ -203,7 +203,7 @@ impl Carrier {
         let (urgent, others): (Outlets<'_>, Outlets<'_>) =
             self.outlets.values().partition(|outlet| outlet.with_outbox(|outbox| outbox.is_urgent()));
         self.mesh.transmit(|_| urgent.iter().chain(&others).for_each(|outlet| outlet.flush(hold, now)));
-        let pressure = &self.node.context().pressure;
+        let pressure = &self.context.pressure;
         self.outlets.values().for_each(|outlet| outlet.with_outbox(|outbox| outbox.follow_budget(pressure)));
     }
 }

@@ -34,7 +34,7 @@ use crate::{
         clock,
         time::{IDLE_TICK, next_tick},
     },
-    shard::{context::Context, handler::Node, trace::causes},
+    shard::{context::Context, trace::causes},
     state::{MeshStream, shutdown::Urgency},
     trace::{Kind, Note, Subject},
     worker::{batch::WorkerMessage, command::Hello, event::Event, link::Link},
@@ -47,11 +47,11 @@ const WORKER_BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// Serves a link that another node carries for one of its workers. It may be called on any thread.
 pub(crate) fn accept_carried(context: &Arc<Context>, carrier: NodeId, head: Bytes, stream: MeshStream) {
-    let (node, runtime) = (Node::new(context.clone()), context.threads.runtime(context.threads.admin()));
+    let (context, runtime) = (context.clone(), context.threads.runtime(context.threads.admin()));
     let _entered = runtime.enter();
     context.workers.spawn(async move {
-        match quic::accept(node.context(), carrier, &head, stream).await {
-            Ok((socket, port)) => serve(node, socket, port).await,
+        match quic::accept(&context, carrier, &head, stream).await {
+            Ok((socket, port)) => serve(context, socket, port).await,
             // Running workers dial every node that starts or stops, and report those that they cannot reach.
             Err(error) => tracing::debug!(%carrier, %error, "refused a carried link"),
         }
@@ -59,8 +59,12 @@ pub(crate) fn accept_carried(context: &Arc<Context>, carrier: NodeId, head: Byte
 }
 
 /// Serves a link until it ends.
-pub(crate) async fn serve(node: Node, LinkSocket { stream, rest, local, remote, carrier }: LinkSocket, port: Port) {
-    let (context, mut transport) = (node.context(), Transport::new(stream, &rest));
+pub(crate) async fn serve(
+    context: Arc<Context>,
+    LinkSocket { stream, rest, local, remote, carrier }: LinkSocket,
+    port: Port,
+) {
+    let (context, mut transport) = (&context, Transport::new(stream, &rest));
     let Some(hello) = context.workers.closing().run_until_cancelled(transport.read_hello(context)).await else {
         return;
     };
@@ -83,8 +87,8 @@ pub(crate) async fn serve(node: Node, LinkSocket { stream, rest, local, remote, 
         Ok(link) => link,
         Err(end) => return close(context, Some(transport), end, remote).await,
     };
-    transport.set_carrier(Carrier::of(&node, &link, port));
-    let transport = run(&node, &link, transport, &runtime, Directory::new(local, port)).await;
+    transport.set_carrier(Carrier::of(context, &link, port));
+    let transport = run(context, &link, transport, &runtime, Directory::new(local, port)).await;
     let (reason, message) = link.ended().await;
     remove(context, &link, reason);
     close(context, transport, (reason, message.to_owned()), remote).await;
@@ -114,15 +118,15 @@ fn open(context: &Context, mut hello: Hello, transport: &mut Transport) -> Resul
 
 /// Runs the transport on `runtime` until the link has ended. Returns the transport, unless its task has panicked.
 async fn run(
-    node: &Node,
+    context: &Arc<Context>,
     link: &Arc<Link>,
     mut transport: Transport,
     runtime: &Handle,
     directory: Directory,
 ) -> Option<Transport> {
-    let (context, (own_node, own_link)) = (node.context(), (node.clone(), link.clone()));
+    let (own_context, own_link) = (context.clone(), link.clone());
     let mut task = pin!(runtime.spawn(async move {
-        transport.run(own_node.context(), &own_link).await;
+        transport.run(&own_context, &own_link).await;
         transport
     }));
     let transport = crate::runtime::random::select! {

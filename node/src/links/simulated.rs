@@ -1,6 +1,6 @@
 //! A worker's link over a stream in memory.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use tokio::io::DuplexStream;
@@ -10,15 +10,15 @@ use super::{
     session,
     socket::{LinkSocket, Stream},
 };
-use crate::shard::handler::Node;
+use crate::shard::context::Context;
 
 impl Stream for DuplexStream {}
 
 /// Serves a link from after its HTTP upgrade.
-pub(crate) async fn serve(node: Node, stream: DuplexStream, local: SocketAddr, remote: SocketAddr) {
-    let port = if node.context().settings().config.secret().is_some() { Port::Worker } else { Port::Admin };
+pub(crate) async fn serve(context: Arc<Context>, stream: DuplexStream, local: SocketAddr, remote: SocketAddr) {
+    let port = if context.settings().config.secret().is_some() { Port::Worker } else { Port::Admin };
     session::serve(
-        node,
+        context,
         LinkSocket { stream: Box::new(stream), rest: Bytes::new(), local, remote, carrier: None },
         port,
     )

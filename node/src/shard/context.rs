@@ -2,14 +2,14 @@
 //!
 //! It is built once, before the first thread starts, and shared by all shards.
 
-use std::{any::Any, ops::Deref, sync::Arc};
+use std::{ops::Deref, sync::Arc};
 
 use protocol::sid::Sid;
 
 use super::{
     export::{Export, WebhookSink},
     handler::{
-        CallError, Emitter, Handler, Layer, Node,
+        CallError, Emitter, Handler, Layer,
         host::{NodeHost, SocketTask},
     },
     message::{HandlerMessage, Message},
@@ -97,15 +97,6 @@ impl NodeHost for Context {
 
     fn run_on_slot(&self, slot: u16, requester: Requester, task: SocketTask) {
         self.mailbox_of_slot(slot).send(Message::Handler(HandlerMessage::SocketlessTask { requester, task }));
-    }
-}
-
-impl Node {
-    /// The context behind this handle. The admin port gets it this way, because the public `api::State` cannot gain a
-    /// field.
-    pub(crate) fn context(&self) -> &Context {
-        let host: &dyn Any = self.host();
-        host.downcast_ref().unwrap_or_else(|| unreachable!("`Context` is the only `NodeHost`"))
     }
 }
 

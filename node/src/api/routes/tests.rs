@@ -29,7 +29,8 @@ async fn send(state: &State, method: &Method, path: &str, key: &str, body: Strin
 /// Sends a publish request while driving a single-shard gateway.
 async fn published(body: Value) -> (StatusCode, Value) {
     let (mut gateway, mut inbox) = gateway_with_inbox("limits.json_depth = 8", NoHandler).unwrap();
-    let state = State { node: Node::new(gateway.env().context.clone()), ..state(true) };
+    let context = gateway.env().context.clone();
+    let state = State { node: Node::new(context.clone()), context, ..state(true) };
     let work = async {
         loop {
             for message in inbox.recv().await {

@@ -158,7 +158,7 @@ pub(in crate::api) async fn activity(caller: Caller, request: ActivityRequest) -
     let seconds = period.div_ceil(POINTS_MAX).next_multiple_of(SAMPLE_SECONDS);
     let now = clock::wall_ms().saturating_sub(SAMPLING_MS) / 1_000;
     let steps = Steps { end: now - now % seconds, seconds, count: period.div_ceil(seconds) };
-    let node = caller.state.node.context();
+    let node = &caller.state.context;
     let (peers, missing_nodes) = request_all::<Vec<ActivityPoint>>(node, &PeerRequest::Activity(steps)).await;
     let mut sums = BTreeMap::<u64, ActivityPoint>::new();
     for point in peers.into_iter().flatten().chain(own(node, steps)) {

@@ -74,7 +74,7 @@ pub(super) fn own(node: &NodeState, total: bool) -> (u64, ByName) {
 
 /// `GET /api/events`
 pub(in crate::api) async fn events(caller: Caller, request: EventsRequest) -> Result<EventsReport, ApiError> {
-    let (node, total) = (caller.state.node.context(), request.total);
+    let (node, total) = (&caller.state.context, request.total);
     let (peers, missing_nodes) = request_all::<(u64, ByName)>(node, &PeerRequest::Events { total }).await;
     let (mut seconds, mut sums) = own(node, total);
     for (period, events) in peers {

@@ -64,7 +64,7 @@ async fn accept(
 ) -> Result<Receipt, ApiError> {
     super::check_caller(state, &request)?;
     super::check_running(state)?;
-    let context = state.node.context();
+    let context = &state.context;
     let Parameters { emitter, batch, retry } = serde_urlencoded::from_str(request.uri().query().unwrap_or_default())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
     let port = super::port_for_caller(state, &request);

@@ -36,7 +36,6 @@ use crate::{
         Shard,
         context::Context,
         gateway::Task,
-        handler,
         message::{AdminMessage, Message},
         recovery_task,
         transport::poll_reply::PollReply,
@@ -150,7 +149,7 @@ impl Node {
     pub(super) fn accept_link(&self, machine: usize) -> DuplexStream {
         let (near, far) = tokio::io::duplex(usize::MAX);
         let (local, remote) = (address(self.context.node.0.into()), address(machine));
-        self.tasks.spawn_local(simulated::serve(handler::Node::new(self.context.clone()), near, local, remote));
+        self.tasks.spawn_local(simulated::serve(self.context.clone(), near, local, remote));
         far
     }
 

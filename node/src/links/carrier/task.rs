@@ -31,7 +31,7 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::Evicted,
     runtime::time::sleep,
-    shard::handler::Node,
+    shard::context::Context,
     state::Mesh,
     worker::{
         decode::next_frame,
@@ -59,7 +59,7 @@ const NO_REPLY: &str = "the node does not reply over the mesh: it is paused or g
 type End = (EndCause, String);
 
 pub(super) struct Task {
-    node: Node,
+    context: Arc<Context>,
     home: Arc<Link>,
     link: u32,
     peer: NodeId,
@@ -71,12 +71,12 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub(super) fn new(node: Node, home: Arc<Link>, link: u32, peer: NodeId, outlet: Arc<Outlet>) -> Task {
-        Task { node, home, link, peer, outlet, has_received: false.into(), is_silent: false.into() }
+    pub(super) fn new(context: Arc<Context>, home: Arc<Link>, link: u32, peer: NodeId, outlet: Arc<Outlet>) -> Task {
+        Task { context, home, link, peer, outlet, has_received: false.into(), is_silent: false.into() }
     }
 
     pub(super) async fn run(self, mesh: Mesh, port: Port) {
-        let (context, link) = (self.node.context(), self.link);
+        let (context, link) = (&self.context, self.link);
         let dialled = tokio::select! {
             biased;
             _ = self.home.ended() => return,
@@ -110,7 +110,7 @@ impl Task {
             result = self.read(input) => end_of(result),
         };
         if cause != EndCause::Closed {
-            self.node.context().metrics.worker_carried_links_broken.inc();
+            self.context.metrics.worker_carried_links_broken.inc();
             warn_limited!(node = %self.peer, reason = message, "a worker's link over QUIC has ended");
         }
         (cause, message)
@@ -118,7 +118,7 @@ impl Task {
 
     fn abort_cause(&self) -> End {
         if let bytes @ 1.. = self.outlet.with_outbox(|outbox| outbox.evicted_bytes()) {
-            self.node.context().metrics.memory_evicted_bytes.of(Evicted::Backlog).inc_by(bytes as u64);
+            self.context.metrics.memory_evicted_bytes.of(Evicted::Backlog).inc_by(bytes as u64);
             (EndCause::Overflow, "the node reads too slowly, and this instance is short of memory".to_owned())
         } else if self.outlet.with_outbox(|outbox| outbox.phase()) == Phase::Overflowed {
             (EndCause::Overflow, "the node reads too slowly: more than maxBufferSize is waiting".to_owned())
@@ -171,7 +171,7 @@ impl Task {
 
     /// Returns when the peer has been silent for too long, or keeps this node from shutting down.
     async fn watch(&self) -> End {
-        let (context, mut mesh_silence) = (self.node.context(), PeerSilence::new(self.peer));
+        let (context, mut mesh_silence) = (&self.context, PeerSilence::new(self.peer));
         let (mut unanswered, mut draining, mut was_stalled) = (Duration::ZERO, Duration::ZERO, false);
         for tick in 1_u64.. {
             let without_packets = mesh_silence.after_tick(context, TICK).await;
@@ -208,7 +208,7 @@ impl Task {
     fn report_dropped(&self) {
         let count = self.outlet.with_outbox(Outbox::take_dropped);
         if count > 0 {
-            self.node.context().metrics.worker_carried_volatile_dropped.inc_by(count.into());
+            self.context.metrics.worker_carried_volatile_dropped.inc_by(count.into());
             self.home.send(Event::Dropped { link: self.link, count });
         }
     }

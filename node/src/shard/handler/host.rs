@@ -2,10 +2,7 @@
 //!
 //! They are traits because the calls go both ways: the gateway calls the handler, which operates on the gateway.
 
-use std::{
-    any::Any,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -88,8 +85,8 @@ pub(crate) trait SocketHost {
     fn remove_closed_listeners(&mut self, room: &RoomKey, now: Instant);
 }
 
-/// What a [`Node`] may use of its node, from any thread. Only the shards' `Context` implements it.
-pub(crate) trait NodeHost: Any + Send + Sync {
+/// What a [`Node`] may use of its node, from any thread. The shards' `Context` implements it.
+pub(crate) trait NodeHost: Send + Sync {
     fn state(&self) -> &NodeState;
     /// Whether clients can connect to a namespace.
     fn accepts(&self, namespace: &str) -> bool;

@@ -7,6 +7,7 @@
 use std::{fmt, sync::Arc};
 
 use super::{Ack, Args, EmitError, Socket, host::NodeHost, socket};
+use crate::state::NodeState;
 
 /// A handle to a running node. It is cheap to clone, and can be kept for later use on any thread.
 #[derive(Clone)]
@@ -32,6 +33,10 @@ impl Node {
 
     pub(crate) fn host(&self) -> &dyn NodeHost {
         &*self.host
+    }
+
+    pub(crate) fn state(&self) -> &NodeState {
+        self.host.state()
     }
 
     /// Whether clients can connect to a namespace.
