@@ -202,8 +202,7 @@ impl Mesh {
         }
     }
 
-    /// Opens a stream to a node, whose handler receives `head`. The peer must send first, and must support streams:
-    /// a node of 0.5.0 or earlier counts the attempt as a malformed request.
+    /// Opens a stream to a node, whose handler receives `head`. The peer must send first.
     pub fn open_stream(
         &self,
         to: NodeId,

@@ -35,7 +35,7 @@ use crate::{
     wire::header::{Decoder, FrameError, HEADER, Kind, frame, put_header},
 };
 
-/// The largest frame that is sent unfragmented, and the largest that nodes of earlier versions can receive.
+/// The largest frame that is sent unfragmented.
 pub const MAX_FRAME: usize = 2 << 20;
 /// The largest frame that a lane accepts, and the largest reply to a request.
 pub const MAX_MESSAGE: usize = 1 << 30;

@@ -66,7 +66,7 @@ pub use lane::{LANE_HARD_BYTES, LANE_SOFT_BYTES, LANE_SPARE_BYTES, MAX_FRAME, MA
 pub use pipe::{MAX_HEAD, Pipe, PipeError, PipeUse};
 pub use reception::Receiver;
 pub use refusals::RefusalReason;
-pub use request::{MAX_ANSWER, MAX_REQUEST};
+pub use request::MAX_REQUEST;
 pub use ring::Table;
 pub use seeds::SeedStatus;
 pub use stats::Stats;

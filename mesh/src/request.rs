@@ -34,8 +34,6 @@ use crate::{
 pub const MAX_REQUEST: usize = 1 << 20;
 /// The maximum size of the first frame on a bidirectional stream.
 pub(crate) const MAX_FIRST: usize = if MAX_REQUEST > MAX_ROSTER { MAX_REQUEST } else { MAX_ROSTER };
-/// The largest reply that nodes of earlier versions accept. This version accepts [`MAX_MESSAGE`].
-pub const MAX_ANSWER: usize = 8 << 20;
 /// A large reply is making progress if at least this many bytes are transferred per timeout.
 const PROGRESS_BYTES: usize = 1 << 20;
 /// The bytes that the pending requests to one peer may use, including overhead.

@@ -1,7 +1,7 @@
 //! Logs failed connections.
 //!
-//! Failures of authenticated peers are logged immediately. Those of unauthenticated clients are logged at most once per
-//! [`WARNING_INTERVAL`], so they cannot flood the log.
+//! Failures of unauthenticated clients are logged at most once per [`WARNING_INTERVAL`], so they cannot flood the log. So
+//! are those of each peer that has another key, service or release.
 
 use std::{
     collections::BTreeMap,
@@ -12,6 +12,7 @@ use std::{
 use crate::{
     close::{Failure, FailureKind},
     handshake::{Direction, Target},
+    refusals::RefusalReason,
 };
 
 /// The minimum interval between warnings about unauthenticated clients.
@@ -40,6 +41,18 @@ impl FailureLog {
             (FailureKind::OtherService, Direction::Dialled(Target { addr, .. }) | Direction::Accepted(addr)) => {
                 if self.is_due(addr, now) {
                     tracing::warn!(%addr, "refused a node of another service; give each service its own secret");
+                }
+            }
+            // The peer may have closed first, with a reason that names no remedy.
+            (FailureKind::Refused, Direction::Dialled(Target { addr, .. }) | Direction::Accepted(addr))
+                if failure.refusal == Some(RefusalReason::Version) =>
+            {
+                if self.is_due(addr, now) {
+                    tracing::warn!(
+                        %addr,
+                        reason,
+                        "refused a node of an incompatible release; if it is older than 0.7.0, upgrade it to 0.7.0 first"
+                    );
                 }
             }
             (FailureKind::Refused, _) => {

@@ -278,7 +278,7 @@ impl<H: Handler> State<H> {
     /// Makes the connection the link to its node.
     fn link(&mut self, authenticated: Authenticated, now: Instant) {
         let Authenticated { connection, hello, control } = authenticated;
-        let pipes = Pipes::new(hello.accepts_many_pipes());
+        let pipes = Pipes::new();
         let (observed, mut peer) = (hello.observed, hello.identity);
         let remote = connection.remote_address().ip().to_canonical();
         if peer.addr.ip().is_loopback() && !remote.is_loopback() {

@@ -1,4 +1,4 @@
-//! The zones of the cluster's processes. They follow the members in a roster, where earlier versions ignore them.
+//! The zones of the cluster's processes. They follow the members in a roster.
 //!
 //! ```text
 //! (node u16 | generation u64 | len u8 | zone, empty for none)*

@@ -11,9 +11,9 @@ use super::{FREE, PipeUse, WINDOW};
 
 /// The maximum number of open brief pipes from this node to one peer. Most of them carry waiting long-polls.
 const BRIEF: usize = 2_048;
-/// The lasting pipes for which every link has room, and the maximum to a peer whose stream limit is fixed.
+/// The lasting pipes for which every link has room.
 const LASTING: usize = 1_024;
-/// The maximum to any other peer. The application's memory limits them earlier.
+/// The maximum number of lasting pipes to one peer. The application's memory limits them earlier.
 const LASTING_MAX: usize = 1 << 18;
 /// The usual number of pipes: those for which every link has room.
 pub(crate) const PIPES: usize = BRIEF + LASTING;
@@ -34,10 +34,9 @@ pub(crate) struct Pipes {
 }
 
 impl Pipes {
-    /// More pipes to a peer without `accepts_many` would take the streams that requests need.
-    pub(crate) fn new(accepts_many: bool) -> Pipes {
+    pub(crate) fn new() -> Pipes {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
-        let open = [BRIEF, if accepts_many { LASTING_MAX } else { LASTING }].map(semaphore);
+        let open = [BRIEF, LASTING_MAX].map(semaphore);
         Pipes { open, budgets: [BUDGET; 2].map(semaphore), lasting: Arc::default() }
     }
 
@@ -151,15 +150,6 @@ mod tests {
     };
 
     use super::*;
-
-    #[test]
-    fn only_a_peer_that_accepts_many_pipes_gets_more_than_the_usual_number() {
-        let permits = |accepts_many| {
-            let pipes = Pipes::new(accepts_many);
-            (0..5_000).filter_map(|_| pipes.permit(PipeUse::Lasting)).collect::<Vec<_>>().len()
-        };
-        assert_eq!((permits(false), permits(true)), (1_024, 5_000));
-    }
 
     fn took(bytes: usize) -> [u8; 4] {
         u32::try_from(bytes).unwrap().to_be_bytes()

@@ -179,7 +179,7 @@ impl ColdStart {
     /// already advertised.
     pub(super) fn handle_orphaned(&mut self, number: u16, cx: &mut Context) {
         if self.note_own_holding(number, cx) {
-            self.send_holding(&cx.current_peers(), number, cx);
+            self.send_holding(&Vec::from_iter(cx.liveness.linked()), number, cx);
         }
     }
 

@@ -158,7 +158,7 @@ impl Context {
     fn send_notices(&mut self) {
         let (state_due, advanced) = (self.stores.tick(), self.stats.progress.take_unreported());
         let lane_slot = u16::from(self.config.shard);
-        for node in self.current_peers() {
+        for node in Vec::from_iter(self.liveness.linked()) {
             if state_due {
                 self.send_store_state(node, lane_slot);
             }
@@ -174,21 +174,5 @@ impl Context {
             self.send(node, slot, Notice::AppliesRemovals.encode());
             self.send(node, slot, Notice::Store { failed: self.stores.has_failed() }.encode());
         }
-    }
-
-    /// Whether the store of every linked peer applies [`Frame::removes`].
-    pub(super) fn peers_apply_removals(&self) -> bool {
-        self.liveness.linked().all(|node| self.stores.applies_removals(node))
-    }
-
-    /// Whether every member, linked or not, is known to apply edits.
-    pub(super) fn members_apply_edits(&self) -> bool {
-        let is_upgraded = |node| node == self.config.node || self.stores.has_applied_removals(node);
-        self.peers_apply_removals() && self.liveness.members().all(is_upgraded)
-    }
-
-    /// The linked peers whose version understands [`Notice`] messages.
-    pub(super) fn current_peers(&self) -> Vec<NodeId> {
-        self.liveness.linked().filter(|node| self.stores.is_current(*node)).collect()
     }
 }

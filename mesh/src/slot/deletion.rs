@@ -16,11 +16,6 @@ use crate::{
 };
 
 impl Slots {
-    /// Whether the version of every linked node applies [`Slots::handle_delete`].
-    pub fn can_delete(&self) -> bool {
-        self.cx.peers_apply_removals()
-    }
-
     /// Deletes the history of `room`. The reply is `Answer::Published`.
     pub fn handle_delete(&mut self, room: RoomKey, request_id: RequestId, now: Instant, now_ms: u64) {
         let (flags, id, from) = (FLAG_DELETION | FLAG_HISTORY_ONLY, ByteString::new(), ByteString::new());

@@ -279,7 +279,7 @@ impl Slots {
         let (notice, body) = Notice::decode(bytes)?;
         match notice {
             Notice::Store { failed } => self.cx.stores.note_peer(from, failed),
-            Notice::AppliesRemovals => self.cx.stores.note_applies_removals(from),
+            Notice::AppliesRemovals => {}
             Notice::Edited { slot, .. } => {
                 if let Some(subscriber) = self.slots.subscriber_mut(slot) {
                     subscriber.handle_edited(notice);

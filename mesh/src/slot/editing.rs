@@ -19,11 +19,6 @@ use crate::wire::{
 };
 
 impl Slots {
-    /// Whether the version of every member applies [`Slots::handle_edit`] and [`Slots::handle_restore`].
-    pub fn can_edit(&self) -> bool {
-        self.cx.members_apply_edits()
-    }
-
     /// Gives `message` the payload `content`, or removes it. `read_at` has the epoch and the head of the scan that
     /// returned it. The reply is `Answer::Published`. After `Refusal::Overloaded`, the message must be read again.
     pub fn handle_edit(
@@ -40,12 +35,10 @@ impl Slots {
         self.publish_frame(record, request_id, true, now, now_ms);
     }
 
-    /// On the owner: refuses an edit that a peer would not apply, and a restore that would crowd out new messages.
+    /// On the owner: refuses a restore that would crowd out new messages.
     pub(super) fn admits_rewrite(&self, frame: &Frame) -> Result<(), Refusal> {
         let begins_batch = frame.is_restored() && frame.n == 0 && frame.origin.shard != MERGED;
-        let must_wait =
-            (begins_batch && self.cx.stores.backfill_window() == 0) || (frame.room.holds_edits() && !self.can_edit());
-        if must_wait { Err(RETRY_SOON) } else { Ok(()) }
+        if begins_batch && self.cx.stores.backfill_window() == 0 { Err(RETRY_SOON) } else { Ok(()) }
     }
 }
 

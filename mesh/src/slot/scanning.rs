@@ -22,7 +22,7 @@ use crate::{
     wire::{message::Frame, request::Request},
 };
 
-/// Starts a scan in the body of a `Request::Copy`. No backfill request starts like this, so earlier versions refuse it.
+/// Starts a scan in the body of a `Request::Copy`. No backfill request starts like this.
 const PREFIX: [u8; 21] = [u8::MAX; 21];
 
 /// A request for one page of a slot.

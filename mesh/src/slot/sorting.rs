@@ -115,7 +115,7 @@ impl Slots {
 
     /// Whether an owned slot may have merged messages that a sort has yet to put in order.
     pub(super) fn awaits_sort(&self, number: u16) -> bool {
-        !self.cx.disk.is_sorted(number) && self.cx.stores.is_attached() && self.cx.peers_apply_removals()
+        !self.cx.disk.is_sorted(number) && self.cx.stores.is_attached()
     }
 
     fn start_sorts(&mut self) {
@@ -125,7 +125,9 @@ impl Slots {
             let is_stable = self.terms.rival(number).is_none()
                 && (self.terms.is_alone(number) || self.terms.has_replica_in_sync(number, &self.cx));
             let has_room = self.cx.stores.backfill_window() > 0;
-            if (is_stable && has_room && self.may_sort(number) && self.cx.peers_apply_removals())
+            if is_stable
+                && has_room
+                && self.may_sort(number)
                 && let Some(owner_state) = self.terms.as_owner_mut(number)
                 && self.sorting.running.insert(number)
             {

@@ -127,7 +127,7 @@ impl Slots {
 
     /// Advertises the slots that have history but no owner, and opens those that this node was chosen to own.
     fn tick_dormant(&mut self, now: Instant, now_ms: u64) {
-        let peers = self.cx.current_peers();
+        let peers = Vec::from_iter(self.cx.liveness.linked());
         for number in self.cold_start.begin_tick() {
             if self.cold_start.tick_slot(number, &peers, &self.terms, &mut self.cx) {
                 self.open_ownerless(number, now, now_ms);

@@ -22,12 +22,10 @@ use foca::{Member, State};
 
 use crate::{LANES, NodeId, SLOTS, config::MAX_NAME, identity::Identity, wire::header::FrameError};
 
-/// The oldest link protocol version that this build supports.
-pub(crate) const PROTOCOL_OLDEST: u16 = 1;
+/// The oldest link protocol version that this build supports. The releases before 0.7.0 have only version 1.
+pub(crate) const PROTOCOL_OLDEST: u16 = 2;
 /// The newest link protocol version that this build supports. Two nodes use the newest common version.
 pub(crate) const PROTOCOL_NEWEST: u16 = 2;
-/// The version from which a node grants streams for any number of lasting pipes. It has the encodings of version 1.
-const PROTOCOL_MANY_PIPES: u16 = 2;
 /// The maximum size of an encoded hello.
 pub(crate) const MAX_HELLO: usize = 1024;
 /// The maximum size of an encoded roster; a thousand members need a tenth of it.
@@ -51,7 +49,7 @@ pub(crate) struct Hello {
     pub(crate) observed: SocketAddr,
     /// The sender's identity.
     pub(crate) identity: Identity,
-    /// Present if the sender refuses the nodes of other services. Nodes up to 0.5.0 ignore it.
+    /// Present if the sender refuses the nodes of other services.
     pub(crate) seeds: Option<SeedSummary>,
 }
 
@@ -100,16 +98,14 @@ impl Hello {
     /// The reason why the sender is incompatible with this node, if it is.
     pub(crate) fn incompatibility(&self) -> Option<String> {
         let (oldest, newest) = self.protocol;
-        if oldest > PROTOCOL_NEWEST || newest < PROTOCOL_OLDEST {
+        if newest < PROTOCOL_OLDEST {
+            return Some("is older than 0.7.0: upgrade all nodes to 0.7.0 first".to_owned());
+        }
+        if oldest > PROTOCOL_NEWEST {
             return Some(format!("speaks protocols {oldest} to {newest}, we {PROTOCOL_OLDEST} to {PROTOCOL_NEWEST}"));
         }
         (self.slots != SLOTS || self.lanes != LANES)
             .then(|| format!("has {} slots and {} lanes, we {SLOTS} and {LANES}", self.slots, self.lanes))
-    }
-
-    /// Whether the sender raises its stream limit with the number of lasting pipes.
-    pub(crate) fn accepts_many_pipes(&self) -> bool {
-        self.protocol.1 >= PROTOCOL_MANY_PIPES
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -340,10 +336,11 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_of_version_1_is_compatible_but_has_a_fixed_number_of_pipes() {
+    fn a_peer_of_0_7_0_is_compatible_and_an_older_one_is_not() {
         let hello = Hello::new(identity(), "[::1]:9".parse().unwrap());
-        let old = Hello { protocol: (1, 1), ..hello.clone() };
-        assert_eq!((old.incompatibility(), old.accepts_many_pipes(), hello.accepts_many_pipes()), (None, false, true));
+        let refusal = |protocol| Hello { protocol, ..hello.clone() }.incompatibility();
+        assert_eq!((hello.protocol, refusal((1, 2))), ((2, 2), None));
+        assert!(refusal((1, 1)).unwrap().contains("upgrade all nodes to 0.7.0"));
     }
 
     proptest! {

@@ -22,8 +22,7 @@ pub enum What {
     Post,
     /// A WebSocket upgrade. After [`Word::Heard`], its bytes flow in both directions.
     Upgrade,
-    /// Disconnect the client, because the node that relays its WebSocket is stopping. There is no reply. Earlier
-    /// versions do not know this variant; the WebSocket then closes when the relaying node exits.
+    /// Disconnect the client, because the node that relays its WebSocket is stopping. There is no reply.
     Leave,
 }
 
@@ -43,7 +42,7 @@ impl std::fmt::Debug for Errand<'_> {
 }
 
 /// The head of a pipe for a WebSocket whose client offers `permessage-deflate`. It takes the place of an [`Errand`] with
-/// [`What::Upgrade`]. A node that does not compress, or does not know this head, resets the pipe.
+/// [`What::Upgrade`]. A node that does not compress resets the pipe.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CompressedUpgrade<'a> {
     /// The base-2 logarithm of the largest window that the client accepts.
@@ -69,7 +68,7 @@ impl<'a> CompressedUpgrade<'a> {
 }
 
 /// The head of a pipe for a WebSocket whose request has neither `User-Agent` nor `Sec-WebSocket-Extensions`. It takes
-/// the place of an [`Errand`] with [`What::Upgrade`]. A node that does not know this head resets the pipe.
+/// the place of an [`Errand`] with [`What::Upgrade`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BareUpgrade<'a> {
@@ -98,7 +97,7 @@ impl<'a> BareUpgrade<'a> {
 }
 
 /// The head of a pipe on which the node that has received an upgrade requests the session itself. The application
-/// defines what follows. A node that does not know this head resets the pipe.
+/// defines what follows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MoveRequest<'a> {

@@ -46,8 +46,7 @@ pub(crate) enum Kind {
     Stream = 0x0c,
     /// One frame of the application.
     Application = 0x10,
-    /// Part of a frame of the application that exceeds `MAX_FRAME`: `bytes that follow u32 | bytes`. Earlier versions
-    /// skip it.
+    /// Part of a frame of the application that exceeds `MAX_FRAME`: `bytes that follow u32 | bytes`.
     Fragment = 0x11,
 }
 

@@ -1,7 +1,6 @@
 //! Notices about a node's store: whether it works, what it holds of slots without an owner, and backfill progress.
 //!
-//! Layout: `kind u8 (0x26) | bincode | body`. Version 0.1 skips this kind and never sends it, so a notice also shows that its
-//! sender serves incremental backfill.
+//! Layout: `kind u8 (0x26) | bincode | body`.
 
 use bincode::{BorrowDecode, Encode};
 use bytes::Bytes;
@@ -26,7 +25,7 @@ pub(crate) enum Notice {
     Progress,
     /// The sender's stored data for a slot that has no owner. Repeated until the slot has one.
     Holding { slot: u16, holding: Holding },
-    /// The sender's store applies `Frame::removes`. Sent with `Store`. Earlier versions skip it.
+    /// Sent with `Store`, for nodes of 0.7.0. Without it, they refuse edits and backups, and delete by tombstone.
     AppliesRemovals,
     /// From the owner to a subscriber: messages of the room with this hash may have been edited since it cached them.
     Edited { slot: u16, room: u64 },
@@ -96,7 +95,7 @@ impl Stopped {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::{address::Address, message::LaneMessage};
+    use crate::wire::address::Address;
 
     #[test]
     fn notices_have_fixed_bytes_and_reach_the_right_shards() {
@@ -118,10 +117,5 @@ mod tests {
             assert_eq!(Notice::decode(bytes), Ok((notice, &[][..])));
             assert_eq!(Address::peek(&notice.encode()), Ok(address));
         }
-    }
-
-    #[test]
-    fn the_decoder_of_wire_1_skips_a_notice() {
-        assert!(LaneMessage::decode(&Notice::Progress.encode()).unwrap_err().is_newer());
     }
 }

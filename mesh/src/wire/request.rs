@@ -68,7 +68,7 @@ pub enum Request<'a> {
         /// The requesting node's state of the set.
         said: &'a [u8],
     },
-    /// The node's load. The reply is `Load`; versions that do not know this request refuse it.
+    /// The node's load. The reply is `Load`.
     Load,
 }
 

@@ -153,7 +153,7 @@ fn large_frames_and_replies_arrive_intact_and_in_order() {
     assert_eq!(second.mesh.received_bytes(NodeId(0), 0), frames.iter().map(|frame| frame.len() as u64).sum::<u64>());
 
     let reply = first.request(1, "huge", Duration::from_secs(10));
-    assert_eq!(reply.map(|reply| reply.len()), Ok(3 * mesh::MAX_ANSWER));
+    assert_eq!(reply.map(|reply| reply.len()), Ok(3 * crate::common::LARGE_REPLY_BYTES));
 }
 
 #[test]

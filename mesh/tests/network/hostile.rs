@@ -197,10 +197,11 @@ fn unauthenticated_and_incompatible_peers_are_refused_with_a_reason() {
 
         let peer = RawPeer::new(&key(), 9);
         let cases = [
-            (frame(HELLO, &hello(9, 10, 4096, 9, 1)), RefusalReason::Version, "speaks protocols 9 to 10, we 1 to 2"),
-            (frame(HELLO, &hello(1, 1, 1024, 9, 1)), RefusalReason::Version, "has 1024 slots and 4 lanes"),
-            (frame(HELLO, &hello(1, 1, 4096, 1, 1)), RefusalReason::Identity, "not node 1's"),
-            (frame(HELLO, &hello(1, 1, 4096, 9, 1)[..20]), RefusalReason::Malformed, "malformed hello"),
+            (frame(HELLO, &hello(9, 10, 4096, 9, 1)), RefusalReason::Version, "speaks protocols 9 to 10, we 2 to 2"),
+            (frame(HELLO, &hello(1, 1, 4096, 9, 1)), RefusalReason::Version, "upgrade all nodes to 0.7.0"),
+            (frame(HELLO, &hello(2, 2, 1024, 9, 1)), RefusalReason::Version, "has 1024 slots and 4 lanes"),
+            (frame(HELLO, &hello(2, 2, 4096, 1, 1)), RefusalReason::Identity, "not node 1's"),
+            (frame(HELLO, &hello(2, 2, 4096, 9, 1)[..20]), RefusalReason::Malformed, "malformed hello"),
             (raw(u32::MAX, HELLO, 1, 0, b""), RefusalReason::Malformed, "frame of 4294967295 bytes where 1024"),
             (raw(0, HELLO, 9, 0, b""), RefusalReason::Malformed, "unknown version 9"),
             (frame(APPLICATION, b"too early"), RefusalReason::Malformed, "Application where Hello was due"),

@@ -14,7 +14,7 @@ use crate::{
 pub(crate) const KIND: &str = "relays";
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The WebSockets of the nodes that have replied. Nodes before 0.7.0 do not reply.
+/// The WebSockets of the nodes that have replied.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct RelayReport {

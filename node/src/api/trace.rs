@@ -116,7 +116,7 @@ pub(super) async fn trace(caller: Caller, query: TraceQuery) -> Result<TraceRepo
 
 async fn collect(node: &NodeState, search: &Search) -> TraceReport {
     let mut report = TraceReport::default();
-    for (name, excerpt) in nodes::send::<Excerpt>(node, &Request::search(search.clone())).await {
+    for (name, excerpt) in nodes::send::<Excerpt>(node, &Request::Search(search.clone())).await {
         let Some(Excerpt { entries, truncated, complete_since, closes_since }) = excerpt else {
             report.missing_nodes.push(name);
             continue;
@@ -145,7 +145,7 @@ pub(super) async fn follow(
     // The time is unique enough without randomness.
     let _ = random::fill(&mut id);
     let filter = Filter { user, socket, address, room, ..Filter::default() };
-    let request = Request::poll(Subscription { id: u64::from_be_bytes(id), filter, payloads });
+    let request = Request::Poll(Subscription { id: u64::from_be_bytes(id), filter, payloads });
     let (node, _permit) = (caller.state.node.clone(), tap::permit(&caller)?);
     let mut follower = Follower { node, request, started: BTreeSet::new(), missing: BTreeSet::new(), _permit };
     let first = follower.poll().await;

@@ -1,7 +1,7 @@
 //! What the application is doing, over all nodes: `GET /api/events` and `GET /api/activity`, and the task that keeps
 //! their data.
 //!
-//! Invariants: no shard takes part in a request; a node that does not reply, such as an older release, is named.
+//! Invariants: no shard takes part in a request; a node that does not reply is named.
 
 pub(crate) mod activity;
 pub(crate) mod events;

@@ -1,11 +1,9 @@
 //! `starling restart` and `starling reload`: replace the processes of the application, and wait.
-//!
-//! Invariant: a request has only the fields that it needs, so the commands also work with a node of an older release.
 
 use std::{env, thread::sleep, time::Duration};
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     Exit,
@@ -42,7 +40,7 @@ pub(super) fn run(arguments: ReloadArgs, is_restart: bool) -> Exit {
         Ok(reply) => reply,
         Err(error) => return fail(format_args!("{error:#}")),
     };
-    let mut request = json!({"stop_first": stop_first || is_restart});
+    let mut request = json!({"stop_first": stop_first || is_restart, "restart": is_restart, "force": force});
     if let Some(seconds) = timeout {
         request["timeout_s"] = json!(seconds);
     }
@@ -52,20 +50,8 @@ pub(super) fn run(arguments: ReloadArgs, is_restart: bool) -> Exit {
             print_error(format_args!("the new environment lacks {}", reply.removed.join(", ")));
         }
     }
-    let begun = begin(&node, &request, [("restart", is_restart), ("force", force)]);
+    let begun = admin_client::post(&node, "/api/reload", &request);
     node.exit_code(begun.and_then(|report| follow(&node, report, if is_restart { "restarting" } else { "reloading" })))
-}
-
-/// A node of 0.3.0 refuses the `switches`. It checks nothing that `force` overrides, and restarts one process at a time.
-fn begin(node: &AdminArgs, request: &Value, switches: [(&str, bool); 2]) -> Result<ReloadReport, AdminError> {
-    let mut extended = request.clone();
-    for (name, _) in switches.into_iter().filter(|(_, is_on)| *is_on) {
-        extended[name] = json!(true);
-    }
-    match admin_client::post(node, "/api/reload", &extended) {
-        Err(AdminError::Refused { status: 400, .. }) => admin_client::post(node, "/api/reload", request),
-        result => result,
-    }
 }
 
 fn follow(node: &AdminArgs, mut report: ReloadReport, verb: &str) -> Result<Exit, AdminError> {

@@ -75,7 +75,7 @@ async fn reload_if_changed(path: &Path, used: &mut Vec<String>, context: &Contex
     Ok(true)
 }
 
-/// Sends a request to every linked peer, and returns the replies. Nodes of version 0.1.0 refuse these requests.
+/// Sends a request to every linked peer, and returns the replies.
 async fn request_all(node: &NodeState, kind: &str) -> Vec<(NodeId, Bytes)> {
     let Some(mesh) = &node.mesh else { return Vec::new() };
     let call = &node.peer_call(kind, &[], REQUEST_TIMEOUT);

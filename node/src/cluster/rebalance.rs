@@ -171,7 +171,7 @@ impl Coordinator {
         report
     }
 
-    /// Sends a command to one node. A node of an earlier version does not know the command and does not reply.
+    /// Sends a command to one node.
     async fn send_command(&self, node: NodeId, balance: Balance) -> Option<RebalanceProgress> {
         let context = &self.context;
         if let (Balance::Begin { target, limit, over_ms }, motive @ Some(_)) = (balance, self.motive) {

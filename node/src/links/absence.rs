@@ -9,11 +9,10 @@ use std::{
 
 use bytes::BytesMut;
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream::FuturesUnordered};
-use mesh::{NodeId, RequestError};
+use mesh::NodeId;
 use tokio::task::unconstrained;
 
 use super::{
-    directory,
     dispatch::Dispatcher,
     stand_in::{self, hello},
 };
@@ -47,7 +46,7 @@ pub(crate) async fn watch(context: &Context) {
     loop {
         context.workers.tails().tick(clock::now());
         let has_changed = std::mem::replace(&mut view, mesh.view().version) != view;
-        let has_absent = context.workers.continuity().needs_review();
+        let has_absent = context.workers.continuity().awaits_return(clock::now());
         if has_changed || has_absent || due <= clock::now() {
             let is_settled = compare(context, serving_since).await;
             due = clock::now() + if is_settled { IDLE_INTERVAL } else { Duration::ZERO };
@@ -60,8 +59,7 @@ pub(crate) async fn watch(context: &Context) {
 async fn compare(context: &Context, serving_since: Instant) -> bool {
     let (began, peers) = (clock::now(), context.live_peers());
     let replies = join_all(peers.iter().map(|node| audit::heads(context, *node))).await;
-    let has_old_peers = replies.iter().any(|reply| matches!(reply, Err(RequestError::Refused)));
-    let mut is_settled = replies.iter().all(|reply| matches!(reply, Ok(_) | Err(RequestError::Refused)));
+    let mut is_settled = replies.iter().all(Result::is_ok);
     let mut senders = BTreeMap::<String, Vec<(NodeId, Head)>>::new();
     for (node, heads) in peers.into_iter().zip(replies) {
         for head in heads.unwrap_or_default() {
@@ -70,16 +68,6 @@ async fn compare(context: &Context, serving_since: Instant) -> bool {
     }
     for heads in senders.values() {
         is_settled &= !catch_up(context, heads, began.saturating_duration_since(serving_since)).await;
-    }
-    let mut reports = Vec::new();
-    if has_old_peers {
-        let workers = directory::of_peers(context).await.flat_map(|node| node.workers);
-        let without_tail = workers.filter(|worker| !senders.contains_key(&worker.id));
-        reports.extend(without_tail.filter_map(|worker| Some((worker.id, worker.position?))));
-    }
-    let gaps = context.workers.continuity().review(&reports, began);
-    for (sender, position) in gaps {
-        report_gap(context, &sender, position);
     }
     is_settled
 }

@@ -121,7 +121,7 @@ pub(crate) struct WorkerReport {
     pub(crate) name: String,
     /// `active`, `standby`, `stopping`, `job` if it gets no clients, or `slow` if it has missed its pings or has no credit.
     pub(crate) state: String,
-    /// `local` for a process of this instance, `quic` for a link that its own node carries, or `tcp`. Absent at an older node.
+    /// `local` for a process of this instance, `quic` for a link that its own node carries, or `tcp`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) transport: Option<String>,
     /// Its client connections on this node.
@@ -134,10 +134,10 @@ pub(crate) struct WorkerReport {
     /// The number of its last broadcast or bulk operation on this link. Absent while it misses its pings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) position: Option<u64>,
-    /// How long its event loop has been blocked since it linked, in milliseconds. Absent for an older worker.
+    /// How long its event loop has been blocked since it linked, in milliseconds. Absent until it has reported that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocked_ms: Option<u64>,
-    /// How long a client's packet waits for it now, in milliseconds. Absent for an older worker, and on a carried link.
+    /// How long a client's packet waits for it now, in milliseconds. Absent on a carried link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) wait_ms: Option<u64>,
     /// The event whose handlers have recently run longest. Present only while the wait is at least a second.

@@ -13,7 +13,6 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::RequestError;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{self, Peer};
@@ -127,12 +126,7 @@ fn is_closer<'a>(
 }
 
 async fn request(node: &NodeState, peer: Peer) -> Option<(Peer, Machine)> {
-    let machine = match node.peer_call(KIND, &[], REQUEST_TIMEOUT).query(peer.0).await {
-        Ok(machine) => machine,
-        // A node of an earlier release is known by its address alone.
-        Err(RequestError::Refused) => Machine::default(),
-        Err(_) => return None,
-    };
+    let machine: Machine = node.peer_call(KIND, &[], REQUEST_TIMEOUT).query(peer.0).await.ok()?;
     Some((peer, Machine { address: Some(peer.2.to_canonical()), ..machine }))
 }
 

@@ -13,7 +13,6 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mesh::RequestError;
 
 use super::{
     absence,
@@ -84,8 +83,7 @@ impl Doubt {
         for link in context.workers.links() {
             self.senders.entry(link.hello().id.clone()).and_modify(|last| *last = link);
         }
-        // For a peer that keeps no tails, `absence` compares the positions of its workers instead.
-        if replies.iter().any(|reply| matches!(reply, Ok(_) | Err(RequestError::Refused))) {
+        if replies.iter().any(Result::is_ok) {
             let heads: Vec<Head> = replies.into_iter().flatten().flatten().collect();
             self.senders.retain(|id, link| heads.iter().any(|head| head.sender == *id && lacks(context, link, head)));
             self.since = clock::now();

@@ -1,7 +1,6 @@
 //! Remembers on every node that the application handles `online` and `offline`.
 //!
-//! A node that starts while all workers are down must still renew the records of who is online. This is a set of its
-//! own, because a node of release 0.2.0 refuses the set of `vetting` if it has an unknown entry.
+//! A node that starts while all workers are down must still renew the records of who is online.
 
 use crate::{shard::context::Context, state::replicated_set::ReplicatedSet, worker::batch::WorkerMessage};
 

@@ -131,7 +131,7 @@ label! {
         Gone = "gone", "The node, or that incarnation of it, is gone: Session ID unknown.";
         Busy = "busy", "Too many requests are already forwarded to that node: 503.";
         Late = "late", "No response in time: Session ID unknown.";
-        Lost = "lost", "The link broke, or that node does not know the request: Session ID unknown.";
+        Lost = "lost", "The link broke, or that node reset the pipe: Session ID unknown.";
         Abandoned = "abandoned", "The client disconnected, or its request body was refused.";
     }
 }

@@ -31,7 +31,7 @@ const SALT_BYTES: usize = 16;
 /// The settings of the application's HTTPS server. It has a secret, and therefore no `Debug`.
 #[derive(Default, Deserialize)]
 pub(crate) struct TicketSettings {
-    /// It follows from the server's ticket keys. Earlier worker packages send none.
+    /// It follows from the server's ticket keys.
     secret: Option<String>,
     seconds: Option<u32>,
 }

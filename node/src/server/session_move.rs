@@ -75,7 +75,6 @@ pub(super) async fn take(shard: &Rc<Shard>, sid: Sid) -> Result<Sid, RelayCause>
     let first = match received {
         Some(Step::Handshake(first)) => first,
         Some(Step::Stays(cause)) => return Err(RelayCause::parse(&cause)),
-        // A node of an earlier release resets the pipe.
         Some(Step::Opened(_) | Step::Moved) | None => return Err(RelayCause::Version),
     };
     let opened = timeout(MOVE_TIMEOUT, reopen(shard, &first)).await.unwrap_or(Err(RelayCause::Unavailable));

@@ -31,12 +31,11 @@ pub(crate) const PAGE_MAX: u32 = 1_000;
 /// Maximum size of one page in bytes, both per node and after merging.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Among the exceptions of a disconnect in the mesh protocol, marks [`DisconnectScope::Client`]. An older node finds no
-/// such room, and only closes the connection.
+/// Among the exceptions of a disconnect in the mesh protocol, marks [`DisconnectScope::Client`].
 const WHOLE_CLIENT: &[u8] = b"\x01client";
 
 /// Marks a flush command in the mesh protocol. A flush is encoded as a leave of this invalid room name and of each
-/// flushed room prefixed with it. An older node finds no such rooms, and changes nothing.
+/// flushed room prefixed with it.
 const FLUSH: &str = "\0";
 
 /// The action that a command applies to each selected socket.

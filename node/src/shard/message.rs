@@ -205,8 +205,6 @@ pub(crate) enum StoredReply {
     Page(History),
     Committed,
     Refused(Refusal),
-    /// Nothing was done, because the version of another node lacks the operation.
-    Unsupported,
 }
 
 impl Weigh for Message {

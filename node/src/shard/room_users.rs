@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{runtime::clock, state::peer_call::json};
 
-/// The kind of the mesh request. A node of release 0.2.0 refuses it, which makes the result incomplete.
+/// The kind of the mesh request.
 pub(crate) const KIND: &str = "room-users";
 /// The most users in one page.
 pub(crate) const PAGE_MAX: usize = 1_000;

@@ -20,8 +20,6 @@ use crate::{
     runtime::{clock, pressure::Level},
 };
 
-/// How long a node that has just linked gets to report what its version supports.
-const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an edit waits for a failover, a sort or other edits of its message.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(20);
@@ -57,9 +55,10 @@ impl<'a> StoredHistory<'a> {
         Ok(self.call(slot, StoredRequest::Restore(frames)).await?.1)
     }
 
-    /// Appends the record of a deletion. Returns `false` if the version of a linked node would not apply it.
-    pub(crate) async fn try_delete(self, room: &RoomKey) -> Result<bool, Refused> {
-        Ok(self.send(room.slot(), StoredRequest::Delete(room.clone())).await?.is_some())
+    /// Appends the record of a deletion.
+    pub(crate) async fn delete(self, room: &RoomKey) -> Result<(), Refused> {
+        self.send(room.slot(), StoredRequest::Delete(room.clone())).await?;
+        Ok(())
     }
 
     /// Gives the message at a position the payload `content`, or removes it. Returns `false` if there is no such
@@ -99,42 +98,28 @@ impl<'a> StoredHistory<'a> {
         Ok(true)
     }
 
-    /// Like [`StoredHistory::send`], for an operation that has no substitute in earlier versions.
+    /// Like [`StoredHistory::send`], but refuses while the node is overloaded.
     async fn call(self, slot: u16, request: StoredRequest) -> Result<(StoredReply, usize), Refused> {
         if self.0.mailbox_of_slot(slot).is_full() || self.0.pressure.level() >= Level::Publishes {
             return Err(Refusal::BUSY.into());
         }
-        let deadline = clock::now() + VERSION_TIMEOUT;
-        loop {
-            match self.send(slot, request.clone()).await? {
-                Some(replies) => return Ok(replies),
-                None if clock::now() < deadline => sleep(RETRY).await,
-                None => {
-                    return Err(Refused::own(
-                        "conflict",
-                        "a member of the cluster runs an earlier version, or has not reported its version: upgrade all nodes first",
-                    ));
-                }
-            }
-        }
+        Ok(self.send(slot, request).await?)
     }
 
-    /// Sends a request to the shard of a slot. Returns its last successful reply and the number of those, or `None` if
-    /// the request is not supported.
-    async fn send(self, slot: u16, request: StoredRequest) -> Result<Option<(StoredReply, usize)>, Refusal> {
+    /// Sends a request to the shard of a slot. Returns its last successful reply and the number of those.
+    async fn send(self, slot: u16, request: StoredRequest) -> Result<(StoredReply, usize), Refusal> {
         let expected = if let StoredRequest::Restore(frames) = &request { frames.len().max(1) } else { 1 };
         let (replies, mut receiver) = mpsc::channel(expected);
         self.0.mailbox_of_slot(slot).send(Message::Admin(AdminMessage::Stored { request, replies }));
         let (mut last, mut count, mut refusal) = (None, 0, None);
         while let Some(reply) = receiver.recv().await {
             match reply {
-                StoredReply::Unsupported => return Ok(None),
                 StoredReply::Refused(why) => refusal = refusal.or(Some(why)),
                 StoredReply::Slots(_) | StoredReply::Page(_) | StoredReply::Committed => {
                     (last, count) = (Some(reply), count + 1);
                 }
             }
         }
-        last.map(|last| Some((last, count))).ok_or(refusal.unwrap_or(Refusal::Timeout))
+        last.map(|last| (last, count)).ok_or(refusal.unwrap_or(Refusal::Timeout))
     }
 }

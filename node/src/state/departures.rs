@@ -41,7 +41,7 @@ pub(crate) struct DepartedInstance {
     pub(crate) generation: u64,
     /// Whether it was stopped. Otherwise it has crashed or is unreachable.
     pub(crate) left: bool,
-    /// Its last number of connections. Nodes up to 0.5.0 report none.
+    /// Its last number of connections, if that is known.
     pub(crate) clients: Option<u64>,
 }
 

@@ -127,7 +127,7 @@ pub(crate) struct Description {
     /// The held key with the role `admin`, if the caller may have it.
     pub(crate) key: Option<String>,
     pub(crate) folders: Folders,
-    /// Absent if the caller may not have the key, and up to 0.5.0.
+    /// Absent if the caller may not have the key.
     pub(crate) outline: Option<Outline>,
 }
 

@@ -1,6 +1,6 @@
 //! Tombstones for deleted room history. No node delivers a message that is older than its room's tombstone.
 //!
-//! Earlier versions delete history this way. This version adds a tombstone only while such a node is linked.
+//! Releases up to 0.7.0 could delete history this way. A node keeps and replicates their tombstones, and adds none.
 //!
 //! Invariants:
 //! - A tombstone only moves forward in time.

@@ -24,8 +24,6 @@ use super::{
 const RETURN_TIMEOUT: Duration = Duration::from_secs(32);
 /// A worker that has lost all its links gets this long to return, because only it can resend its events for sockets.
 const REPAIR_DELAY: Duration = Duration::from_secs(3);
-/// After a crash, the other nodes list the worker for less than this time.
-const CRASH_TIME: Duration = Duration::from_secs(1);
 /// The most workers without a link that are remembered. No time limit is safe, because a worker can be frozen.
 const WORKERS_MAX: usize = 16_384;
 
@@ -59,8 +57,6 @@ pub(crate) enum Lag {
 struct Absent {
     reached: Reached,
     since: Instant,
-    /// The highest position that another node has reported, for as long as the worker may be running there.
-    elsewhere: Option<u64>,
 }
 
 /// What this node has received from the workers that have no link to it.
@@ -124,7 +120,7 @@ impl Continuity {
     /// Records the end of a link, after its last operation has been passed to the shards.
     pub(crate) fn unlink(&mut self, worker: &str, reached: Reached, now: Instant) {
         self.linked.remove(worker);
-        self.absent.insert(worker.to_owned(), Absent { reached, since: now, elsewhere: Some(0) });
+        self.absent.insert(worker.to_owned(), Absent { reached, since: now });
         if self.absent.len() > WORKERS_MAX
             && let Some(oldest) = self.absent.iter().min_by_key(|(_, it)| it.since).map(|(worker, _)| worker.clone())
         {
@@ -139,28 +135,9 @@ impl Continuity {
         workers.into_iter().rev().take(count).map(|(worker, absent)| (worker.clone(), absent.reached)).collect()
     }
 
-    /// Whether [`Continuity::review`] has anything to decide.
-    pub(crate) fn needs_review(&self) -> bool {
-        self.absent.values().any(|absent| absent.elsewhere.is_some())
-    }
-
-    /// Takes the position of each running worker's last visible operation, as peers without tails had it at `now`. Returns
-    /// the workers that can no longer send this node what it lacks, each with the position at which that gap ends.
-    pub(crate) fn review(&mut self, reports: &[(String, u64)], now: Instant) -> Vec<(String, u64)> {
-        let mut gaps = Vec::new();
-        for (worker, absent) in self.absent.iter_mut().filter(|(_, absent)| now >= absent.since + CRASH_TIME) {
-            let reported = reports.iter().filter(|(of, _)| of == worker).map(|(_, position)| *position).max();
-            absent.elsewhere = absent.elsewhere.max(reported);
-            if now < absent.since + RETURN_TIMEOUT {
-                continue;
-            }
-            let highest = std::mem::replace(&mut absent.elsewhere, reported);
-            if let Some(position) = highest.filter(|position| *position > absent.reached.position()) {
-                (absent.reached, absent.since) = (Reached { last: position, shared: position }, now);
-                gaps.push((worker.clone(), position));
-            }
-        }
-        gaps
+    /// Whether a sender without a link may still return with the operations that this node lacks.
+    pub(crate) fn awaits_return(&self, now: Instant) -> bool {
+        self.absent.values().any(|absent| now < absent.since + RETURN_TIMEOUT)
     }
 }
 

@@ -190,11 +190,6 @@ impl Liveness {
         self.links.get(&incarnation.node) == Some(&incarnation.generation)
     }
 
-    /// The nodes in the ring of the latest view.
-    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
-        self.members.keys().copied()
-    }
-
     /// Whether this incarnation is in the ring of the latest view.
     pub(crate) fn is_member(&self, incarnation: Incarnation) -> bool {
         self.members.get(&incarnation.node) == Some(&incarnation.generation)

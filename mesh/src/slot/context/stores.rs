@@ -35,8 +35,6 @@ pub(crate) struct Stores {
     withheld: BTreeSet<u16>,
     /// The peers that report their store's state, each with the remaining ticks for which that store counts as failed.
     peers: BTreeMap<NodeId, u32>,
-    /// The peers that have sent `Notice::AppliesRemovals`, each with whether it did so on its current link.
-    removing_peers: BTreeMap<NodeId, bool>,
 }
 
 impl Default for Stores {
@@ -50,7 +48,6 @@ impl Default for Stores {
             failing_ticks: 0,
             withheld: BTreeSet::new(),
             peers: BTreeMap::new(),
-            removing_peers: BTreeMap::new(),
         }
     }
 }
@@ -128,30 +125,12 @@ impl Stores {
         self.peers.get(&node).is_some_and(|ticks| *ticks > 0)
     }
 
-    /// Whether the peer's version understands `Notice` messages and can serve a backfill from a given offset.
-    pub(crate) fn is_current(&self, node: NodeId) -> bool {
-        self.peers.contains_key(&node)
-    }
-
     pub(crate) fn note_peer(&mut self, node: NodeId, failed: bool) {
         self.peers.insert(node, if failed { PEER_FAILED_TICKS } else { 0 });
     }
 
     pub(crate) fn forget_peer(&mut self, node: NodeId) {
         self.peers.remove(&node);
-        self.removing_peers.entry(node).and_modify(|is_linked| *is_linked = false);
-    }
-
-    pub(crate) fn note_applies_removals(&mut self, node: NodeId) {
-        self.removing_peers.insert(node, true);
-    }
-
-    pub(super) fn applies_removals(&self, node: NodeId) -> bool {
-        self.removing_peers.get(&node) == Some(&true)
-    }
-
-    pub(super) fn has_applied_removals(&self, node: NodeId) -> bool {
-        self.removing_peers.contains_key(&node)
     }
 
     /// Advances by one tick, and returns whether this store's state must be reported to the peers now.

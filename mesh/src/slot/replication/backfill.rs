@@ -145,7 +145,7 @@ impl Backfill {
                 BackfillStep::Merge | BackfillStep::Done => continue,
             };
             let id = cx.outputs.fetch(from, request);
-            self.requests.start(id, Running { slot, step: page.step, by_offset: cx.stores.is_current(from) });
+            self.requests.start(id, Running { slot, step: page.step });
         }
     }
 
@@ -246,15 +246,13 @@ impl Backfill {
                     cx.disk.mark(number, epoch, Some(from), &mut cx.outputs);
                     return self.continue_backfill(number, terms, cx);
                 }
-                let is_last = next == 0 || (request.by_offset && next >= fence);
+                let is_last = next == 0 || next >= fence;
                 copy.step = if is_last { BackfillStep::Done } else { BackfillStep::Disk(next) };
                 for frame in frames.into_iter().filter(|frame| frame.n <= fence) {
                     let bytes = frame.encode();
                     cx.disk.append(frame, bytes, &mut cx.outputs);
                 }
-                if is_last || request.by_offset {
-                    cx.disk.mark(number, epoch, (!is_last).then_some(next), &mut cx.outputs);
-                }
+                cx.disk.mark(number, epoch, (!is_last).then_some(next), &mut cx.outputs);
             }
             // The page does not match the current step of the backfill.
             (Page::Rooms(_) | Page::Disk(_), _) => return,
@@ -319,7 +317,6 @@ fn mark_disk_incomplete(number: u16, terms: &Terms, cx: &mut Context) {
 
 /// The offset after which a replica needs the frames of its source.
 fn backfill_since(number: u16, terms: &Terms, cx: &Context) -> u64 {
-    let Some(state @ TermState { role: Role::Replica(copy), .. }) = terms.get(number) else { return 0 };
-    let by_offset = source_of(state, copy).is_some_and(|source| cx.stores.is_current(source));
-    cx.disk.prefix(number, state.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
+    let Some(state @ TermState { role: Role::Replica(_), .. }) = terms.get(number) else { return 0 };
+    cx.disk.prefix(number, state.term.id.lineage).unwrap_or(0)
 }

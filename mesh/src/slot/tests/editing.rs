@@ -33,7 +33,7 @@ fn edit(world: &mut World, node: u16, room: &RoomKey, at: Position, text: Option
 
 #[test]
 fn an_edit_is_refused_if_its_message_was_edited_or_deleted_after_it_was_read() {
-    let (mut world, room) = (cluster(0..3), room_of(0, 3));
+    let (mut world, room) = (cluster(), room_of(0, 3));
     let positions = ["a", "b", "c"].map(|text| publish(&mut world, 0, &room, text));
     let [a, b, c] = positions.map(|at| scan(&mut world, 1, &room, Scan::message(at.n)));
     assert!(submit(&mut world, 1, &a, None) && submit(&mut world, 1, &b, Some("B")));
@@ -45,7 +45,7 @@ fn an_edit_is_refused_if_its_message_was_edited_or_deleted_after_it_was_read() {
 
 #[test]
 fn a_merge_keeps_the_edits_of_both_sides_and_restarts_a_running_scan() {
-    let (mut world, room) = (cluster(0..3), room_of(0, 3));
+    let (mut world, room) = (cluster(), room_of(0, 3));
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|text| publish(&mut world, 0, &room, text));
     world.isolate_first();
     world.pass(Duration::from_secs(7));
@@ -69,7 +69,7 @@ fn a_merge_keeps_the_edits_of_both_sides_and_restarts_a_running_scan() {
 
 #[test]
 fn a_subscriber_that_missed_an_edit_does_not_serve_its_cached_message() {
-    let (mut world, room) = (cluster(0..3), room_of(0, 3));
+    let (mut world, room) = (cluster(), room_of(0, 3));
     let a = publish(&mut world, 0, &room, "a");
     let witness = if world.stored(1).is_empty() { 1 } else { 2 };
     world.join(witness, &room, Want::Nothing);
@@ -85,7 +85,7 @@ fn a_subscriber_that_missed_an_edit_does_not_serve_its_cached_message() {
 
 #[test]
 fn a_restore_yields_to_a_busy_store_without_a_hole_in_its_batch() {
-    let (mut source, mut target, room) = (cluster(0..3), cluster(0..3), room_of(0, 3));
+    let (mut source, mut target, room) = (cluster(), cluster(), room_of(0, 3));
     for text in ["a", "b"] {
         publish(&mut source, 0, &room, text);
     }

@@ -1,11 +1,12 @@
 //! Tests of what readers see of a room that was sorted after a merge, or whose history was deleted.
 
 use super::*;
+use crate::wire::notice::Notice;
 
-/// Three nodes. Those in `current` announce that their stores apply removals.
-pub(super) fn cluster(current: Range<usize>) -> World {
+/// Three nodes with durable stores.
+pub(super) fn cluster() -> World {
     let mut world = World::new(3);
-    world.nodes[current].iter_mut().for_each(|node| node.slots.restore(Some(&BTreeMap::new())));
+    world.nodes.iter_mut().for_each(|node| node.slots.restore(Some(&BTreeMap::new())));
     for (a, b) in [(0, 1), (0, 2), (1, 2)] {
         world.connect(a, b);
     }
@@ -44,7 +45,7 @@ pub(super) fn page(
 
 #[test]
 fn positions_before_the_merged_part_stay_valid_and_later_ones_report_a_gap() {
-    let (mut world, room) = (cluster(0..3), room_of(0, 3));
+    let (mut world, room) = (cluster(), room_of(0, 3));
     world.nodes.iter_mut().for_each(|node| node.page_max = 1);
     world.join(1, &room, Want::Nothing);
     let (kept, moved) = diverge(&mut world, &room);
@@ -60,18 +61,20 @@ fn positions_before_the_merged_part_stay_valid_and_later_ones_report_a_gap() {
 }
 
 #[test]
-fn nothing_is_rewritten_while_a_node_of_an_earlier_version_is_linked() {
-    let (mut world, room) = (cluster(0..2), room_of(0, 3));
-    diverge(&mut world, &room);
-    assert_eq!(page(&mut world, 0, &room, None, false).0, "acebd");
-    assert!(!world.nodes[0].slots.can_delete() && !world.nodes[0].slots.can_edit());
-    world.cut(0, 2);
-    assert!(!world.nodes[0].slots.can_edit(), "the node is still a member");
+fn a_new_link_gets_the_notices_without_which_a_node_of_0_7_0_downgrades() {
+    let mut world = cluster();
+    world.connect(0, 1);
+    let outputs = std::iter::from_fn(|| world.nodes[0].slots.poll_output());
+    let sent: Vec<Bytes> =
+        outputs.filter_map(|output| if let Output::Send { frame, .. } = output { Some(frame) } else { None }).collect();
+    for notice in [Notice::AppliesRemovals, Notice::Store { failed: false }] {
+        assert!(sent.contains(&notice.encode()), "{notice:?}");
+    }
 }
 
 #[test]
 fn a_deletion_removes_earlier_messages_from_every_store_whatever_their_time() {
-    let (mut world, room) = (cluster(0..3), room_of(0, 3));
+    let (mut world, room) = (cluster(), room_of(0, 3));
     world.join(2, &room, Want::Nothing);
     world.now_ms += 500_000;
     publish(&mut world, 0, &room, "a");

@@ -27,6 +27,9 @@ use mesh::{
 use proxy::Proxy;
 use tokio_util::sync::CancellationToken;
 
+/// The size of the reply to the request `large`.
+pub(crate) const LARGE_REPLY_BYTES: usize = 8 << 20;
+
 /// The events that a node's handler received.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
@@ -76,9 +79,9 @@ impl Handler for Recorder {
                 if body.starts_with(b"echo") {
                     responder.answer(body);
                 } else if body.starts_with(b"large") {
-                    responder.answer(Bytes::from(vec![7; mesh::MAX_ANSWER]));
+                    responder.answer(Bytes::from(vec![7; LARGE_REPLY_BYTES]));
                 } else if body.starts_with(b"huge") {
-                    responder.answer(Bytes::from(vec![7; 3 * mesh::MAX_ANSWER]));
+                    responder.answer(Bytes::from(vec![7; 3 * LARGE_REPLY_BYTES]));
                 } else if body.starts_with(b"keep") {
                     seen.kept.push(responder);
                 }

@@ -22,23 +22,12 @@ static SEARCHES: Semaphore = Semaphore::const_new(1);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// The reply is an `Excerpt`.
+    /// The reply is an `Excerpt`. A node of 0.7.0 sends the aliases if the filter has a room.
+    #[serde(alias = "SearchRoom")]
     Search(Search),
     /// The reply is [`Polled`].
+    #[serde(alias = "PollRoom")]
     Poll(Subscription),
-    /// These two have a room in their filter. A node up to 0.4.0 refuses them, instead of ignoring the room.
-    SearchRoom(Search),
-    PollRoom(Subscription),
-}
-
-impl Request {
-    pub(super) fn search(search: Search) -> Request {
-        if search.filter.room.is_some() { Request::SearchRoom(search) } else { Request::Search(search) }
-    }
-
-    pub(super) fn poll(subscription: Subscription) -> Request {
-        if subscription.filter.room.is_some() { Request::PollRoom(subscription) } else { Request::Poll(subscription) }
-    }
 }
 
 /// The result of `Viewers::poll`.
@@ -57,16 +46,14 @@ pub(crate) fn serve(node: &NodeState, body: &[u8], responder: Responder) {
 
 async fn reply(trace: Arc<Trace>, request: Request) -> Option<Vec<u8>> {
     let permit = match request {
-        Request::Search(_) | Request::SearchRoom(_) => Some(timeout(TIMEOUT, SEARCHES.acquire()).await.ok()?),
-        Request::Poll(_) | Request::PollRoom(_) => None,
+        Request::Search(_) => Some(timeout(TIMEOUT, SEARCHES.acquire()).await.ok()?),
+        Request::Poll(_) => None,
     };
     let read = move || {
         let _permit = permit;
         match request {
-            Request::Search(search) | Request::SearchRoom(search) => serde_json::to_vec(&trace.search(&search)),
-            Request::Poll(subscription) | Request::PollRoom(subscription) => {
-                serde_json::to_vec(&trace.viewers().poll(&subscription, clock::now()))
-            }
+            Request::Search(search) => serde_json::to_vec(&trace.search(&search)),
+            Request::Poll(subscription) => serde_json::to_vec(&trace.viewers().poll(&subscription, clock::now())),
         }
     };
     spawn_blocking(read).await.ok()?.ok()

@@ -62,7 +62,7 @@ pub(super) struct ActivityPoint {
     blocked_ms: u64,
     /// Closed connections, by the `reason` of `starling_connections_closed_total`.
     closed: BTreeMap<String, u64>,
-    /// The same connections, by the `cause` of `starling_disconnects_total`. Nodes up to 0.4.0 report none.
+    /// The same connections, by the `cause` of `starling_disconnects_total`.
     #[serde(default)]
     causes: BTreeMap<String, u64>,
     /// The instances that have stopped or were lost. `closed` and `causes` include their clients.

@@ -27,15 +27,12 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Fails at once if the node cannot be reached or does not support backups.
+    /// Fails at once if the node cannot be reached.
     pub(super) fn connect(node: &'a AdminArgs) -> anyhow::Result<Cluster<'a>> {
         match admin_client::get::<SlotsAnswer>(node, "/api/history/slots") {
             Ok(_) | Err(AdminError::Refused { status: 503, .. }) => {}
             Err(AdminError::Refused { status: 404, .. }) => {
-                anyhow::bail!(
-                    "{} is no admin port, or runs an earlier version: upgrade all nodes first",
-                    node.address()?
-                )
+                anyhow::bail!("{} is no admin port", node.address()?)
             }
             Err(error) => return Err(error.into()),
         }
@@ -97,14 +94,10 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// How many of these messages of one slot are within the cluster's retention; `None` if the node's version cannot
-    /// count them.
-    pub(super) fn count_retained(&self, frames: Vec<EncodedFrame>) -> Result<Option<usize>, AdminError> {
+    /// How many of these messages of one slot are within the cluster's retention.
+    pub(super) fn count_retained(&self, frames: Vec<EncodedFrame>) -> Result<usize, AdminError> {
         let request = RestoreRequest { frames, dry_run: true };
-        match retry(|| self.restore.post::<RestoreAnswer>(&request)) {
-            Err(AdminError::Refused { status: 400, .. }) => Ok(None),
-            answer => Ok(Some(answer?.added)),
-        }
+        Ok(retry(|| self.restore.post::<RestoreAnswer>(&request))?.added)
     }
 
     /// Sends messages of one slot until all are handled, and returns how many were added.

@@ -130,11 +130,9 @@ impl Restore {
     }
 
     fn send(&mut self, cluster: &Cluster<'_>) -> anyhow::Result<()> {
-        let count = self.batch.len();
         let accepted = cluster.restore(std::mem::take(&mut self.batch))?;
         self.batch_bytes = 0;
         self.sent.accepted += accepted as u64;
-        self.sent.skipped += count.saturating_sub(accepted) as u64;
         Ok(())
     }
 }

@@ -26,9 +26,8 @@ const PASSES_MAX: usize = 3;
 pub(super) struct Sent {
     /// For each message of the file, whether it was sent.
     pub(super) messages: Vec<bool>,
-    /// How many of those the cluster has accepted, and how many were outside its retention.
+    /// How many of those the cluster has accepted.
     pub(super) accepted: u64,
-    pub(super) skipped: u64,
 }
 
 /// The messages of a file, by what became of them.
@@ -62,14 +61,8 @@ pub(super) fn run(cluster: &Cluster<'_>, input: &Input, sent: &Sent) -> anyhow::
 }
 
 fn compare(cluster: &Cluster<'_>, input: &Input, sent: &Sent) -> anyhow::Result<Outcome> {
-    let mut pass = Pass {
-        cluster,
-        slot: None,
-        stored: Stored::default(),
-        missing: Vec::new(),
-        outcome: Outcome::default(),
-        unjudged: 0,
-    };
+    let mut pass =
+        Pass { cluster, slot: None, stored: Stored::default(), missing: Vec::new(), outcome: Outcome::default() };
     let (mut done, mut progress) = (0, Progress::new());
     input.each_line(|line| {
         let Line::Message(record) = line else { return Ok(()) };
@@ -78,8 +71,7 @@ fn compare(cluster: &Cluster<'_>, input: &Input, sent: &Sent) -> anyhow::Result<
         pass.add(Frame::decode(record.body)?, sent.messages.get(done - 1) == Some(&true))
     })?;
     pass.judge_missing()?;
-    let (Pass { outcome, .. }, expired) = (&pass, pass.unjudged.min(sent.skipped));
-    Ok(Outcome { expired: outcome.expired + expired, dropped: outcome.dropped + pass.unjudged - expired, ..*outcome })
+    Ok(pass.outcome)
 }
 
 /// What the cluster holds of one slot.
@@ -113,8 +105,6 @@ struct Pass<'a> {
     /// The headers of the slot's missing messages. Only a node can judge which of them have expired.
     missing: Vec<EncodedFrame>,
     outcome: Outcome,
-    /// The missing messages that a node of an earlier version could not judge.
-    unjudged: u64,
 }
 
 impl Pass<'_> {
@@ -140,10 +130,7 @@ impl Pass<'_> {
         if count == 0 {
             return Ok(());
         }
-        let Some(retained) = self.cluster.count_retained(std::mem::take(&mut self.missing))? else {
-            self.unjudged += count;
-            return Ok(());
-        };
+        let retained = self.cluster.count_retained(std::mem::take(&mut self.missing))?;
         self.outcome.dropped += retained as u64;
         self.outcome.expired += count.saturating_sub(retained as u64);
         Ok(())

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A node requests the others' reports only while it is overloaded or has recently shed for that, or as the first
 //!   member after a node has joined.
-//! - Nothing moves unless every member replies, which a node of an earlier release does not.
+//! - Nothing moves unless every member replies.
 
 use std::{future::pending, time::Duration};
 

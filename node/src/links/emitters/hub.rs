@@ -145,7 +145,7 @@ impl Hub {
         // Returning early drops `done`, and the emitter sends the batch again.
         self.tasks.spawn(async move {
             let (Ok(()), at_peers) = tokio::join!(here, outbox::outcomes(at_peers, enough)) else { return };
-            let mut problems: BTreeSet<String> = at_peers.iter().filter_map(problem_of).collect();
+            let mut problems = BTreeSet::new();
             if earlier.is_some() || !at_peers.contains(&Outcome::Duplicate) {
                 let _ = submit.send(());
                 for _ in 0..count {
@@ -339,9 +339,4 @@ impl Hub {
         }
         self.feeds.entry(key).or_insert_with(|| Feed::start(self.context.clone(), &mut self.tasks))
     }
-}
-
-fn problem_of(outcome: &Outcome) -> Option<String> {
-    let Outcome::Unsupported(node) = outcome else { return None };
-    Some(format!("the clients of node {} did not receive the events: upgrade all nodes before using emitters", node.0))
 }

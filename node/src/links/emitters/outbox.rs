@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{
     lag::{Lag, Pace},
-    stream::{Confirmed, End, Stream},
+    stream::{Broken, Confirmed, Stream},
 };
 use crate::{
     logging::log_limit::warn_limited,
@@ -42,8 +42,6 @@ pub(super) enum Outcome {
     Duplicate,
     /// The node lags, is silent or is gone.
     Unknown,
-    /// The node is of an earlier release.
-    Unsupported(NodeId),
 }
 
 /// A batch on its way to one node. Dropping this does not cancel it.
@@ -95,7 +93,6 @@ impl Outbox {
     pub(super) fn open(context: Arc<Context>, node: NodeId, tasks: &mut JoinSet<()>) -> Outbox {
         let ((items, queue), (set_pace, pace)) = (mpsc::unbounded_channel(), watch::channel(Pace::Awaited));
         let sender = Sender {
-            node,
             stream: Stream::new(context, node),
             items: VecDeque::new(),
             queued_bytes: 0,
@@ -144,7 +141,6 @@ impl Drop for Outbox {
 }
 
 struct Sender {
-    node: NodeId,
     stream: Stream,
     /// The unconfirmed batches, oldest first.
     items: VecDeque<Item>,
@@ -157,12 +153,12 @@ struct Sender {
 
 impl Sender {
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Item>) {
-        let end = loop {
+        loop {
             random::select! {
                 Some(item) = queue.recv() => self.push(item),
                 result = self.stream.next() => match result {
                     Ok(confirmed) => self.confirm(&confirmed),
-                    Err(end) => break end,
+                    Err(Broken) => return,
                 },
                 () = sleep(PACE_INTERVAL), if !self.items.is_empty() => {}
             }
@@ -171,11 +167,6 @@ impl Sender {
                 self.push(item);
             }
             self.update_pace();
-        };
-        if let End::Unsupported = end {
-            for item in self.items.drain(..).chain(std::iter::from_fn(|| queue.try_recv().ok())) {
-                let _ = item.done.send(Outcome::Unsupported(self.node));
-            }
         }
     }
 

@@ -28,18 +28,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slower reply halves the window, because the chunks in flight share the link.
 const CONGESTED_AFTER: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// How long chunks travel alone after a refusal. A node of 0.4.0 or earlier refuses any that is sent ahead.
-const SEQUENTIAL_FOR: Duration = Duration::from_secs(60);
 /// A stream is given up after this many refusals of one chunk.
 const REFUSALS_MAX: usize = 100;
 
-/// Why a stream has ended.
-pub(super) enum End {
-    /// The node is of a release without emitters.
-    Unsupported,
-    /// The node does not continue the stream.
-    Broken,
-}
+/// The node does not continue the stream.
+pub(super) struct Broken;
 
 /// The reply to one chunk.
 pub(super) struct Confirmed {
@@ -60,7 +53,6 @@ pub(super) struct Stream {
     /// The requests for the first chunks, each with the time at which it was sent.
     in_flight: FuturesOrdered<BoxFuture<'static, (Result<Bytes, RequestError>, Instant)>>,
     window: usize,
-    sequential_until: Instant,
     has_failed: bool,
     refusals: usize,
 }
@@ -76,7 +68,6 @@ impl Stream {
             confirmed: 0,
             in_flight: FuturesOrdered::new(),
             window: 1,
-            sequential_until: clock::now(),
             has_failed: false,
             refusals: 0,
         }
@@ -87,7 +78,7 @@ impl Stream {
     }
 
     /// Sends until the next chunk is confirmed. Never returns while there is nothing to send. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Confirmed, End> {
+    pub(super) async fn next(&mut self) -> Result<Confirmed, Broken> {
         loop {
             self.fill_window();
             match self.in_flight.next().await {
@@ -131,12 +122,11 @@ impl Stream {
         Some(chunk)
     }
 
-    fn confirm(&mut self, reply: &[u8], sent_at: Instant) -> Result<Confirmed, End> {
-        let duplicates = serde_json::from_slice::<ChunkReply>(reply).ok().flatten().ok_or(End::Broken)?;
-        let now = clock::now();
-        if now >= sent_at + CONGESTED_AFTER {
+    fn confirm(&mut self, reply: &[u8], sent_at: Instant) -> Result<Confirmed, Broken> {
+        let duplicates = serde_json::from_slice::<ChunkReply>(reply).ok().flatten().ok_or(Broken)?;
+        if clock::now() >= sent_at + CONGESTED_AFTER {
             self.window = self.window.div_ceil(2);
-        } else if now >= self.sequential_until {
+        } else {
             self.window = WINDOW_MAX.min(self.window + 1);
         }
         self.confirmed += 1;
@@ -145,21 +135,17 @@ impl Stream {
     }
 
     /// Starts again at the oldest chunk, whose request has failed.
-    fn go_back(&mut self, was_refused: bool) -> Result<(), End> {
+    fn go_back(&mut self, was_refused: bool) -> Result<(), Broken> {
         self.in_flight = FuturesOrdered::new();
         (self.window, self.has_failed) = (1, true);
         if !was_refused {
             return Ok(());
         }
-        if self.confirmed == 0 {
-            return Err(End::Unsupported);
-        }
-        self.sequential_until = clock::now() + SEQUENTIAL_FOR;
         self.refusals += 1;
         if self.refusals < REFUSALS_MAX {
             return Ok(());
         }
         warn_limited!(node = self.node.0, "a node refuses the emitters' events; it will close its clients' transports");
-        Err(End::Broken)
+        Err(Broken)
     }
 }

@@ -1,4 +1,4 @@
-//! The requests between nodes about emitters. A node of an earlier release refuses them.
+//! The requests between nodes about emitters.
 //!
 //! A node sends each peer one stream of batches, cut into chunks that fit into a request. Both a request and a batch
 //! are `length u32 | length u32 | JSON | bytes`.
@@ -26,7 +26,7 @@ const LENGTHS_BYTES: usize = 8;
 pub(super) enum Request {
     /// Precedes the next bytes of a stream. The reply is a [`ChunkReply`].
     Chunk { stream: u64, number: u64 },
-    /// As `Chunk`, but it may overtake earlier chunks. A node of 0.4.0 or earlier refuses it.
+    /// As `Chunk`, but it may overtake earlier chunks.
     Ahead { stream: u64, number: u64 },
     /// The reply is the batch's [`Place`], or null.
     Find(BatchId),
@@ -45,10 +45,10 @@ pub(super) struct Header {
     pub(super) place: Place,
     /// The indexes of the broadcasts to history rooms, in rising order.
     pub(super) stored: Vec<usize>,
-    /// When a stream begins: the last batches of the sender's feed. Nodes up to 0.5.0 ignore it.
+    /// When a stream begins: the last batches of the sender's feed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) latest: Vec<Summary>,
-    /// Absent for a heartbeat and for a batch that is sent again. Nodes up to 0.6.0 ignore it.
+    /// Absent for a heartbeat and for a batch that is sent again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) origin: Option<Origin>,
 }

@@ -173,7 +173,7 @@ pub(crate) async fn upgrade(
         let compressed = window.map(|window| CompressedUpgrade { window_bits: window.bits(), sid: id }.encode());
         if let Some(head) = compressed.or_else(|| is_bare.then(|| BareUpgrade::new(id).encode())) {
             match finish(open_pipe(context, sid, PipeUse::Lasting, head).await?, window.is_some()).await {
-                // That node does not compress, or does not know the head.
+                // That node does not compress.
                 Err(ForwardError::Lost) => {}
                 result => return result,
             }

@@ -68,8 +68,8 @@ impl<'a> Digests<'a> {
     }
 }
 
-/// The one name that excludes all of these rooms. Its first hash is a filler, because nodes up to 0.6.0 take a digest
-/// that begins with certain letters for a tag of the mesh.
+/// The one name that excludes all of these rooms. Its first hash is a filler, so that no reader of a stored
+/// message takes the digest for a tag of the mesh.
 pub(crate) fn digest(rooms: &[ByteString]) -> ByteString {
     let hashes: String = rooms.iter().map(|room| hash(room)).collect();
     format!("{DIGEST_PREFIX}{}{hashes}", "0".repeat(HASH_CHARS)).into()

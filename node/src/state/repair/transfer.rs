@@ -1,7 +1,7 @@
 //! Fetches stored records from other nodes, and serves theirs.
 //!
 //! A request is `first u64 | last u64 | count u32 | room key`, for up to `count` records with those offsets. The reply
-//! is `(len u32, frame)*`. Earlier versions refuse the request.
+//! is `(len u32, frame)*`.
 
 use std::time::Duration;
 

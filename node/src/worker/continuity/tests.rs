@@ -51,18 +51,7 @@ fn a_worker_without_a_backlog_leaves_a_gap_if_it_has_broadcast() {
 }
 
 #[test]
-fn a_worker_that_goes_on_elsewhere_and_never_returns_leaves_one_gap() {
-    let ((mut continuity, now), ahead) = (unlinked(), [(WORKER.to_owned(), 15)]);
-    assert_eq!(continuity.review(&ahead, now + CRASH_TIME), []);
-    assert_eq!(continuity.review(&[], now + RETURN_TIMEOUT), ahead);
-    assert!(!continuity.needs_review());
-    assert_eq!(continuity.review(&ahead, now + 3 * RETURN_TIMEOUT), []);
-}
-
-#[test]
-fn a_crash_leaves_no_gap() {
-    let (mut continuity, now) = unlinked();
-    assert_eq!(continuity.review(&[(WORKER.to_owned(), 15)], now), []);
-    assert_eq!(continuity.review(&[], now + RETURN_TIMEOUT), []);
-    assert!(!continuity.needs_review());
+fn an_absent_worker_is_awaited_for_as_long_as_it_keeps_its_operations() {
+    let (continuity, now) = unlinked();
+    assert!(continuity.awaits_return(now) && !continuity.awaits_return(now + RETURN_TIMEOUT));
 }

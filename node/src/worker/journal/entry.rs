@@ -12,8 +12,8 @@ use crate::{
     worker::rooms,
 };
 
-/// The source of operations that have no position: those of the HTTP API, of the Redis bridge and of workers with
-/// revision 1. Their time stands in for it.
+/// The source of operations that have no position: those of the HTTP API and of the Redis bridge. Their time
+/// stands in for it.
 pub(crate) const UNNUMBERED: u64 = 0;
 
 /// The key of a worker in [`Positions`].

@@ -178,7 +178,7 @@ mod tests {
         let all = [(&listed, id(1), at(1)), (&evicted, id(2), at(2)), (&evicted, "k".into(), at(3))];
         all.iter().for_each(|(room, id, position)| ids.record(room, id, *position, now));
         let (sent, mut copy) = (Vec::from_iter(ids.recorded([&listed].into_iter())), Ids::default());
-        assert_eq!(sent[0], (listed.clone(), id(1), at(1)), "an earlier version compares the room's name");
+        assert_eq!(sent[0], (listed.clone(), id(1), at(1)));
         sent.iter().for_each(|(room, id, position)| copy.record(room, id, *position, now));
         assert!(all.iter().all(|(room, id, position)| copy.position_of(room, id, now) == Some(*position)));
     }

@@ -61,7 +61,7 @@ pub(super) struct PageRequest {
     pub(super) step: BackfillStep,
     /// The offset of the last frame that the requester needs, and the term of that frame.
     pub(super) fence: (u64, TermId),
-    /// For a page of rooms: the requester's disk has all frames up to this offset. Must be 0 for a node of version 0.1.
+    /// For a page of rooms: the requester's disk has all frames up to this offset.
     pub(super) since: u64,
 }
 

@@ -12,8 +12,6 @@ pub(super) struct Running {
     pub(super) slot: u16,
     /// The backfill step that the request is for.
     pub(super) step: BackfillStep,
-    /// Whether the serving node uses offsets as its page cursor. A node of version 0.1 uses an opaque cursor.
-    pub(super) by_offset: bool,
 }
 
 /// The waiting slots and the running requests.

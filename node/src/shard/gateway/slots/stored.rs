@@ -26,10 +26,6 @@ impl StoredRequests {
         let (mut ask, now_ms) =
             (|| RequestId { shard: SHARD, token: self.0.insert(to.clone()) as u64 }, clock::wall_ms());
         match request {
-            _ if !slots.can_delete() => send(to, StoredReply::Unsupported),
-            StoredRequest::Restore(_) | StoredRequest::Edit { .. } if !slots.can_edit() => {
-                send(to, StoredReply::Unsupported);
-            }
             StoredRequest::ListSlots => {
                 send(to, slots.slots_in_use().map_or(StoredReply::Refused(Refusal::BUSY), StoredReply::Slots));
             }
