@@ -66,8 +66,6 @@ async def serve_aiohttp(variant: str) -> None:
 def main(variant: str) -> None:
     if variant == "flask":
         wsgi().run(port=PORT)
-    elif variant == "flask-with-call":
-        wsgi_with_call().run(port=PORT)
     elif variant == "unpatched":
         app = wsgi("gevent")
         app.extensions["socketio"].run(app, port=PORT)

@@ -1,4 +1,4 @@
-"""Flask's test client and reloader, and the connection to `starling run`."""
+"""Flask's test client and reloader, and the connection to the supervisor."""
 
 import asyncio
 import json
@@ -39,9 +39,9 @@ async def test_process_that_only_runs_the_reloader_takes_no_clients(cluster, mon
 
 
 async def test_supervisor_gets_the_settings_and_drains_the_worker(cluster, urls, clients, monkeypatch):
-    (port, http_port), sio = free_ports(2), socketio.AsyncServer(cors_allowed_origins="https://a.test", ping_timeout=7)
+    (port,), sio = free_ports(1), socketio.AsyncServer(cors_allowed_origins="https://a.test", ping_timeout=7)
     streams = asyncio.Queue()
-    variables = {"RUN": f"{port}:token", "URL": cluster.nodes[0].admin, "KEY": WORKER_KEY, "HTTP_PORT": http_port}
+    variables = {"RUN": f"{port}:token", "URL": cluster.nodes[0].admin, "KEY": WORKER_KEY}
     for name, value in {**variables, "RECOVER": 1}.items():
         monkeypatch.setenv(f"STARLING_{name}", str(value))
     with pytest.raises(StarlingError, match="cannot reach the supervisor"):
@@ -57,6 +57,9 @@ async def test_supervisor_gets_the_settings_and_drains_the_worker(cluster, urls,
         starling = await starting
         assert (hello["token"], hello["worker"]) == ("token", starling._worker.id)
         assert hello["settings"] == {
+            "replies": "python",
+            "compress_polls_from": 1024,
+            "compress_websockets_from": 256,
             "path": "/socket.io",
             "origins": ["https://a.test"],
             "allow_upgrades": True,
@@ -64,10 +67,7 @@ async def test_supervisor_gets_the_settings_and_drains_the_worker(cluster, urls,
             "ping_interval_ms": 25_000,
             "ping_timeout_ms": 7000,
         }
-        await asyncio.sleep(0)
-        assert not starling._worker.is_ready()
-        async with await asyncio.start_server(lambda _, page: page.close(), "127.0.0.1", http_port):
-            await until(starling._worker.is_ready)
+        await until(starling._worker.is_ready)
         client = await clients.connect(urls[1])
         writer.write(b"drain 0\n")
         assert await asyncio.wait_for(reader.readline(), TIMEOUT) == b"drained\n"

@@ -1,4 +1,4 @@
-"""Handshakes pass through the application's HTTP server and middleware, without `starling run`."""
+"""Handshakes pass through the application's HTTP server and middleware, behind separate nodes."""
 
 import asyncio
 import contextlib

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 import socketio
-from harness import TIMEOUT, Client, Clients, free_ports, op, redis_server, until
+from harness import TIMEOUT, Client, Clients, Cluster, linked, op, redis_server, until
 from instances import instance
 
 
@@ -97,11 +97,8 @@ async def test_kept_manager_refuses_recovery(tmp_path: Path, queue: str) -> None
         assert await until(service.process.poll) == 1
 
 
-async def test_run_names_what_it_changes(tmp_path: Path, queue: str) -> None:
-    port, admin = free_ports(2)
-    addresses = {"STARLING_SERVER__LISTEN": f"0.0.0.0:{port}", "STARLING_SERVER__ADMIN_LISTEN": f"127.0.0.1:{admin}"}
-    with instance(
-        tmp_path, "python -m service flask-with-call", "run --production", QUEUE=queue, **addresses
-    ) as service:
-        await service.prints("RedisManager, which cuts off the other instances and the jobs")
-        await service.prints("listens only on 127.0.0.1, but `starling run` publishes it on 0.0.0.0")
+async def test_separate_worker_names_the_manager_that_it_replaces(
+    cluster: Cluster, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with linked(cluster, socketio.AsyncServer(client_manager=socketio.AsyncRedisManager(queue))):
+        assert "AsyncRedisManager, which cuts off the other instances and the jobs" in caplog.text

@@ -19,12 +19,12 @@ GUNICORN = "-m gunicorn --no-control-socket"
 
 
 @contextlib.contextmanager
-def site(arguments: str, folder: Path, launcher: tuple[str, ...] = (), **variables: str) -> Iterator[subprocess.Popen]:
+def site(arguments: str, folder: Path, **variables: str) -> Iterator[subprocess.Popen]:
     """Its output goes to the file `log` in the folder."""
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src"), "PYTHONDONTWRITEBYTECODE": "1", **variables}
     with (folder / "log").open("a") as log:
         process = subprocess.Popen(
-            [*launcher, sys.executable, *arguments.split()],
+            [sys.executable, *arguments.split()],
             cwd=TESTS,
             env=environment | {"TICKETS": str(folder)},
             stdout=log,
