@@ -79,7 +79,7 @@ try:
         _load_hooks()
         if os.path.basename(sys.argv[0]) == "opentelemetry-instrument":
             sys.addaudithook(_stay_first)
-    elif "stock_fallback" in os.environ.get("STARLING_RUN_SETTINGS", "") and 0x03040000 <= sys.hexversion < 0x030B0000:
+    elif "STARLING_RUN" in os.environ and sys.hexversion >= 0x03040000:
         sys.meta_path.insert(0, _TooOld())
 finally:
     _run_hidden_module()

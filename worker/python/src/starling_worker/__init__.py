@@ -108,7 +108,7 @@ def use_starling(
     """Links a server to every node of a cluster. Clients arrive at once, so register the handlers first.
 
     Registering a connect handler later, for a namespace that already admits clients, raises `StarlingError`.
-    Under `starling start` and `run` their node applies, and `url`, `key` and `tls` are ignored.
+    Under `starling start` its node applies, and `url`, `key` and `tls` are ignored.
 
     Args:
         sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).
@@ -126,7 +126,7 @@ def use_starling(
         serve_clients: Whether this worker gets clients. By default a server without handlers gets none, once the
             cluster has had a worker with handlers.
         path: The path at which clients reach this server. The nodes refuse a worker whose path differs from the
-            others'. Outside `starling run`, set it with Sanic, Tornado or a framework's mount prefix.
+            others'. Behind separate nodes, set it with Sanic, Tornado or a framework's mount prefix.
         http_port: The port of this process's pages, for nodes with `workers.serve_http`. The default is
             `STARLING_HTTP_PORT`.
         require_guards: Refuse a client whose handshake cannot pass through the HTTP server and its middleware,

@@ -135,8 +135,6 @@ def _obstacle(http_server: str, server: Any) -> str | None:
         return f"Starling does not support async_mode {server.async_mode!r} on {http_server}"
     if _startup.worker_of(server):
         return None
-    if not control.has("auto_link"):
-        return "it has not called use_starling"
     Application.inspect(server)
     check_monkey_patching(http_server.lower())
     own_handshake = overridden(server.eio, ("_handle_connect", "generate_id", "send", "send_packet"), _LIBRARIES)

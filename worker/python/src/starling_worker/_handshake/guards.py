@@ -106,7 +106,7 @@ class Guards:
         if self._has_arrived:
             return refusal
         is_mounted = self._site.is_mounted()
-        # Outside `starling run`, a server without a route may be an unrelated one, such as for a health check.
+        # Behind separate nodes, a server without a route may be an unrelated one, such as for a health check.
         if is_mounted and (self._options.supervised or isinstance(to, int) or to.route):
             if response.status == 404 and not self._options.supervised:
                 self._notices.count("The HTTP server replies 404 to a handshake: pass the full path to use_starling")

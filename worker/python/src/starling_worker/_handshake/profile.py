@@ -7,9 +7,8 @@ from weakref import WeakKeyDictionary
 
 from .._base.notices import Notices
 from .._base.options import Options
-from .._http import peer, ports
+from .._http import peer
 from .._http.finder import Found
-from .._launch import control
 from .._link.link import Link
 from .._wire import outgoing
 from .._wire.convert import as_list
@@ -64,18 +63,16 @@ class Profiler:
         return profile | ({"http_port": site.http_port} if site.http_port else {})
 
     def settings(self) -> Json:
-        """What the node of `starling run` adopts. It uses `origins` only while a worker replays no handshakes."""
+        """What the supervisor's node adopts. It uses `origins` only while a worker replays no handshakes."""
         eio = self._server.eio
         origins = eio.cors_allowed_origins
         # The worker applies a function itself. An empty list turns Engine.IO's check off.
         origins = [] if origins is None else ["*"] if callable(origins) or origins == [] else as_list(origins)
         # The application refuses a handshake on another transport itself, but it does not see an upgrade.
         transports = {} if "websocket" in eio.transports else {"transports": list(eio.transports)}
-        own = {"own": ports.requested()} if ports.can_move() and self._site.role is Role.SERVING else {}
         return {
             **transports,
             **self._http_settings(),
-            **own,
             "path": self._site.path and "/" + self._site.path.strip("/"),
             "origins": origins,
             "allow_upgrades": bool(eio.allow_upgrades),
@@ -85,8 +82,6 @@ class Profiler:
         }
 
     def _http_settings(self) -> Json:
-        if not control.has("own_options"):
-            return {}
         eio, found = self._server.eio, self._site.destination()
         settings: Json = {"replies": "python"}
         if eio.http_compression:

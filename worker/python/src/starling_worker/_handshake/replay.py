@@ -82,7 +82,7 @@ class Replay:
             with self._open() as stream:
                 stream.settimeout(_TIMEOUT_SECONDS)
                 if isinstance(self._to, int):
-                    stream.connect(ports.local_address(self._to))
+                    stream.connect((ports.HOST, self._to))
                 stream.sendall(self._encode())
                 while wait := self._next_wait(deadline):
                     stream.settimeout(wait)
@@ -98,7 +98,7 @@ class Replay:
                 stream.setblocking(False)
                 async with asyncio.timeout(_TIMEOUT_SECONDS):
                     if isinstance(self._to, int):
-                        await loop.sock_connect(stream, ports.local_address(self._to))
+                        await loop.sock_connect(stream, (ports.HOST, self._to))
                     await loop.sock_sendall(stream, self._encode())
                     while not self.response:
                         self._receive(await loop.sock_recv(stream, _MAX_BYTES))
@@ -112,7 +112,7 @@ class Replay:
     def _open(self) -> socket.socket:
         """A pair of sockets reaches this very process, also if several share the server's port."""
         if isinstance(self._to, int):
-            return socket.socket(socket.AF_INET6 if ":" in ports.local_address(self._to)[0] else socket.AF_INET)
+            return socket.socket()
         ours, theirs = socket.socketpair()
         self._to.accept(theirs, self._peer.address)
         return ours

@@ -38,11 +38,8 @@ class Site:
         self._options = options
         self._mounts = Mounts(application.server)
         self._is_descendant = _is_descendant() and not (options.serve_clients or options.automatic)
-        self._needs_pages = options.supervised and options.http_port is not None
-        self._has_own_ports = ports.are_own()
-        has_given_port = str(options.http_port) == os.environ.get("STARLING_HTTP_PORT")
-        moves_port = self._needs_pages and has_given_port and ports.can_move() and not self._is_descendant
-        self._finder = Finder(application.server, options.http_port, moves_port)
+        self._needs_pages = ports.has_private()
+        self._finder = Finder(application.server, options.http_port)
         self._role = Role.JOB if self._is_descendant else Role.SERVING
         self._found: Found | None = None
         self._http_port = options.http_port
@@ -79,7 +76,7 @@ class Site:
     @property
     def awaits_address(self) -> bool:
         """Whether the application has called `use_starling` before the node has taken its HTTP server's address."""
-        return self._needs_pages and self._has_own_ports and not records.front and self._role is not Role.SERVING
+        return self._needs_pages and not records.front and self._role is not Role.SERVING
 
     def start(self) -> None:
         self._finder.start()
@@ -148,13 +145,13 @@ class Site:
             return
         port = self._options.http_port
         self._has_peer = self._has_peer or self._finder.pages_have_peer()
-        # With its own ports, the process opens the private one a moment before its supported server runs there.
-        if port and not (self._has_own_ports or self._has_peer or self._has_port or self._finder.is_starting()):
+        # Under `starling start`, a supported server gets the private port a moment before it runs there.
+        if port and not (self._needs_pages or self._has_peer or self._has_port or self._finder.is_starting()):
             # A supported server can begin to listen on another thread during these checks.
             is_own = ports.is_in_this_process(port) and ports.is_open(port)
             self._has_port = is_own and not (self._finder.is_starting() or self._finder.pages_have_peer())
         destination = self.destination()
-        if self._serves_pages(destination) if self._needs_pages else destination:
+        if self._has_peer if self._needs_pages else destination:
             self._role = Role.SERVING
             self._mark_descendants()
         elif self._role is Role.STARTING or self._needs_pages:
@@ -179,52 +176,23 @@ class Site:
             )
         return False
 
-    def _serves_pages(self, destination: Found | int | None) -> bool:
-        if self._has_peer or self._has_port:
-            return True
-        if self._has_own_ports or not (isinstance(destination, Found) and destination.route):
-            return False
-        if self._role is Role.SERVING or ports.is_open(self._options.http_port or 0):
-            return True
-        name, port = destination.server.name, ports.reachable(destination.listeners)
-        remedy = "Remove its option for the address (-b, --bind, --host, --port), or use the port in PORT"
-        if port is None:
-            address = destination.listeners[0].getsockname()
-            self._notices.once(f"{name} listens on {address}, to which the node cannot send requests. {remedy}")
-            return False
-        self._notices.once(
-            f"{name} keeps its own port {port}. Socket.IO clients must use the node's port, and a deploy needs "
-            f"`starling restart`, because two versions cannot share that port. {remedy}"
-        )
-        self._http_port, self._has_peer = port, True
-        return True
-
     def _continue_without_server(self) -> None:
         options, is_late = self._options, self._age() > _WARN_SECONDS
         if self._role is Role.SERVING or self._finder.is_starting():
             return
-        if self._has_own_ports and not options.serve_clients:
-            return
-        is_standalone = not options.require_guards and (
-            self._is_waiting or options.serve_clients or not self._mounts.exist
-        )
         if not self._needs_pages:
-            if is_standalone or (is_late and not options.require_guards):
+            is_standalone = self._is_waiting or options.serve_clients or not self._mounts.exist
+            if not options.require_guards and (is_standalone or is_late):
                 self._role = Role.SERVING
             elif is_late:
                 cause = _no_server(options.http_port)
                 self._notices.once(f"This worker gets no clients, because of require_guards: {cause}")
-        elif (self._role is Role.STARTING or is_standalone) and ports.is_open(options.http_port or 0):
-            if is_standalone:
+        elif options.serve_clients and ports.is_open(options.http_port or 0):
+            if not options.require_guards:
                 self._role = Role.SERVING
             elif is_late:
                 self._role = Role.JOB
                 self._notices.once("This process gets no clients, because another one serves the application's pages")
-        elif is_late and self._role is Role.STARTING and not self._has_own_ports:
-            self._notices.once(
-                f"No client can connect yet, because {unsupported_name() or 'the HTTP server'} does not listen on the "
-                f"port in PORT ({options.http_port}). Pass it that port in place of a fixed one"
-            )
 
     def _report_guards(self, destination: Found | int | None) -> None:
         if isinstance(destination, int):

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import functools
 import math
 import socket
 from collections.abc import Iterable
@@ -106,19 +105,8 @@ class LoopServer(HttpServer):
 class Observer(Protocol):
     def add(self, server: HttpServer) -> None: ...
 
-    def place(self, application: object, host: str | None, port: int) -> tuple[str, int] | None: ...
-
 
 observers: list[Observer] = []
-
-
-def place(application: object, host: Any, port: Any) -> tuple[Any, Any]:
-    """Where a server must listen that requests this address."""
-    if isinstance(host, str | None) and str(port).isdecimal():
-        for observer in observers.copy():
-            if address := observer.place(application, host, int(port)):
-                return address
-    return host, port
 
 
 def report(kind: type[HttpServer], owner: Any, method: str = "__init__") -> type:
@@ -133,20 +121,3 @@ def report(kind: type[HttpServer], owner: Any, method: str = "__init__") -> type
 
     server_class: type = owner
     return server_class
-
-
-def place_on_loop() -> None:
-    """Applies `place` to the Uvicorn and aiohttp servers that later listen on the running loop."""
-    with contextlib.suppress(RuntimeError):
-        loop_class: type = type(asyncio.get_running_loop())
-        _place_on(loop_class)
-
-
-@functools.cache
-def _place_on(loop_class: Any) -> None:
-    @around(loop_class, "create_server")
-    def _(original: Any, loop: object, protocol_factory: Any, host: Any = None, port: Any = None, **named: Any) -> Any:
-        is_http = getattr(protocol_factory, "__module__", None) in ("uvicorn.server", "aiohttp.web_server")
-        if is_http and not named.get("ssl"):
-            host, port = place(protocol_factory, host, port)
-        return original(loop, protocol_factory, host, port, **named)

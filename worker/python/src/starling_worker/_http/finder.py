@@ -37,10 +37,9 @@ class Found(NamedTuple):
 
 
 class Finder:
-    def __init__(self, sio: Any, http_port: int | None, moves_port: bool) -> None:
+    def __init__(self, sio: Any, http_port: int | None) -> None:
         self._sio = sio
         self._http_port = http_port
-        self._moves_port = moves_port
         self._routes: dict[HttpServer, list[Any] | None] = {}
         if sio.is_asyncio_based():
             self._kinds: list[Any] = [kind for mode, kind in _BY_ASYNC_MODE.items() if mode == sio.async_mode]
@@ -50,8 +49,6 @@ class Finder:
     def start(self) -> None:
         kinds = {server_class: kind for kind in self._kinds if (server_class := _install(kind))}
         base.observers.append(self)
-        if self._moves_port:
-            base.place_on_loop()
         for server in _instances(tuple(kinds)):
             self.add(next(kind for server_class, kind in kinds.items() if isinstance(server, server_class))(server))
 
@@ -64,13 +61,6 @@ class Finder:
             if len(self._routes) >= _MAX_SERVERS:
                 self._routes = {each: route for each, route in self._routes.copy().items() if each.listeners()}
             self._routes[server] = None
-
-    def place(self, application: object, host: str | None, port: int) -> tuple[str, int] | None:
-        """Another server of the process, such as one for metrics, keeps its port and so stays private."""
-        if not (self._moves_port and route_to(self._sio, application)):
-            return None
-        ports.warn_if_published(host)
-        return ports.move(host, port)
 
     def follow(self, http_port: int) -> None:
         """Takes another port for that of the pages, and forgets the routes, which a later mount has changed."""

@@ -6,7 +6,7 @@ from typing import Any
 
 from .._launch.wrapping import around
 from . import peer
-from .base import ThreadedServer, place, report
+from .base import ThreadedServer, report
 
 
 class Gevent(ThreadedServer):
@@ -16,15 +16,6 @@ class Gevent(ThreadedServer):
     def install(cls) -> type:
         pywsgi = import_module("gevent.pywsgi")
         around(pywsgi.WSGIHandler, "get_environ")(lambda make, handler: peer.apply_to_environ(make(handler)))
-
-        @around(pywsgi.WSGIServer, "init_socket")
-        def _(original: Any, server: Any) -> None:
-            if not hasattr(server, "socket") and not server.ssl_enabled:
-                address = place(server.application, *server.address[:2])
-                if address != server.address[:2]:
-                    server.set_listener(address)
-            original(server)
-
         return report(cls, pywsgi.WSGIServer)
 
     def application(self) -> object:

@@ -12,7 +12,7 @@ import secrets
 from typing import Any, NamedTuple
 
 HEADER = "starling-peer"
-# The processes of one command can share a port, so under `starling run` they derive the same token.
+# The processes of one command can share a port, so under `starling start` they derive the same token.
 TOKEN = hashlib.sha256((os.environ.get("STARLING_RUN") or secrets.token_hex()).encode()).hexdigest()[:32]
 
 

@@ -1,14 +1,9 @@
-"""Installs the hooks that must exist before the application's code runs. Python's start loads this module.
-
-With the setting `own_ports` those are the hooks of `_launch`. Otherwise they let the node take over a port on which a
-parent process of Gunicorn or Uvicorn would listen.
+"""Installs the hooks of `_launch`, which must exist before the application's code runs. Python's start loads this.
 
 Invariant: this module and `ports` import nothing else from the package, and no server that the process does not use.
 """
 
 import contextlib
-import copy
-import functools
 import importlib.util
 import os
 import sys
@@ -43,15 +38,12 @@ _Patches = dict[str, Callable[[Any], None]]
 
 
 def install() -> None:
-    if ports.are_own():
+    if ports.has_private():
         hooks_sockets = any(f"STARLING_RUN_{name}" in os.environ for name in ("OWN_PORT", "NODE_PORT", "CLUSTER"))
         _after_import({name: _patch_for_launch for name in _LAUNCH_HOOKS if hooks_sockets or name != "socket"})
         is_in_cluster = "STARLING_RUN_CLUSTER" in os.environ and "needs_worker" in os.environ["STARLING_RUN_SETTINGS"]
         if is_in_cluster and ports.OWNER not in os.environ:
             _report_loaded()
-    # The server of any other process than the supervisor's own child may be a private one.
-    elif ports.can_move() and ports.OWNER not in os.environ and os.getpgid(os.getppid()) != os.getpgrp():
-        _after_import({"gunicorn.config": _patch_gunicorn, "uvicorn.config": _patch_uvicorn})
 
 
 def _after_import(patches: _Patches) -> None:
@@ -117,35 +109,3 @@ class _AfterImport:
         execute_and_patch.__code__ = execute_and_patch.__code__.replace(co_filename="<starling importlib._bootstrap>")
         loader.exec_module = execute_and_patch
         return spec
-
-
-def _patch_gunicorn(module: Any) -> None:
-    # Gunicorn reads the address again at SIGHUP, when it already listens.
-    requested, move = module.Config.address.fget, functools.cache(ports.move)
-
-    def address(config: Any) -> object:
-        match requested(config):
-            case [(host, port)] if not config.is_ssl:
-                # Without such an option, the address is the supervisor's.
-                if any(word.startswith(("-b", "--bind")) for word in sys.argv):
-                    ports.warn_if_published(host)
-                return [move(host, port) or (host, port)]
-            case others:
-                return others
-
-    module.Config.address = property(address)
-
-
-def _patch_uvicorn(module: Any) -> None:
-    bind = module.Config.bind_socket
-
-    def bind_socket(config: Any) -> object:
-        if config.uds or config.fd or config.is_ssl:
-            return bind(config)
-        ports.warn_if_published(config.host)
-        if address := ports.move(config.host, config.port):
-            config = copy.copy(config)
-            config.host, config.port = address
-        return bind(config)
-
-    module.Config.bind_socket = bind_socket

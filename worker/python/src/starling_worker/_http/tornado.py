@@ -7,7 +7,7 @@ from typing import Any
 
 from .._launch.wrapping import around
 from . import peer
-from .base import HttpServer, place, report
+from .base import HttpServer, report
 
 
 class Tornado(HttpServer):
@@ -16,12 +16,6 @@ class Tornado(HttpServer):
     @classmethod
     def install(cls) -> type:
         server_class = import_module("tornado.httpserver").HTTPServer
-
-        @around(server_class, "listen")
-        def listen(original: Any, server: Any, port: int, address: Any = None, *args: object, **named: object) -> None:
-            if not server.ssl_options:
-                address, port = place(server.request_callback, address, port)
-            original(server, port, address, *args, **named)
 
         @around(server_class, "start_request")
         def start_request(original: Any, server: Any, server_connection: object, connection: Any) -> object:

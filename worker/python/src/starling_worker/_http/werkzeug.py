@@ -1,6 +1,5 @@
 """Werkzeug's server, which `flask run` and Flask-SocketIO's `run` start."""
 
-import inspect
 import socket
 from importlib import import_module
 from typing import Any
@@ -8,7 +7,7 @@ from weakref import WeakSet
 
 from .._launch.wrapping import around
 from . import peer
-from .base import ThreadedServer, place, report
+from .base import ThreadedServer, report
 
 # The parent process of a reloader creates a server, and never runs it.
 _idle: WeakSet[Any] = WeakSet()
@@ -24,16 +23,8 @@ class Werkzeug(ThreadedServer):
 
         @around(serving.BaseWSGIServer, "__init__")
         def create(original: Any, server: Any, *args: object, **named: object) -> None:
-            call = inspect.signature(original).bind(server, *args, **named)
-            given = call.arguments
-            requested = given["host"], given["port"]
-            if given.get("fd") is None and not given.get("ssl_context") and "://" not in given["host"]:
-                given["host"], given["port"] = place(given["app"], *requested)
             _idle.add(server)
-            original(*call.args, **call.kwargs)
-            if requested[1]:
-                # The server prints this address, at which the node listens in its place.
-                server.host, server.port = requested
+            original(server, *args, **named)
 
         def run(original: Any, server: object, *args: object, **named: object) -> None:
             _idle.discard(server)

@@ -97,8 +97,6 @@ def report_stock(reason: str, failed: bool = False) -> None:
 
     Ends the process if its worker has `failed` while that of a sibling keeps the port.
     """
-    if not has("stock_fallback"):
-        refuse(f"the application cannot be a worker, because {reason}")
     reply = _request({"stock": reason, "failed": failed})
     exit_if_refused(reply)
     if reply == "taken":
