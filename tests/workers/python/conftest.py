@@ -22,6 +22,12 @@ def clients():
     return Clients()
 
 
+@pytest.fixture
+def unconfirmed_joins(monkeypatch):
+    """A join or a leave does not wait for the node, which in a test without I/O never replies."""
+    monkeypatch.setattr("starling_worker._adapter.managers._APPLY_SECONDS", 0)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem):
     """Runs a coroutine test, and closes its clients on the same event loop."""

@@ -23,11 +23,10 @@ from starling_worker._wire.fields import (
     u64,
 )
 from starling_worker._worker import Worker
-from test_core import OPTIONS, PUBLISH, SYNC
+from test_core import OPTIONS, PUBLISH, SETTINGS, SYNC, upgraded
 
 HELLO, BROADCAST, BROADCAST_ACK, PING, POSITION, RESENT = 65, 73, 74, 86, 91, 105
 DIAL, TO_ONE, TO_ALL, HANG_UP = 114, 115, 116, 117
-SETTINGS = {"history": ["chat"], "ping_interval_ms": 25_000, "ping_timeout_ms": 20_000, "max_payload": 1_000_000}
 
 
 def listing(nodes):
@@ -77,7 +76,7 @@ class Cluster:
         self.sockets[node] = link
         if not link.failure:
             self.on_connect(node)
-            self.worker.receive(link, b"HTTP/1.1 101 \r\nStarling-Revision: 6\r\nStarling-Node: %d\r\n\r\n" % node)
+            self.worker.receive(link, upgraded(node))
 
     def read(self, node, frames):
         bodies = [*Splitter().feed(frames)]
@@ -108,7 +107,7 @@ class Cluster:
         if kind == DIAL:
             self.dialed[number] = fields.u32()
             refusal = frame(44, u32(number), u8(1), text("no mesh link"))
-            self.send(1, refusal if self.dialed[number] in self.no_udp else frame(41, u32(number), u32(6)))
+            self.send(1, refusal if self.dialed[number] in self.no_udp else frame(41, u32(number), u32(7)))
         elif kind == HANG_UP:
             self.carried = {node: other for node, other in self.carried.items() if other != number}
         elif (node := self.dialed[number]) not in self.no_udp:

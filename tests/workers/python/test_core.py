@@ -24,8 +24,20 @@ from starling_worker._worker import Worker
 
 OPTIONS = Options((Address("127.0.0.1", 1),), None, "test", False, 1 << 20, {})
 READ_CHAT = partial(read, namespace="/", room="chat", query={"last": 1})
-UPGRADED = b"HTTP/1.1 101 Switching Protocols\r\n\r\n"
 PUBLISH, READ, SYNC = 78, 80, 82
+SETTINGS = {
+    "history": ["chat"],
+    "replay": {"events": [], "rooms": [], "retain": []},
+    "ping_interval_ms": 25_000,
+    "ping_timeout_ms": 20_000,
+    "max_payload": 1_000_000,
+    "ping_ms": 250,
+    "carries": False,
+}
+
+
+def upgraded(node):
+    return b"HTTP/1.1 101 Switching Protocols\r\nStarling-Revision: 7\r\nStarling-Node: %d\r\n\r\n" % node
 
 
 def sent(link, kind):
@@ -42,10 +54,10 @@ def submissions(link):
 def two_links():
     """Only the second link is ready."""
     links = Links(OPTIONS)
-    links.rules.add(0, {"history": ["chat"]})
+    links.rules.add(0, SETTINGS)
     first, second = (links.add(Link(Address("127.0.0.1", port), OPTIONS)) for port in (1, 2))
     for link in (first, second):
-        list(link.receive(UPGRADED))
+        list(link.receive(upgraded(link.address.port)))
     second.node = 2
     return links, first, second
 
@@ -73,35 +85,23 @@ def test_history_event_does_not_overtake_those_of_a_failed_link():
     assert list(submissions(first)) == [1, 2, 3]
 
 
-def test_history_events_that_a_draining_node_refuses_go_through_another(caplog):
-    links, first, second = two_links()
-    refusal = {"error": {"code": "draining", "message": "shutting down"}}
-    for _ in range(3):
-        publish(links)
-    first.node = 1
-    links.on_reply(second, Reply(submissions(second)[2], refusal))
-    publish(links)
-    resubmitted = submissions(first)
-    assert (list(resubmitted), caplog.text) == ([1, 2, 3, 4], "")
-    links.on_reply(first, Reply(resubmitted[1], refusal))
-    assert submissions(second) == {} and "was not stored" in caplog.text
-
-
 def test_read_waits_for_earlier_events_but_not_for_later_ones():
     links, _, link = two_links()
     publish(links)
-    links.call_history(READ_CHAT, None)
+    links.call_history(READ_CHAT)
     assert sent(link, READ) == []
     publish(links)
     links.requests.on_reply(link, Reply(1, {}))
     assert len(sent(link, READ)) == 1
 
 
-def test_waiting_read_fails_when_the_last_link_ends():
+def test_waiting_read_fails_when_no_link_can_follow_the_last():
     links, _, link = two_links()
     publish(links)
-    reply = links.call_history(READ_CHAT, None)
+    reply = links.call_history(READ_CHAT)
     links.remove(link)
+    assert not reply.done()
+    links.stop_keeping()
     assert reply.exception(0).code == "unreachable"
 
 
@@ -109,9 +109,8 @@ def test_start_waits_until_the_node_assigns_clients():
     """Before its reply to SYNC a node can still refuse a client with 503."""
     worker = Worker(Application.inspect(socketio.Server(async_mode="threading")), OPTIONS, 30)
     (link,) = worker.new_links()
-    settings = {"history": [], "ping_interval_ms": 25_000, "ping_timeout_ms": 20_000, "max_payload": 1_000_000}
-    welcome = frame(1, document({"node": 1, "name": "gw", "settings": settings}))
-    worker.receive(link, UPGRADED + welcome + frame(2, document({"nodes": []})))
+    welcome = frame(1, document({"node": 1, "name": "gw", "settings": SETTINGS}))
+    worker.receive(link, upgraded(1) + welcome + frame(2, document({"nodes": []})))
     worker.new_links()
     assert not worker.started.done()
     (sync,) = sent(link, SYNC)
@@ -125,7 +124,7 @@ def test_a_broadcast_without_known_members_waits_1_ms_for_each_other_node(nodes,
     links = Links(OPTIONS)
     for node in range(nodes):
         link = links.add(Link(Address("127.0.0.1", node + 1), OPTIONS))
-        list(link.receive(UPGRADED))
+        list(link.receive(upgraded(node)))
         link.node = node
         link.interest.update([], [])
         link.take_output()

@@ -25,10 +25,12 @@ from starling_worker._wire.fields import (
     u32,
     u64,
 )
-from test_revisions import BROADCAST, HELLO, RELEASED, SAVE, SYNC, Rig, sent
+from test_frames import BROADCAST, HELLO, RELEASED, SAVE, SYNC, Rig, sent
+
+pytestmark = pytest.mark.usefixtures("unconfirmed_joins")
 
 ACCEPT, ADMIT, CLOSE, STOP, PARK, EVICTED, TRIED, CLAIMED, VACATED = 66, 69, 72, 85, 93, 94, 95, 96, 97
-JOIN, BULK_JOIN, JOIN_HISTORY = 70, 75, 79
+JOIN, BULK_JOIN, JOIN_HISTORY, SYNC_CONNECTION, TIMINGS = 70, 75, 79, 106, 107
 REQUEST = {"method": "GET", "url": "/", "headers": [], "address": "", "secure": False, "transport": "polling"}
 KEY, MOVE = "0123456789abcdef", "server shutting down"
 
@@ -47,7 +49,7 @@ def kinds(link):
 
 def serving(**options):
     """A rig whose disconnect handler records its reason, session and rooms, and then empties both."""
-    rig = Rig(3, ports=(1,), **options)
+    rig = Rig(ports=(1,), **options)
     rig.ends = []
     # The rig already serves, so `on` would refuse a connect handler.
     rig.on_connect = partial(socketio.Server.on, rig.sio, "connect")
@@ -98,7 +100,8 @@ def test_trial_runs_the_handlers_and_leaves_the_socket_where_it_is(verdict):
     restore = frame(19, u64(1), text("/"), text("id"), u64(0), texts(["lobby"]), state, packet(Packet("0")))
     rig.receive(frame(3, u64(1), document({**REQUEST, "resumed": True, "trial": True})), restore, closed())
     frames = sent(rig.first, *range(256))
-    assert [kind for kind, _ in frames if kind != 91] == [ACCEPT, BROADCAST, TRIED]
+    reports = [TIMINGS] if verdict == "raise" else []
+    assert [kind for kind, _ in frames if kind != 91] == [ACCEPT, BROADCAST, *reports, TRIED]
     reply = frames[-1][1]
     assert (reply.u64(), reply.text(), reply.u8(), seen) == (1, "/", verdict == "accept", [(True, True)])
     assert rig.ends == [(MOVE, {"user": "ann"}, {"id", "lobby", "new"})] * (verdict in ("accept", "disconnect"))
@@ -144,7 +147,7 @@ def test_close_waits_for_open_page_requests_and_then_for_their_output():
 
 
 def test_closing_worker_links_to_a_restarted_node():
-    rig = Rig(3)
+    rig = Rig()
     rig.connect()
     rig.worker.stop(5)
     (hello, stop) = sent(rig.link(2), HELLO, STOP, 90)
@@ -269,7 +272,7 @@ def test_join_applies_to_the_session_until_the_node_has_admitted_a_recovered_soc
     assert [kind for kind, _ in frames] == [ADMIT, SYNC, BULK_JOIN]
     rig.receive(frame(13, u32(frames[1][1].u32()), document({})))
     rig.sio.enter_room("id", "second")
-    assert kinds(rig.first) == [JOIN]
+    assert kinds(rig.first) == [JOIN, SYNC_CONNECTION]
 
 
 @pytest.mark.parametrize(("crossing", "expected"), [((), [JOIN_HISTORY]), ((closed(),), [])])

@@ -106,10 +106,10 @@ def test_an_idle_process_pauses_once_for_a_tick_and_still_measures_a_handlers_bl
     assert [count(blocked.pauses()) for _ in range(2)] == [5, 1]
 
 
-@pytest.mark.parametrize(("settings", "ticks"), [({}, 6), ({"ping_ms": 250}, 6), ({"ping_ms": 1000}, 12)])
-def test_a_node_that_pings_rarely_is_avoided_later(settings, ticks):
+@pytest.mark.parametrize(("ping_ms", "ticks"), [(250, 6), (1000, 12)])
+def test_a_node_that_pings_rarely_is_avoided_later(ping_ms, ticks):
     links = Links(OPTIONS)
-    dialing = Dialing(OPTIONS, links, lambda link, _: links.add(link), print)
+    dialing = Dialing(OPTIONS, links, links.add, print)
     [link] = dialing.new_links()
-    dialing.on_welcome(link, settings)
+    dialing.on_welcome(link, {"ping_ms": ping_ms, "carries": False})
     assert [link.tick() or link.silent for _ in range(ticks + 1)] == [False] * ticks + [True]

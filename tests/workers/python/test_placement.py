@@ -5,11 +5,10 @@ from harness import TIMEOUT, free_ports, until
 from instances import instance
 from test_adoption import HIDDEN, cluster
 from test_lazy import FORWARDS, HEALTH_FIRST, UVICORN, first_member
+from test_unedited import COMMANDS
 from visitors import get
 
 REPLAY = {"flags": "start --replay shouted", "STARLING_STORE__KIND": "memory"}
-# What a supervisor of version 0.6.0 passes to the application.
-EARLIER = "STARLING_RUN_SETTINGS=$(echo $STARLING_RUN_SETTINGS | sed s/,placement//)"
 
 TWO_SERVERS = """
 import asyncio, os, socketio, uvicorn
@@ -63,18 +62,24 @@ async def test_health_server_stays_aside(clients, tmp_path):
         assert FORWARDS not in site.log()
 
 
-@pytest.mark.parametrize("before", ["", EARLIER], ids=["current", "earlier-supervisor"])
-async def test_hidden_mount_is_found_by_a_test_request(tmp_path, before):
+async def test_hidden_mount_is_found_by_a_test_request(tmp_path):
     (script := tmp_path / "hidden.py").write_text(HIDDEN)
     health, port = free_ports(2)
-    with instance(tmp_path, f"{before} python {script} {health} {port}", PORT="", **cluster()) as service:
+    with instance(tmp_path, f"python {script} {health} {port}", PORT="", **cluster()) as service:
         await until(lambda: service.process.poll() == 1)
         assert "the health server runs" in service.log() and "does not visibly lead" in service.log()
 
 
-async def test_server_waits_in_the_cluster_of_an_earlier_supervisor(clients, tmp_path):
-    with instance(tmp_path, f"{EARLIER} {UVICORN}", BUILD_AT="/attach", **cluster()) as site:
-        await first_member(clients, site, "/attach")
+@pytest.mark.parametrize("server", ["aiohttp", "gunicorn-gevent"])
+@pytest.mark.parametrize(
+    "variables",
+    ["-u STARLING_RUN_SETTINGS", "STARLING_RUN_SETTINGS=own_ports,stock_fallback,auto_link,own_options"],
+    ids=["run", "start-of-0.6.0"],
+)
+async def test_supervisor_that_places_no_servers_is_refused(tmp_path, variables, server):
+    with instance(tmp_path, f"env {variables} {COMMANDS[server]}", SITE_UNEDITED="1") as service:
+        await service.prints("needs `starling start` of 0.7.0 or later")
+        assert await until(service.process.poll)
 
 
 async def test_cluster_refuses_a_python_that_ignores_its_path(tmp_path):

@@ -13,9 +13,10 @@ from starling_worker._wire import incoming, outgoing
 from starling_worker._wire.convert import room_from_name, room_name
 from starling_worker._wire.fields import Packet, Splitter, Target
 from starling_worker._wire.history import query
+from test_core import upgraded
 
 SEED = Address("127.0.0.1", 1)
-UPGRADED = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: starling-worker/1\r\n\r\n"
+UPGRADED = upgraded(1)
 DATA = bytes.fromhex("00000018 05 0000000000000007 00000002 3531 00000001 00000001 ff")
 
 

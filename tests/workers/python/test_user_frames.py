@@ -20,15 +20,17 @@ from starling_worker._wire.fields import (
     u64,
 )
 from starling_worker._wire.presence import Query
-from test_moves import ACCEPT, ADMIT, CLOSE, PARK, REQUEST, kinds
-from test_revisions import SAVE, SYNC, Rig, sent
+from test_frames import SYNC, Rig, sent
+from test_moves import ACCEPT, REQUEST, kinds
+
+pytestmark = pytest.mark.usefixtures("unconfirmed_joins")
 
 IDENTIFY, DECLINE, COUNT, HANDLED, PROFILE = 99, 101, 102, 104, 111
 PING, COUNTED = frame(17), {"sockets": 1, "users": 1, "complete": True}
 
 
-def serving(revision=4, **options):
-    rig = Rig(revision, **options)
+def serving(**options):
+    rig = Rig(**options)
     rig.second, rig.starling = rig.link(2), Starling(rig.worker)
     # The rig already serves, so `on` would refuse a connect handler.
     rig.on_connect = partial(socketio.Server.on, rig.sio, "connect")
@@ -98,27 +100,17 @@ def test_other_invalid_arguments():
         rig.starling.on("online", handler)
 
 
-def test_older_node_gets_no_new_frame():
-    rig = serving(3)
-    rig.starling.identify("id", "ann")
-    assert count(rig).exception(0).code == "unsupported"
-    rig.connect()
-    rig.starling.identify("id", "ann")
-    assert kinds(rig.first) == [ACCEPT, ADMIT, SAVE, SAVE]
-
-
 @pytest.mark.parametrize(
-    ("revision", "handler", "expected"),
+    ("handler", "expected"),
     [
-        (4, "plain", [DECLINE]),
-        (4, "swallows and accepts", [DECLINE]),
-        (4, "swallows and refuses", [DECLINE]),
-        (4, "counts first", [SYNC, DECLINE]),
-        (3, "plain", [PARK, CLOSE]),
+        ("plain", [DECLINE]),
+        ("swallows and accepts", [DECLINE]),
+        ("swallows and refuses", [DECLINE]),
+        ("counts first", [SYNC, DECLINE]),
     ],
 )
-def test_other_users_session_is_never_admitted(revision, handler, expected, caplog):
-    rig, seen = serving(revision, recover=True), []
+def test_other_users_session_is_never_admitted(handler, expected, caplog):
+    rig, seen = serving(recover=True), []
 
     @rig.on_connect()
     def connect(sid, environ):

@@ -74,10 +74,10 @@ const RULES: &[Rule] = &[
         ".py",
         &[
             "tests/workers/python/test_core",
+            "tests/workers/python/test_frames",
             "tests/workers/python/test_moves",
             "tests/workers/python/test_pacing",
             "tests/workers/python/test_protocol",
-            "tests/workers/python/test_revisions",
             "tests/workers/python/test_state",
         ],
     ),

@@ -143,8 +143,8 @@ def _obstacle(http_server: str, server: Any) -> str | None:
 
 
 def _obstacle_in_version(server: Any) -> str | None:
-    """These versions have been stock servers, and stay so until the operator requests something that needs a worker."""
-    if has_reasons(server) or control.has("needs_worker"):
+    """These versions are stock servers until the operator requests something that needs a worker."""
+    if has_reasons(server) or control.needs_worker():
         return None
     flag = "--workers 2" if adapter.name_of(server.manager) else "--adapter replace"
     return (

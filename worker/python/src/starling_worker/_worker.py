@@ -79,10 +79,6 @@ _WINDOW_SECONDS = 5
 _START_TICKS = 40
 _FIRST_REMINDER_SECONDS = 1
 _REMINDER_SECONDS = 30
-_NO_CREDENTIALS = (
-    "Nodes with revision 2 of the worker protocol recover a session without comparing the client's credentials: "
-    "upgrade them"
-)
 _NO_ACKS_FROM_REDIS = (
     "A callback does not run for a client of a server on Redis: emit it there, "
     'or set bridge.redis.mode to "in" if no such server is left'
@@ -116,7 +112,7 @@ class Worker:
         self._remind_at = time.monotonic() + _FIRST_REMINDER_SECONDS
         self._signalled = False
         # Where a stock server would be refused, waiting is better than giving up.
-        self._ticks_left = _START_TICKS if options.automatic and not control.has("needs_worker") else math.inf
+        self._ticks_left = _START_TICKS if options.automatic and not control.needs_worker() else math.inf
         self._seed_failures = SeedFailures(options.seeds)
         self.statuses = Statuses(application, self._links, self.lock)
         self._queries = Queries(self._links)
@@ -289,7 +285,7 @@ class Worker:
 
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
         frame = partial(outgoing.read, namespace=namespace, room=room_name(room), query=query)
-        return self._call_history(room, frame, "before" if "before" in query else None)
+        return self._call_history(room, frame)
 
     def edit_history(
         self, namespace: str, room: str, epoch: str, offset: int, event: tuple[str, object] | None = None
@@ -300,15 +296,15 @@ class Worker:
         frame = partial(
             outgoing.edit, namespace=namespace, room=room_name(room), epoch=epoch, offset=offset, message=message
         )
-        return self._call_history(room, frame, "replace" if event else "remove")
+        return self._call_history(room, frame)
 
-    def _call_history(self, room: str, frame: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
+    def _call_history(self, room: str, frame: Callable[[int], bytes]) -> "Future[Reply]":
         with self.lock:
             if self._links.preferred() is None:
                 raise StarlingError("unreachable", "no node is linked")
             if not self._links.rules.has_history(room_name(room)):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
-            return self._links.call_history(frame, feature)
+            return self._links.call_history(frame)
 
     def stop(self, window: float | None) -> None:
         """Makes the nodes move this worker's clients within `window` seconds. Later ticks complete the stop."""
@@ -349,10 +345,9 @@ class Worker:
                 self.started.set_result(None)
         self.on_abandon()
 
-    def _greet(self, link: Link, is_partial: bool) -> None:
-        is_partial &= self.started.done()
+    def _greet(self, link: Link) -> None:
         profile = self.profiler.profile()
-        self._links.add(link, self._discovery.peers(), is_partial, profile, self._closing.has_begun)
+        self._links.add(link, self._discovery.peers(), profile, self._closing.has_begun)
         self.profiler.note_hello(link, profile)
         if self._closing.has_begun:
             link.send(outgoing.stop(0))
@@ -362,7 +357,7 @@ class Worker:
         """Takes a link that has ended. The connector evaluates those that have not been greeted."""
         if link not in self._links:
             return []
-        self._dialing.remove(link, will_redial=not self._closing.is_unlinking)
+        self._dialing.remove(link)
         jobs = self._dispatcher.link_ended(link)
         if self._closing.is_unlinking:
             self._closing.advance()
@@ -384,7 +379,7 @@ class Worker:
     def _send_ready(self, links: Iterable[Link]) -> None:
         if self._takes_clients():
             for link in links:
-                link.send_revised(outgoing.READY)
+                link.send(outgoing.READY)
 
     def _continue_start(self, now: float) -> None:
         linked = self._links.preferred() is not None
@@ -457,7 +452,7 @@ class Worker:
                 self._discovered = True
                 self.profiler.note_cluster(frame.details)
             case Reply():
-                self._links.on_reply(link, frame)
+                self._links.requests.on_reply(link, frame)
             case Ack():
                 if on_ack := self._links.requests.take_ack(frame):
                     return [Job(iter([partial(on_ack, frame.packet)]))]
@@ -486,22 +481,14 @@ class Worker:
     def _welcome(self, link: Link, details: Json) -> None:
         link.node = details["node"]
         self._dialing.on_welcome(link, details["settings"])
-        for option, is_set in (("resume", self._options.resume), ("recover", self._options.recover)):
-            if is_set and link.revision == 1:
-                self._notices.once(
-                    f"{option} has no effect on nodes with revision 1 of the worker protocol: upgrade them"
-                )
-        if self._options.recover and link.revision == 2:
-            self._notices.once(_NO_CREDENTIALS)
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.
             self._start_syncs.append(self._links.requests.call(link, outgoing.sync))
         self._links.rules.add(link.node, details["settings"])
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
-        if details["settings"].get("timings"):
-            self.timings.add_link(link)
-        if link.recovers and details["settings"].get("reports"):
+        self.timings.add_link(link)
+        if link.recovers:
             self.sockets.reports.add_link(link)
         log.info("Linked to node %s at %s", details["name"], link.address)
         self.profiler.note_settings(details["settings"])

@@ -24,7 +24,7 @@ from .._base.options import Address
 from .._link import tls as _tls
 from .._link.dialer import Dialer
 from .._wire.fields import Json
-from .._wire.presence import Query, needs_upgrade
+from .._wire.presence import Query
 
 TIMEOUT_SECONDS = 30
 _CONNECT_SECONDS = 2
@@ -50,7 +50,7 @@ def _is_idle_close(outcome: object) -> bool:
 
 
 def _failure(status: int, reply: Json) -> StarlingError:
-    reason = (status != 404 and reply.get("message")) or "this is not the admin address of a node that serves emitters"
+    reason = (status != 404 and reply.get("message")) or "this is not the admin address of a node of 0.7.0 or later"
     kind = _Refusal if status < 500 and status != 429 else StarlingError
     return kind(reply.get("code", "refused"), f"HTTP {status}: {reason}")
 
@@ -161,7 +161,7 @@ class Sender:
                 if status == 200 and "complete" in reply:
                     return reply
                 channel.disconnect()
-                failures[address] = needs_upgrade() if status == 404 and "code" in reply else _failure(status, reply)
+                failures[address] = _failure(status, reply)
         finally:
             process.idle.append(channel)
         for address, failure in failures.items():

@@ -52,8 +52,7 @@ class Releaser:
                 lost = "the ack of a handler that is still running" if running else "a callback that awaits its ack"
                 self._notices.count(f"A connection moved to another worker, which loses {lost}")
             connection.released = True
-            if connection.link.reports_moves:
-                connection.snapshot = self._snapshot(connection)
+            connection.snapshot = self._snapshot(connection)
         released_sids.set(frozenset(socket.sid for socket in sockets))
         for socket in sockets:
             yield partial(end_socket, self._server, connection.eio_sid, socket.namespace, MOVE_REASON)

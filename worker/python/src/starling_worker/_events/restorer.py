@@ -112,7 +112,7 @@ class Restorer:
     def _decline(self, connection: Connection, frame: Restore) -> None:
         """Gives a new session to a client that is not the user of the saved one."""
         socket = connection.sockets.get(frame.namespace)
-        if connection.link.has_users and (socket is None or socket.admission is Admission.PENDING):
+        if socket is None or socket.admission is Admission.PENDING:
             connection.link.send(outgoing.decline(connection.conn, frame.namespace))
         else:
             self._fail(connection, frame, "the connect handler has named another user")

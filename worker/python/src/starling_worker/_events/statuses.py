@@ -69,7 +69,7 @@ class Statuses:
 
     def is_busy(self) -> bool:
         """Whether a handler is running, or a node may still accept a report."""
-        return bool(self._next or (self._reports and self._receivers()))
+        return bool(self._next or (self._reports and self._links.responsive()))
 
     def on(self, event: StatusName, handler: Handler | None) -> Handler | Callable[[Handler], Handler]:
         """Adds the handler, or without one returns a decorator."""
@@ -96,14 +96,11 @@ class Statuses:
         return None if has_job else self._drain(status.user)
 
     def tick(self) -> None:
-        due, links = time.monotonic() - _REPEAT_SECONDS, self._receivers()
+        due, links = time.monotonic() - _REPEAT_SECONDS, self._links.responsive()
         for report in self._reports.values():
             # A node that receives a report twice repeats the event.
             if report.sent_at <= due and not report.unanswered:
                 self._send(report, links)
-
-    def _receivers(self) -> list[Link]:
-        return [link for link in self._links.responsive() if link.has_users]
 
     def _drain(self, user: str) -> Calls:
         while True:
@@ -144,7 +141,7 @@ class Statuses:
         if len(self._reports) > _MAX_REPORTS:
             del self._reports[next(iter(self._reports))]
             self._notices.count(f"No node accepts the results of {_MAX_REPORTS} status events: dropping the oldest")
-        self._send(report, [link] if link.ready else self._receivers())
+        self._send(report, [link] if link.ready else self._links.responsive())
 
     def _send(self, report: _Report, links: list[Link]) -> None:
         status, report.sent_at = report.status, time.monotonic()

@@ -80,9 +80,7 @@ class Timings:
             self._record(event, args, start, result)
 
     def add_link(self, link: Link) -> None:
-        """Begins to report to a node that takes `TIMINGS`."""
         self._links.add(link)
-        link.takes_timings = True
         link.send(outgoing.timings({"names": [*self._by_name]}))
 
     def send_new_names(self) -> None:

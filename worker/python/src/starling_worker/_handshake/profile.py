@@ -125,7 +125,7 @@ class Profiler:
         for link in links:
             if self._sent.get(link) != profile:
                 self._sent[link] = profile
-                link.send_revised(outgoing.profile(profile))
+                link.send(outgoing.profile(profile))
         if self._is_set_up and self._guarded and profile["clients"] is None and not profile["handlers"]:
             self._notices.once(_NO_CLIENTS)
 

@@ -7,7 +7,6 @@ import contextlib
 import importlib.util
 import os
 import sys
-from collections.abc import Callable
 from importlib.machinery import ModuleSpec
 from typing import Any
 
@@ -34,22 +33,23 @@ _LAUNCH_HOOKS = {
     "wsgiref.simple_server": "libraries.patch_wsgiref",
 }
 
-_Patches = dict[str, Callable[[Any], None]]
-
 
 def install() -> None:
-    if ports.has_private():
+    settings = os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
+    # Only `starling start` of 0.7.0 or later has this setting.
+    if os.environ.get("STARLING_RUN") and "placement" not in settings:
+        _after_import({"socketio": "control.refuse_supervisor"})
+    elif ports.has_private():
         hooks_sockets = any(f"STARLING_RUN_{name}" in os.environ for name in ("OWN_PORT", "NODE_PORT", "CLUSTER"))
-        _after_import({name: _patch_for_launch for name in _LAUNCH_HOOKS if hooks_sockets or name != "socket"})
-        is_in_cluster = "STARLING_RUN_CLUSTER" in os.environ and "needs_worker" in os.environ["STARLING_RUN_SETTINGS"]
-        if is_in_cluster and ports.OWNER not in os.environ:
+        _after_import({name: hook for name, hook in _LAUNCH_HOOKS.items() if hooks_sockets or name != "socket"})
+        if "STARLING_RUN_CLUSTER" in os.environ and "needs_worker" in settings and ports.OWNER not in os.environ:
             _report_loaded()
 
 
-def _after_import(patches: _Patches) -> None:
-    sys.meta_path.insert(0, _AfterImport(patches))
-    for name in patches.keys() & sys.modules.keys():
-        patches[name](sys.modules[name])
+def _after_import(hooks: dict[str, str]) -> None:
+    sys.meta_path.insert(0, _AfterImport(hooks))
+    for name in hooks.keys() & sys.modules.keys():
+        _patch(sys.modules[name], hooks[name])
 
 
 def _report_loaded() -> None:
@@ -65,10 +65,10 @@ def _report_loaded() -> None:
         supervisor.recv(64)
 
 
-def _patch_for_launch(module: Any) -> None:
+def _patch(module: Any, hook: str) -> None:
     """The application's import must not fail. A server without its hooks listens as a stock server."""
     try:
-        _load_launch().patch(module, _LAUNCH_HOOKS[module.__name__])
+        _load_launch().patch(module, hook)
     except Exception as error:  # noqa: BLE001
         print(f"Starling does not support this version of {module.__name__}: {error!r}", file=sys.stderr)
 
@@ -84,17 +84,17 @@ def _load_launch() -> Any:
 
 
 class _AfterImport:
-    def __init__(self, patches: _Patches) -> None:
-        self._patches = dict(patches)
+    def __init__(self, hooks: dict[str, str]) -> None:
+        self._hooks = dict(hooks)
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        if name in sys.modules or (patch := self._patches.pop(name, None)) is None:
+        if name in sys.modules or (hook := self._hooks.pop(name, None)) is None:
             return None
         try:
             spec = importlib.util.find_spec(name)
         finally:
             # The caller may only be testing whether the module exists.
-            self._patches[name] = patch
+            self._hooks[name] = hook
         if spec is None or spec.loader is None:
             return spec
         loader: Any = spec.loader
@@ -103,7 +103,7 @@ class _AfterImport:
         def execute_and_patch(module: Any) -> None:
             execute(module)
             if module.__name__ == name:
-                patch(module)
+                _patch(module, hook)
 
         # A warning skips frames with such a file name, and so names the importer as it does without this hook.
         execute_and_patch.__code__ = execute_and_patch.__code__.replace(co_filename="<starling importlib._bootstrap>")

@@ -52,14 +52,22 @@ class Claim:
                 stream.recv(1)
 
 
-def has(setting: str) -> bool:
-    return "STARLING_RUN" in os.environ and setting in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
+def needs_worker() -> bool:
+    """Whether the supervisor refuses a stock server, because of a flag or a cluster."""
+    return "needs_worker" in os.environ.get("STARLING_RUN_SETTINGS", "").split(",")
 
 
-def place(server: Facts) -> Verdict | None:
-    """None if the supervisor takes no such request, or has ended."""
-    reply = _request({"place": server._asdict()}) if has("placement") else ""
-    return Verdict(*reply.split(" ", 1)) if reply else None
+def refuse_supervisor(_socketio: object) -> NoReturn:
+    note_respawning_parent()
+    refuse("this starling-worker needs `starling start` of 0.7.0 or later: upgrade Starling, and use that command")
+
+
+def place(server: Facts) -> Verdict:
+    if reply := _request({"place": server._asdict()}):
+        return Verdict(*reply.split(" ", 1))
+    # The supervisor has ended. A server that could be a worker must not become a stock one, so its `listen` fails.
+    is_able = server.socket_io == "visible" and not server.obstacle
+    return Verdict("worker" if is_able else "aside", server.obstacle or "")
 
 
 def listen(addresses: list[dict[str, object]], replace: bool) -> None:

@@ -16,9 +16,9 @@ from collections.abc import Coroutine, Iterator, Sequence
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from . import control, earlier_supervisor, first_client, listeners, records
+from . import control, first_client, listeners, records
 from .control import ObstacleError
-from .facts import Facts, Verdict
+from .facts import Facts
 from .listeners import Address, Reservation
 
 TLS = "its HTTP server uses TLS"
@@ -38,10 +38,6 @@ def failure_of(error: Exception) -> str:
         return str(error)
     traceback.print_exception(error)
     return f"Starling has failed to start in it ({error!r:.300})"
-
-
-def verdict_on(server: Facts) -> Verdict:
-    return control.place(server) or earlier_supervisor.place(server)
 
 
 class Front(NamedTuple):
@@ -119,7 +115,7 @@ class Placement:
 
     def note_unsupported(self, front: Front) -> None:
         """Refuses a server that leads to Socket.IO before it passes a health check, instead of at its first client."""
-        if self._taken is None and control.has("needs_worker"):
+        if self._taken is None and control.needs_worker():
             self._choose(front, [])
 
     def link(self, rebinds: bool = True) -> Coroutine[Any, Any, None] | None:
@@ -231,7 +227,7 @@ class Placement:
         if not all(address.port for address in addresses):
             obstacle = obstacle or "its HTTP server listens on a random port"
         server = Facts.of(front.name, [address.port for address in addresses])
-        verdict = verdict_on(server._replace(socket_io="visible", obstacle=obstacle, further=target.further))
+        verdict = control.place(server._replace(socket_io="visible", obstacle=obstacle, further=target.further))
         if verdict.kind != "worker":
             raise ObstacleError(verdict.reason)
 
@@ -239,7 +235,7 @@ class Placement:
         """Returns `_LATER` or None."""
         is_main = self._is_main()
         # The search of the heap takes time, and no verdict depends on it unless a worker is needed.
-        is_searched = is_main and records.servers and not self._stock_reason and control.has("needs_worker")
+        is_searched = is_main and records.servers and not self._stock_reason and control.needs_worker()
         hidden = sys.modules[_LINKER].hidden_paths(front.server) if is_searched else ()
         # An existing mount is probably for another server.
         is_free = not (front.obstacle or self._stock_reason or self._waiting or (records.paths and not is_private))
@@ -251,9 +247,9 @@ class Placement:
             has_siblings=self._has_siblings,
             follows_sibling=is_private,
         )
-        verdict = verdict_on(server)
+        verdict = control.place(server)
         if verdict.kind == "wait" and not _can_watch(front):
-            verdict = verdict_on(server._replace(can_wait=False))
+            verdict = control.place(server._replace(can_wait=False))
         if verdict.kind == "stock":
             control.report_stock(verdict.reason)
         if verdict.kind == "test":

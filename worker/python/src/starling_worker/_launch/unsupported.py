@@ -5,10 +5,10 @@ import socket
 import traceback
 from typing import Any
 
-from . import first_client, records
+from . import control, first_client, records
 from .facts import Facts
 from .listeners import Address
-from .placement import Front, placement, verdict_on
+from .placement import Front, placement
 from .wrapping import around
 
 _LIBRARIES = ("cheroot", "daphne", "hypercorn", "waitress", "wsgiref")
@@ -37,7 +37,7 @@ def _examine(port: int) -> list[str]:
         return []
     of_library = {frame: name.partition(".")[0] for frame, name in callers.items() if name.startswith(_LIBRARIES)}
     server = Facts.of(next(iter(of_library.values()), None), [port])._replace(hooks="unsupported")
-    if verdict_on(server._replace(socket_io="hidden" if records.servers else "absent")).kind != "test":
+    if control.place(server._replace(socket_io="hidden" if records.servers else "absent")).kind != "test":
         return []
     if of_library:
         variables = [[*frame.f_locals.values()] for frame in of_library]

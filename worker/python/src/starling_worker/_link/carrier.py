@@ -11,7 +11,7 @@ from .._base.options import Address, Options
 from .._wire import outgoing
 from .._wire.incoming import Dialed, Ended, Envelope, Silence
 from .link import AVOID_TICKS, Link
-from .upgrade import Accepted
+from .upgrade import Accepted, check_revision
 
 _RUN_BYTES = 256 << 10
 # The causes in `ENDED`.
@@ -55,7 +55,11 @@ class CarriedLink(Link):
         """Applies what the home node reports about this link."""
         match envelope:
             case Dialed():
-                self.accepted = Accepted(envelope.revision, self._dialed_node, b"")
+                try:
+                    check_revision(envelope.revision)
+                    self.accepted = Accepted(self._dialed_node, b"")
+                except StarlingError as error:
+                    self.fail(error)
             case Silence():
                 self._is_silent = envelope.silent
             case Ended():

@@ -10,18 +10,17 @@ from .connector import RETURNED, Connector
 from .discovery import Discovery
 from .link import Link
 from .links import Links
-from .outages import Outages
 from .returns import Returns
 
 
 class Dialing:
-    """The caller holds the worker's lock. `greet` gets each new link with its `partial`, and adds it to `links`."""
+    """The caller holds the worker's lock. `greet` gets each new link, and adds it to `links`."""
 
     def __init__(
         self,
         options: Options,
         links: Links,
-        greet: Callable[[Link, bool], None],
+        greet: Callable[[Link], None],
         report: Callable[[Link, StarlingError], None],
     ) -> None:
         self.discovery = Discovery(options.seeds)
@@ -30,7 +29,6 @@ class Dialing:
         self._links = links
         self._greet = greet
         self._report = report
-        self._outages = Outages()
         self._returns = Returns(links, self.connector)
         # The search visits every node, so it runs only after a change and at the ticks while a node has no link.
         self._must_search = True
@@ -38,7 +36,7 @@ class Dialing:
     def new_links(self) -> list[Link]:
         """The links that need a socket now."""
         self._returns.advance()
-        if not (self._must_search or self.connector.is_busy) or not self._outages.settle(self.discovery.unlinked()):
+        if not (self._must_search or self.connector.is_busy):
             return []
         self._must_search = False
         due = self.discovery.due([*self._links], time.monotonic())
@@ -63,27 +61,22 @@ class Dialing:
         self._returns.tick()
 
     def on_welcome(self, link: Link, settings: Json) -> None:
-        link.expect_pings(settings.get("ping_ms", 0) / 1000)
-        self.discovery.welcomed(link)
-        self._outages.linked(link.node)
-        if settings.get("carries"):
+        link.expect_pings(settings["ping_ms"] / 1000)
+        if settings["carries"]:
             self.connector.start_carrying(link)
 
     def on_cluster(self, link: Link, cluster: Json) -> None:
         self.discovery.update(link, cluster)
         self._must_search = True
 
-    def remove(self, link: Link, will_redial: bool) -> None:
+    def remove(self, link: Link) -> None:
         self._must_search = True
         self._note_failure(link)
         self._links.remove(link)
-        if link.node is not None and will_redial:
-            self._outages.link_ended(self._links.sync())
 
     def _add(self, link: Link) -> None:
-        is_linked = self._links.preferred() is not None
         self.discovery.dialing(link)
-        self._greet(link, is_linked and self._outages.is_partial(self.discovery.node_at(link.address)))
+        self._greet(link)
 
     def _note_failure(self, link: Link) -> None:
         if link.failure and link.failure.code != RETURNED:

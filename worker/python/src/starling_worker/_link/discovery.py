@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 from collections.abc import Collection, Sequence
+from functools import partial
 
 from .._base.errors import StarlingError
 from .._base.notices import Notices
@@ -24,9 +25,7 @@ class Discovery:
         self._views: dict[Link, tuple[set[tuple[Address, object]], list[str]]] = {}
         self._nodes: dict[Address, object] = {}
         self._peers: set[str] = set()
-        self._expected: dict[Link, object] = {}
         self._reached: dict[Link, object] = {}
-        self._misleading: set[tuple[Address, object]] = set()
         # The node of this instance and its admin port. The other nodes list its worker port.
         self._home: dict[object, Address] = {}
         self._notices = Notices()
@@ -48,15 +47,7 @@ class Discovery:
         return None if address in self._seeds and not self._reached else self._nodes.get(address)
 
     def dialing(self, link: Link) -> None:
-        self._expected[link] = self.node_at(link.address)
-        link.on_upgrade = lambda node: self._verify(link, node)
-
-    def welcomed(self, link: Link) -> None:
-        """A node of revision 1 states its number only now, when this link has replaced any other link to it."""
-        self._reached[link] = link.node
-        if self._is_misled(link, link.node):
-            self._misleading.add((link.address, self._expected[link]))
-            self._nodes.pop(link.address, None)
+        link.on_upgrade = partial(self._verify, link, self.node_at(link.address))
 
     def update(self, link: Link, cluster: Json) -> None:
         """Records the nodes that one node reports. The worker links to every node that any node reports."""
@@ -72,8 +63,8 @@ class Discovery:
         delay = self._delays.get(link.address, _FIRST_DELAY)
         self._delays[link.address] = min(2 * delay, _MAX_DELAY)
         self._not_before[link.address] = now + random.uniform(delay / 2, delay)
-        for table in (self._views, self._expected, self._reached):
-            table.pop(link, None)
+        self._views.pop(link, None)
+        self._reached.pop(link, None)
         # The last list outlives the last link, because the seeds may be gone for good.
         if self._views:
             self._merge()
@@ -91,25 +82,19 @@ class Discovery:
         """Whether a link to the address has ended and no later one has succeeded."""
         return address in self._delays
 
-    def _verify(self, link: Link, node: int) -> None:
-        if self._is_misled(link, node) or node in self._reached.values():
+    def _verify(self, link: Link, expected: object, node: int) -> None:
+        if is_misled := expected not in (None, node):
+            self._notices.once(
+                f"Cannot link to node {expected}: its address {link.address} leads to node {node}. {_REMEDY}"
+            )
+        if is_misled or node in self._reached.values():
             raise StarlingError(WRONG_NODE, f"the address leads to node {node}")
         self._reached[link] = node
-
-    def _is_misled(self, link: Link, node: object) -> bool:
-        expected = self._expected[link]
-        if expected in (None, node):
-            return False
-        self._notices.once(
-            f"Cannot link to node {expected}: its address {link.address} leads to node {node}. {_REMEDY}"
-        )
-        return True
 
     def _merge(self) -> None:
         listed = {entry for entries, _ in self._views.values() for entry in entries}
         self._peers = {peer for _, peers in self._views.values() for peer in peers}
-        self._misleading &= listed
-        self._nodes = dict(listed - self._misleading)
+        self._nodes = dict(listed)
         for address, count in Counter(address for address, _ in listed).items():
             if count > 1:
                 self._nodes.pop(address, None)

@@ -15,7 +15,7 @@ def bucket_of(room: str) -> int:
 
 class Interest:
     def __init__(self) -> None:
-        # For each bucket, the number of the node's threads that have reported it. An older node reports nothing.
+        # For each bucket, the number of the node's threads that have reported it. None until the first report.
         self._threads: bytearray | None = None
 
     def update(self, added: Iterable[int], removed: Iterable[int]) -> None:

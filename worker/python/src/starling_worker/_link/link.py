@@ -7,7 +7,7 @@ from functools import partial
 from .._base.errors import StarlingError
 from .._base.options import Address, Options
 from .._wire import incoming, outgoing
-from .._wire.fields import Json, Splitter, blob
+from .._wire.fields import Json, Splitter
 from . import tls, upgrade
 from .interest import Interest
 
@@ -15,9 +15,8 @@ from .interest import Interest
 TICK_SECONDS = 0.25
 _PING_TICKS = 8
 _SILENCE_TICKS = 40
-# A node sends PING every 250 ms, or in revision 1 every 2 s.
+# A node sends PING every 250 ms.
 AVOID_TICKS = 6
-_AVOID_TICKS_OF_REVISION_1 = 12
 # A node that states a longer interval is avoided when it has missed this many.
 _AVOID_PINGS = 3
 
@@ -41,7 +40,7 @@ class Link:
 
     The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
     After `on_output` it writes at once if the output is `urgent`, and otherwise after `hold` seconds or the next call.
-    `on_upgrade` receives the number of a node of revision 2, and can raise an error to end the link before `HELLO`.
+    `on_upgrade` receives the node's number, and can raise an error to end the link before `HELLO`.
     `backlog_for` then returns the `backlog` of `HELLO` for that node, and the frames that are resent.
     """
 
@@ -53,15 +52,14 @@ class Link:
         self.node: object = None
         self.accepted: upgrade.Accepted | None = None
         self.reached: int | None = None
-        self.revision: int | None = None
-        self.resumes = False
-        self.recovers = False
+        """The node's number, once `HELLO` is in the output."""
+        self.resumes = options.resume
+        self.recovers = options.recover
         self.draining = False
         self.has_had_clients = False
         self.interest = Interest()
         self.inbox: deque[incoming.Frame] = deque()
         """The frames that have been read, and wait for their pass."""
-        self.takes_timings = False
         self.urgent = True
         self.hold = 0.0
         self.changes = 0
@@ -72,8 +70,6 @@ class Link:
         self.on_upgrade: Callable[[int], object] = lambda _: None
         self.backlog_for: Callable[[int], tuple[Json, bytes]] | None = None
         self.upgrade_request = upgrade.request(address, options.key)
-        self._resume = options.resume
-        self._recover = options.recover
         self._limit = options.max_buffer
         self._response = b""
         self._splitter = Splitter()
@@ -105,22 +101,7 @@ class Link:
     @property
     def silent(self) -> bool:
         """Whether requests must avoid the node. It still gets every broadcast, because it may only be paused."""
-        return self.quiet_ticks > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else self._avoid_ticks)
-
-    @property
-    def reports_moves(self) -> bool:
-        """Whether the node sends `MOVED`."""
-        return (self.revision or 1) >= 3
-
-    @property
-    def has_users(self) -> bool:
-        """Whether the node has the frames for users and presence."""
-        return (self.revision or 1) >= 4
-
-    @property
-    def continues(self) -> bool:
-        """Whether the node takes the operations of an earlier link."""
-        return (self.revision or 1) >= 5
+        return self.quiet_ticks > self._avoid_ticks
 
     def greet(self, hello: Json) -> None:
         """Sends `HELLO` now, or when the upgrade is complete."""
@@ -140,11 +121,6 @@ class Link:
         self.changes += 1
         self.send(frame)
 
-    def send_revised(self, frame: bytes) -> None:
-        """Sends a frame of revision 2, unless the node has revision 1."""
-        if self.revision != 1:
-            self.send(frame)
-
     def send(self, frame: bytes, hold: float = 0) -> None:
         """The frame waits up to `hold` seconds for others to share its write."""
         if self.failure:
@@ -162,7 +138,7 @@ class Link:
 
     def take_output(self) -> bytearray:
         """Removes and returns all frames that are ready to be written."""
-        if self.revision is None:
+        if self.reached is None:
             return bytearray()
         output, self._output, self.urgent = self._output, bytearray(), False
         return output
@@ -209,25 +185,16 @@ class Link:
 
     def connection_failed(self, error: OSError) -> None:
         """Records the remedy if the TLS handshake has failed."""
-        if self.revision is None and (failure := tls.explain(error)):
+        if self.reached is None and (failure := tls.explain(error)):
             self.fail(failure)
 
     def _begin(self, accepted: upgrade.Accepted, hello: Json) -> None:
-        if accepted.node is not None:
-            self.on_upgrade(accepted.node)
-        self.reached, self.revision, resent = accepted.node, accepted.revision, b""
-        if self.reached is not None and self.backlog_for:
-            backlog = self.backlog_for(self.reached)
-            if self.continues:
-                hello["backlog"], resent = backlog
-        self.resumes = self._resume and self.revision > 1
-        self.recovers = self._recover and self.revision > 1
+        self.on_upgrade(accepted.node)
+        self.reached, resent = accepted.node, b""
+        if self.backlog_for:
+            hello["backlog"], resent = self.backlog_for(accepted.node)
         self._send_first(outgoing.hello({**hello, "window": _WINDOW}) + resent)
 
     def _send_first(self, frames: bytes) -> None:
         self._output[:0] = frames
-        if self.revision == 1:
-            bodies = Splitter().feed(bytes(self._output))
-            known = (body for body in bodies if body[0] < outgoing.FIRST_KIND_OF_REVISION_2)
-            self._output = bytearray().join(map(blob, known))
         self.on_output()

@@ -19,7 +19,6 @@ from .._base.machine import BOOT_ID
 from .._base.options import Options
 from .._wire import outgoing
 from .._wire.fields import Json, Packet, Target
-from .._wire.history import unsupported
 from .._wire.incoming import Reply
 from .._wire.storage_rules import StorageRules
 from .backlog import Backlog
@@ -72,14 +71,7 @@ class Links:
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links)
 
-    def add(
-        self,
-        link: Link,
-        peers: Iterable[str] = (),
-        partial: bool = False,
-        profile: Json | None = None,
-        closing: bool = False,
-    ) -> Link:
+    def add(self, link: Link, peers: Iterable[str] = (), profile: Json | None = None, closing: bool = False) -> Link:
         """Greets a new link, which gets every later operation."""
         if self._emitted > self._shared:
             # A node delivers a resent `EMIT` only if an operation for all nodes follows it. This one names no socket.
@@ -104,7 +96,7 @@ class Links:
             "position": self._shared,
             "visible": self._visible,
             "peers": [peer for peer in peers if peer != self.id],
-            "partial": partial,
+            "partial": False,
             "profile": profile,
         }
         dialed = self._backlog.seal()
@@ -135,8 +127,7 @@ class Links:
         for node in self._members:
             self._backlog.listed(node)
         # Before this, the node's confirmation would drop what the others need.
-        if link.reached is not None:
-            self._confirmable.add(link)
+        self._confirmable.add(link)
         self._submit_waiting()
 
     def is_behind(self) -> bool:
@@ -145,7 +136,7 @@ class Links:
 
     def is_replaceable(self, link: Link) -> bool:
         """Whether a new link could take the place of this one without any loss."""
-        is_steady = self._is_dialing and link.ready and link.continues and not (link.silent or link.draining)
+        is_steady = self._is_dialing and link.ready and not (link.silent or link.draining)
         is_unused = not (link.has_had_clients or self.requests.awaits(link, time.monotonic()))
         return is_steady and is_unused and self._backlog.can_resend(link.reached)
 
@@ -169,22 +160,12 @@ class Links:
         if was_intact and not self._was_intact:
             self._give_up()
 
-    def on_reply(self, link: Link, reply: Reply) -> None:
-        # A node before 0.3.0 refuses events for history rooms at the end of its graceful shutdown.
-        if link is self._submitter and (reply.result.get("error") or {}).get("code") == "draining":
-            link.draining = True
-            if staying := [other for other in self.responsive() if not other.draining]:
-                self._submitter = staying[0]
-                self.requests.abandon(link, Until.FAILOVER)
-        self.requests.on_reply(link, reply)
-
     def responsive(self) -> list[Link]:
         return [link for link in self._links if link.ready and not link.silent]
 
-    def preferred(self, revised: bool = False) -> Link | None:
+    def preferred(self) -> Link | None:
         """The oldest ready link, and a silent one only if there is no other."""
-        ready = (link for link in self._links if link.ready and not (revised and link.revision == 1))
-        return min(ready, key=lambda link: link.silent, default=None)
+        return min((link for link in self._links if link.ready), key=lambda link: link.silent, default=None)
 
     def sync(self) -> "list[Future[Reply]]":
         return [self.requests.call(link, outgoing.sync) for link in self.responsive()]
@@ -220,7 +201,7 @@ class Links:
         buckets = [bucket_of(room) for room in rooms] if links and len(self._links) > 1 else []
         for link in links:
             hold = hold_seconds(len(self._links)) if buckets and not link.interest.may_have(buckets) else 0
-            link.send(frame if link.revision == 1 else numbered, hold)
+            link.send(numbered, hold)
 
     def send_change(self, frame: bytes) -> None:
         """Sends a bulk operation, which a later query must see."""
@@ -240,7 +221,7 @@ class Links:
         self._backlog.keep(self._position, frame, shared=True, visible=False)
         numbered = outgoing.position(self._position) + frame
         for link in self.share(numbered):
-            link.send_revised(numbered)
+            link.send(numbered)
 
     def broadcast(self, to: Target, packet: Packet, for_replay: bool = False) -> None:
         if for_replay or (len(to.rooms) == 1 and self.rules.has_history(*to.rooms)):
@@ -277,10 +258,10 @@ class Links:
             self.requests.expect(link, request, on_reply, Until.LINK_END)
         numbered = outgoing.position(self._position) + frame
         for link in self.share(numbered):
-            link.send(numbered if link.continues else frame)
+            link.send(numbered)
 
-    def call_history(self, encode: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
-        """Sends a request once this worker's earlier events are stored. `feature` names what needs revision 2."""
+    def call_history(self, encode: Callable[[int], bytes]) -> "Future[Reply]":
+        """Sends a request once this worker's earlier events are stored."""
         reply: Future[Reply] = new_future()
 
         def on_reply(outcome: Reply | StarlingError) -> None:
@@ -292,11 +273,9 @@ class Links:
                 reply.set_exception(outcome)
 
         def send() -> None:
-            if link := self.preferred(revised=feature is not None):
+            if link := self.preferred():
                 request = self.requests.next_id()
                 self.requests.send(link, request, encode(request), on_reply, Until.FAILOVER)
-            elif feature and self.preferred():
-                reply.set_exception(unsupported(feature))
             else:
                 reply.set_exception(StarlingError("unreachable", "no node is linked"))
 
@@ -322,11 +301,8 @@ class Links:
                 self._backlog.confirm(link.reached, mark)
                 self._confirmable.add(link)
 
-        if link.continues:
-            self._confirmable.remove(link)
-            self.requests.send(link, request, outgoing.sync(request), on_reply, Until.LINK_END)
-        else:
-            self._backlog.confirm(link.reached, mark)
+        self._confirmable.remove(link)
+        self.requests.send(link, request, outgoing.sync(request), on_reply, Until.LINK_END)
 
     def _is_keeping(self) -> bool:
         return self._is_dialing and self._backlog.is_intact
@@ -372,13 +348,12 @@ class Links:
             self._submit_waiting()
         position = self._next_position(marker)
         if submitter := self._choose_submitter():
-            submitter.send_revised(position)
+            submitter.send(position)
         self._published = number
         self._unconfirmed[number] = issue_receipt()
         self._submit(number, to, flags | outgoing.SUBMIT, packet)
         for link in self.share(position + marker, submitter):
-            link.send_revised(position)
-            link.send(marker)
+            link.send(position + marker)
 
     def _choose_submitter(self) -> Link | None:
         self._submitter = self._submitter or self.preferred()

@@ -38,7 +38,7 @@ class Losses:
             self._size -= len(outgoing.notice(0, target))
 
     def between(self, confirmed: int, lost: int) -> tuple[Json, bytes]:
-        """The `notices` of `HELLO`, and their frames. A node that does not know notices ignores them."""
+        """The `notices` of `HELLO`, and their frames."""
         missed = [(min(last, lost), target) for target, last in self._positions.items() if last > confirmed]
         return {"after": self._after, "count": len(missed)}, b"".join(outgoing.notice(*each) for each in missed)
 

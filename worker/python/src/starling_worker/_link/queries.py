@@ -16,7 +16,7 @@ from .._base.errors import StarlingError
 from .._wire import outgoing
 from .._wire.fields import Json
 from .._wire.incoming import Reply
-from .._wire.presence import Query, needs_upgrade
+from .._wire.presence import Query
 from .link import TICK_SECONDS, Link
 from .links import Links
 from .requests import Until, new_future
@@ -134,10 +134,9 @@ class Queries:
         if not retries and not all(link.silent for link in behind):
             return
         ready = [link for link in self._links if link.ready]
-        untried = [link for link in ready if link.has_users and link not in call.tried]
+        untried = [link for link in ready if link not in call.tried]
         if not untried and not call.unanswered:
-            absence = needs_upgrade() if ready else StarlingError("unreachable", "no node is linked")
-            self._finish(call, call.failure or absence)
+            self._finish(call, call.failure or StarlingError("unreachable", "no node is linked"))
         elif free := [link for link in untried if self._of(link).queries < _MAX_PER_LINK]:
             link = min(free, key=lambda each: (each in behind, max(each.quiet_ticks, 1), self._of(each).queries))
             has_silent = any(each.silent for each in ready)

@@ -7,13 +7,13 @@ from .._base.errors import ProtocolError, StarlingError
 from .._base.options import Address
 
 _MAX_RESPONSE = 64 << 10
+_OLDEST_REVISION = 7
 
 
 class Accepted(NamedTuple):
-    """A 101 response and the bytes after it. A node of revision 1 does not state its number."""
+    """The node's number in a 101 response, and the bytes after that."""
 
-    revision: int
-    node: int | None
+    node: int
     rest: bytes
 
 
@@ -28,6 +28,11 @@ class Refused(StarlingError):
             code, message = "refused", "this is not the admin address of a Starling node"
         super().__init__(code, f"HTTP {status}: {message}")
         self.permanent = status < 500 and status != 429
+
+
+def check_revision(revision: int) -> None:
+    if revision < _OLDEST_REVISION:
+        raise StarlingError("link_refused", "the node is older than 0.7.0: upgrade all nodes to 0.7.0 first")
 
 
 def request(address: Address, key: str | None) -> bytes:
@@ -48,12 +53,11 @@ def parse_response(received: bytes) -> Accepted | None:
     headers = dict(line.partition(":")[::2] for line in lines)
     try:
         status, length = int(status_line.split()[1]), int(headers.get("content-length", 0))
-        revision = int(headers.get("starling-revision", 1))
-        node = int(headers["starling-node"]) if "starling-node" in headers else None
-    except (ValueError, IndexError):
+        if status == 101:
+            check_revision(int(headers.get("starling-revision", 1)))
+            return Accepted(int(headers["starling-node"]), rest)
+    except (ValueError, LookupError):
         raise ProtocolError("the response is not HTTP") from None
-    if status == 101:
-        return Accepted(revision, node, rest)
     if len(rest) < min(length, _MAX_RESPONSE):
         return None
     raise Refused(status, rest[:length])

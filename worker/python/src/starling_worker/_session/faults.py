@@ -25,7 +25,7 @@ def name_of(event: object) -> str:
 
 
 def report_exception(lock: Lock, connection: Connection, event: str, error: Exception) -> None:
-    if connection.link.takes_timings and not lock.inherited:
+    if not lock.inherited:
         exception = {"error": name_of(type(error).__name__), "event": event, "conn": connection.conn}
         with lock:
             connection.link.send(outgoing.timings({"exception": exception}))
@@ -73,5 +73,5 @@ class Faults:
         match args:
             case (str(namespace), str(sid), *_) if not self._sockets.lock.inherited:
                 socket = self._sockets.find(sid, namespace)
-                return socket.connection if socket and socket.connection.link.takes_timings else None
+                return socket.connection if socket else None
         return None

@@ -41,7 +41,7 @@ class Recovery:
     def write(self, socket: Socket, packet: Packet, has_ack: bool = False) -> None:
         session, connection = socket.recoverable, socket.connection
         is_pending = socket.admission is Admission.PENDING
-        outlives_link = session or (connection.link.resumes and connection.link.continues and not is_pending)
+        outlives_link = session or (connection.link.resumes and not is_pending)
         if session and is_pending and not socket.restoring:
             self._delay(connection, session, packet, has_ack)
         elif has_ack or not outlives_link:
@@ -129,7 +129,7 @@ class Recovery:
             self._reports.forget(socket, session.parked)
 
     def _send_park(self, socket: Socket, session: Recoverable, state: bytes) -> None:
-        others = [link for link in self._links.responsive() if link.recovers and link is not socket.connection.link]
+        others = [link for link in self._links.responsive() if link is not socket.connection.link]
         if state and others:
             backup = random.choice([link for link in others if not link.draining] or others)
             for position, previous, packet in session.unconfirmed:

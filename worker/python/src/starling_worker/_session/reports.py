@@ -45,7 +45,7 @@ class Reports:
         self._pending: set[_Status] = set()
         # Spreads the workers over the nodes. One worker has few backups, so that its frames share writes.
         self._choice = secrets.randbits(16)
-        # The links whose nodes take reports, and those of them that were fit to be backups at the last tick.
+        # The links that have had their `WELCOME`, and those of them that were fit to be backups at the last tick.
         self._links: list[Link] = []
         self._fit: list[Link] = []
         self._ticks = 0

@@ -29,13 +29,7 @@ from .._wire.convert import (
     room_name,
 )
 from .._wire.fields import Json, Target
-from .._wire.history import (
-    UNCONFIRMED_JOIN,
-    Joined,
-    parse_joined,
-    position_of,
-    unsupported,
-)
+from .._wire.history import UNCONFIRMED_JOIN, Joined, parse_joined, position_of
 from .._wire.incoming import Membership, Reply
 from .connection import Admission, Connection, Socket, current_stand_in, released_sids
 from .gate import Gate
@@ -176,7 +170,7 @@ class Sockets:
 
     def send_identity(self, socket: Socket) -> None:
         connection = socket.connection
-        if socket.identity and connection.link.has_users:
+        if socket.identity:
             connection.link.send_change(outgoing.identify(connection.conn, socket.namespace, *socket.identity))
 
     def enter_room(self, sid: str, namespace: str, room: Hashable) -> None:
@@ -274,14 +268,10 @@ class Sockets:
             if not self._links.rules.has_history(room_name(room)):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             link = socket.connection.link
-            if positions and link.revision == 1:
-                raise unsupported("positions")
             if socket.connection.stand_in:
                 self._server.manager.basic_enter_room(sid, namespace, room)
                 read = partial(outgoing.read, namespace=namespace, room=room_name(room), query={"last": 1})
-                self._links.call_history(read, None).add_done_callback(
-                    lambda page: joined.set_result(position_of(page))
-                )
+                self._links.call_history(read).add_done_callback(lambda page: joined.set_result(position_of(page)))
                 return joined
             if link.failure or socket.parked:
                 joined.set_result(UNCONFIRMED_JOIN)
@@ -329,7 +319,7 @@ class Sockets:
 
     def _sync(self, connection: Connection) -> "Future[None] | None":
         link, request = connection.link, self._links.requests.next_id()
-        if connection.is_ending or connection.released or link.silent or not link.continues:
+        if connection.is_ending or connection.released or link.silent:
             return None
         applied: Future[None] = new_future()
         frame = outgoing.sync_connection(request, connection.conn)

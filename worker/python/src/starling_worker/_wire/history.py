@@ -6,7 +6,6 @@ from typing import Any
 
 from socketio.packet import EVENT
 
-from .._base.errors import StarlingError
 from .convert import arguments, check_namespace, encode, payload_of
 from .fields import Json, Packet
 from .incoming import Reply
@@ -55,10 +54,6 @@ class History:
 
 
 UNCONFIRMED_JOIN = Joined("", 0, 0, complete=False)
-
-
-def unsupported(option: str) -> StarlingError:
-    return StarlingError("unsupported", f"{option} needs revision 2 of the worker protocol: upgrade the nodes")
 
 
 def query(

@@ -38,8 +38,6 @@ READY = frame(90)
 _NUMBER = struct.Struct(">IBQ")
 _REPORT = struct.Struct(">QBQQI")
 
-FIRST_KIND_OF_REVISION_2 = 87
-
 
 def hello(details: Json) -> bytes:
     return frame(65, document(details))

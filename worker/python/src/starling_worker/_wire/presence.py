@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from .._base.errors import StarlingError
 from .convert import check_namespace, room_name
 from .fields import Json, utf8
 
@@ -82,7 +81,3 @@ def parse_presence(reply: Json) -> Presence:
     entries = json.loads(json.dumps(reply["users"]))
     users = tuple(PresentUser(each["user"], each.get("info"), each["sockets"]) for each in entries)
     return Presence(users, reply.get("next"), reply["complete"])
-
-
-def needs_upgrade() -> StarlingError:
-    return StarlingError("unsupported", "count and presence need revision 4 of the worker protocol: upgrade the nodes")

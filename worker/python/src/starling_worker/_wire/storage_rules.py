@@ -21,7 +21,7 @@ def _matches(patterns: list[re.Pattern[str]], room: str) -> bool:
 
 
 def _shared(replays: Sequence[Json], key: str) -> set[str]:
-    return set.intersection(*(set(each.get(key, ())) for each in replays)) if replays else set()
+    return set.intersection(*(set(each[key]) for each in replays)) if replays else set()
 
 
 class StorageRules:
@@ -61,6 +61,6 @@ class StorageRules:
 
     def _combine(self) -> None:
         self._history = _compile({pattern for settings in self._by_node.values() for pattern in settings["history"]})
-        replays = [settings.get("replay", {"events": [], "rooms": []}) for settings in self._by_node.values()]
+        replays = [settings["replay"] for settings in self._by_node.values()]
         self._events = _shared(replays, "events") | _shared(replays, "retain")
         self._replay_rooms = [_compile(each["rooms"]) for each in replays if each["rooms"]]

@@ -1,14 +1,19 @@
-"""The frames that the core sends to nodes of each revision, without I/O."""
+"""The frames that the core sends to nodes, without I/O."""
 
 import threading
 import time
+from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import socketio
 from harness import TIMEOUT, until
-from starling_worker import Starling, StarlingError, _threaded
+from starling_worker import _threaded
 from starling_worker._base.options import Address, Options
 from starling_worker._handshake.application import Application
+from starling_worker._handshake.profile import Profiler
+from starling_worker._handshake.site import Role
+from starling_worker._link.carrier import Carrier
 from starling_worker._wire.fields import (
     Packet,
     Reader,
@@ -21,11 +26,12 @@ from starling_worker._wire.fields import (
     u32,
     u64,
 )
+from starling_worker._wire.incoming import Dialed
 from starling_worker._worker import Worker
+from test_core import OPTIONS, SETTINGS, upgraded
 
 HELLO, WRITE, BROADCAST, BULK_LEAVE, PUBLISH, READ, SYNC = 65, 68, 73, 76, 78, 80, 82
 SAVE, RELEASED, READY, POSITION = 87, 88, 90, 91
-SETTINGS = {"history": ["chat"], "ping_interval_ms": 25_000, "ping_timeout_ms": 20_000, "max_payload": 1_000_000}
 
 
 def sent(link, *kinds):
@@ -35,8 +41,8 @@ def sent(link, *kinds):
 class Rig:
     """A started worker that is linked to node 1. Node n is listed with the nth of `ports`."""
 
-    def __init__(self, revision, ports=(1, 2), recover=False):
-        self.revision, self.sio = revision, socketio.Server(async_mode="threading")
+    def __init__(self, ports=(1, 2), recover=False):
+        self.sio = socketio.Server(async_mode="threading")
         self.nodes = [{"node": n, "admin": f"127.0.0.1:{port}"} for n, port in enumerate(ports, 1)]
         options = Options((Address("127.0.0.1", 1),), None, "test", False, 1 << 20, {}, resume=True, recover=recover)
         self.worker = Worker(Application.inspect(self.sio), options, None)
@@ -53,10 +59,9 @@ class Rig:
 
     def link(self, node, link=None):
         (link,) = [link] if link else self.dial()
-        headers = f"Starling-Node: {node}\r\nStarling-Revision: {self.revision}\r\n" if self.revision > 1 else ""
         welcome = frame(1, document({"node": node, "name": "gw", "settings": SETTINGS}))
         cluster = frame(2, document({"nodes": self.nodes, "workers": ["PEER0001"]}))
-        self.worker.receive(link, f"HTTP/1.1 101 OK\r\n{headers}\r\n".encode() + welcome + cluster)
+        self.worker.receive(link, upgraded(node) + welcome + cluster)
         return link
 
     def receive(self, *frames):
@@ -73,81 +78,84 @@ class Rig:
         )
 
 
-@pytest.mark.parametrize("revision", [1, 2])
-def test_positions_precede_frames_only_in_revision_2(revision):
-    rig = Rig(revision)
+def test_hello_has_every_key_that_a_node_of_0_7_0_reads():
+    """That node takes a missing key for a missing feature, and weakens the guarantees of the whole cluster."""
+    hello = sent(Rig(recover=True).first, HELLO)[0][1].document()
+    features = ("probes", "interest", "tolerant", "replay", "retain", "pongs", "resume", "recover")
+    constants = {"revision": 6, "seq": 0, "partial": False, **dict.fromkeys(features, True)}
+    assert {key: hello[key] for key in constants} == constants
+    assert hello["backlog"] == {"after": 0, "lost": 0}
+    others = "id name machine standby window number recovery_ms position visible peers profile"
+    assert hello.keys() >= set(others.split())
+
+
+def test_supervised_profile_states_that_it_replays_handshakes():
+    """Otherwise a node of 0.7.0 checks the origins itself, in the application's place."""
+    site = SimpleNamespace(role=Role.SERVING, path="socket.io", replays=True, has_peer=False, http_port=None)
+    application = Application.inspect(socketio.Server(async_mode="threading"))
+    assert Profiler(application, replace(OPTIONS, supervised=True), site, lambda: False).profile()["replays"] is True
+
+
+@pytest.mark.parametrize("headers", [b"", b"Starling-Node: 1\r\nStarling-Revision: 6\r\n"])
+def test_start_fails_on_a_node_before_0_7_0(headers):
+    worker = Worker(Application.inspect(socketio.Server(async_mode="threading")), OPTIONS, None)
+    (link,) = worker.new_links()
+    worker.receive(link, b"HTTP/1.1 101 OK\r\n%b\r\n" % headers)
+    assert link.take_output() == b""
+    worker.link_ended(link, "closed")
+    assert "upgrade all nodes to 0.7.0" in str(worker.started.exception(0))
+
+
+def test_carried_link_to_a_node_before_0_7_0_ends():
+    link = Carrier(Rig().first, OPTIONS).dial(2, Address("127.0.0.1", 2))
+    link.note(Dialed(1, 6))
+    assert link.accepted is None and "upgrade all nodes to 0.7.0" in str(link.failure)
+
+
+def test_positions_precede_frames():
+    rig = Rig()
     (dialing,) = rig.dial()
     rig.sio.emit("event")
     rig.sio.close_room("room")
     rig.sio.emit("event", to="chat")
     for link in (rig.first, rig.link(2, dialing)):
-        frames = sent(link, *range(HELLO + 1, 256))
-        expected = (
-            [BROADCAST, BULK_LEAVE, PUBLISH] if revision == 1 else [READY, 1, BROADCAST, 2, BULK_LEAVE, 3, PUBLISH]
-        )
+        frames = sent(link, READY, POSITION, BROADCAST, BULK_LEAVE, PUBLISH)
+        expected = [READY, 1, BROADCAST, 2, BULK_LEAVE, 3, PUBLISH]
         assert [fields.u64() if kind == POSITION else kind for kind, fields in frames] == expected
         _request, number = frames[-1][1].u32(), frames[-1][1].u64()
         assert number == 3
 
 
-def test_new_features_on_revision_1(caplog):
-    rig = Rig(1)
-    rig.link(2)
-    rig.connect()
-    rig.worker.tick()
-    assert sent(rig.first, SAVE) == [] and caplog.text.count("resume has no effect") == 1
-    with pytest.raises(StarlingError, match="positions needs revision 2"):
-        Starling(rig.worker).join("id", "chat", last=1, positions=True)
-    with pytest.raises(StarlingError, match="before needs revision 2"):
-        Starling(rig.worker).history("chat", before=1, epoch="e")
-
-
-def test_link_is_partial_once_another_node_has_replied():
-    rig = Rig(2)
+def test_new_link_resends_what_its_node_has_missed():
+    rig = Rig()
     rig.worker.link_ended(rig.link(2), "reset")
     rig.sio.emit("missed")
-    assert rig.dial() == []
-    ((_, sync),) = sent(rig.first, SYNC)
-    rig.receive(frame(13, u32(sync.u32()), document({})))
-    hello = sent(rig.link(2), HELLO)[0][1].document()
-    assert (hello["partial"], hello["position"], hello["peers"]) == (True, 1, ["PEER0001"])
-
-
-def test_no_link_is_partial_after_all_were_lost():
-    rig = Rig(2)
-    rig.worker.link_ended(rig.link(2), "reset")
-    assert rig.dial() == []
-    rig.worker.link_ended(rig.first, "reset")
-    first, second = rig.dial()
-    rig.worker.link_ended(second, "refused")
-    for link in (rig.link(1, first), rig.link(2)):
-        assert sent(link, HELLO)[0][1].document()["partial"] is False
+    (_, fields), (kind, _) = sent(rig.link(2), HELLO, BROADCAST)
+    hello = fields.document()
+    assert (hello["position"], hello["peers"], kind) == (1, ["PEER0001"], BROADCAST)
 
 
 def test_address_of_two_nodes_is_not_dialed(caplog):
-    assert [link.address.port for link in Rig(1, ports=(7, 7, 8)).dial()] == [8]
+    assert [link.address.port for link in Rig(ports=(7, 7, 8)).dial()] == [8]
     assert "127.0.0.1:7. Set server.admin_listen" in caplog.text
 
 
-@pytest.mark.parametrize("revision", [1, 2])
-def test_address_that_leads_to_another_node(revision, caplog):
-    rig = Rig(revision)
+def test_address_that_leads_to_another_node(caplog):
+    rig = Rig()
     misled = rig.link(1)
-    assert len(sent(misled, HELLO)) == (revision == 1)
+    assert sent(misled, HELLO) == []
     rig.worker.link_ended(misled, "reset")
-    rig.receive(*(frame(13, u32(sync.u32()), document({})) for _, sync in sent(rig.first, SYNC)))
-    assert len(rig.dial()) == (revision == 2)
+    assert len(rig.dial()) == 1
     assert "127.0.0.1:2 leads to node 1. Set server.admin_listen" in caplog.text
 
 
-@pytest.mark.parametrize(("revision", "ticks"), [(1, 13), (2, 7)])
-def test_requests_move_away_from_a_silent_node(revision, ticks):
-    rig = Rig(revision)
+def test_requests_move_away_from_a_silent_node():
+    rig = Rig()
     second = rig.link(2)
     rig.worker.read_history("/", "chat", {"last": 1})
     rig.sio.emit("event", to="chat")
     second.take_output()
-    for _ in range(ticks):
+    for _ in range(7):
         assert sent(second, READ, PUBLISH) == []
         rig.worker.receive(second, frame(17))
         rig.worker.tick()
@@ -156,7 +164,7 @@ def test_requests_move_away_from_a_silent_node(revision, ticks):
 
 @pytest.mark.parametrize("loss", ["session", "callback"])
 def test_optional_release_that_would_lose_something_is_declined(loss):
-    rig = Rig(2)
+    rig = Rig()
     rig.connect()
     if loss == "session":
         rig.sio.save_session("id", object())
@@ -168,7 +176,7 @@ def test_optional_release_that_would_lose_something_is_declined(loss):
 
 
 async def test_release_waits_until_every_node_has_the_output():
-    rig = Rig(2)
+    rig = Rig()
     second = rig.link(2)
     rig.connect()
     rig.sio.on("disconnect", lambda sid, reason: rig.sio.emit("left", to="chat"))
@@ -191,7 +199,7 @@ async def test_release_waits_until_every_node_has_the_output():
 
 
 def test_change_through_a_kept_session_is_saved_once():
-    rig = Rig(2)
+    rig = Rig()
     rig.connect()
     session = rig.sio.get_session("id")
     for change, saves in (({}, 1), ({"n": 1}, 1), ({"n": 1}, 0)):
