@@ -1,5 +1,6 @@
 """Unusual applications under `starling start`: failed starts, old libraries, wrappers, and what a cluster refuses."""
 
+import asyncio
 import os
 import secrets
 import subprocess
@@ -64,6 +65,19 @@ async def test_failed_start_is_refused_if_a_flag_needs_a_worker(tmp_path):
     with instance(tmp_path, with_fault("aiohttp", AT_WELCOME), "start --recover", SITE_UNEDITED="1") as site:
         await site.prints("--recover needs a worker")
         await until(lambda: site.process.poll() == 1)
+
+
+@pytest.mark.parametrize("server", ["uvicorn", "uvicorn-workers"])
+async def test_uvicorn_with_http2_is_a_stock_server(tmp_path, server):
+    command = f"{pinned(tmp_path / 'zttp', 'zttp==0.0.35')} {COMMANDS[server]} --http zttp --http2"
+    with instance(tmp_path, command, SITE_UNEDITED="1") as site:
+        await site.prints("as a stock server, because the node does not support Uvicorn's option --http2")
+        await site.listens()
+        reader, writer = await asyncio.open_connection("127.0.0.1", site.port)
+        # The preface and an empty SETTINGS frame. The first frame of a server has the same type.
+        writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes.fromhex("000000 04 00 00000000"))
+        assert (await asyncio.wait_for(reader.readexactly(9), TIMEOUT))[3] == 4
+        writer.close()
 
 
 async def test_eventlet_0_33_is_a_worker(clients, tmp_path):

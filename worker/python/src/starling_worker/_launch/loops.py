@@ -17,6 +17,7 @@ from .wrapping import around, overridden, too_old
 
 # The attribute of Uvicorn's configuration in which its parent process passes the requested address to the children.
 _RESERVED = "_starling_reserved"
+_HTTP2 = "the node does not support Uvicorn's option --http2"
 _SHARED_PORT = "its processes each open the port with reuse_port"
 
 _starting: ContextVar[Callable[[], Front] | None] = ContextVar("starling_starting", default=None)
@@ -55,7 +56,8 @@ def _uvicorn_front(server: Any) -> Front:
     config, methods = server.config, ("connection_made", "data_received")
     own_http = overridden(config.http_protocol_class, methods, ("uvicorn",))
     own_websocket = overridden(config.ws_protocol_class, methods, ("uvicorn", "websockets"))
-    return Front("Uvicorn", server, config.loaded_app, own_http or own_websocket)
+    http2 = _HTTP2 if getattr(config, "http2", False) else None
+    return Front("Uvicorn", server, config.loaded_app, http2 or own_http or own_websocket)
 
 
 def patch_aiohttp(web_runner: Any) -> None:
