@@ -6,7 +6,7 @@ import { assertGuardedStock, GUARDED, startWithFault } from "./faults.mjs";
 
 /** In the order of the start. */
 const FAULTS = [
-  "preload/own_site",
+  "preload/site",
   "preload/launchers keepPreload",
   "preload/attachments Attachments.add",
   "preload/binding Binding.park",

@@ -1,4 +1,4 @@
-// What `starling run` adds to the options of a worker.
+// What `starling start` adds to the options of a worker.
 
 import type { Server } from "node:net";
 import type { StarlingOptions } from "./types.js";
@@ -12,15 +12,15 @@ export interface Hosting {
   readonly server: Server | undefined;
   /** The private port for pages. */
   readonly port: number | undefined;
-  /** Whether the application has closed that server. Undefined if closing it ends the worker. */
-  readonly isClosed?: boolean;
+  /** Whether the application has closed that server. */
+  readonly isClosed: boolean;
   readonly router: { readonly token: string };
   peerOf(address: string): string;
   /**
    * Passes a request that has reached the engine without the node on to the node. Returns false if it cannot.
-   * `args` are those of the event `request` or `upgrade`. Undefined if such clients are always refused.
+   * `args` are those of the event `request` or `upgrade`.
    */
-  relay?(args: unknown[]): boolean;
+  relay(args: unknown[]): boolean;
 }
 
 export interface WorkerOptions extends StarlingOptions {

@@ -55,8 +55,7 @@ export class HttpServers {
 
   /** Whether closing the application's server pauses the worker. The server of a sticky cluster's child never closes. */
   get canPause(): boolean {
-    const { isClosed, server } = this.#hosting ?? {};
-    return isClosed !== undefined && (isClosed || Boolean(server?.listening)) && !this.#parts.closer.isEnding;
+    return (this.isClosed || Boolean(this.#hosting?.server?.listening)) && !this.#parts.closer.isEnding;
   }
 
   linked(link: Link): void {
@@ -72,7 +71,7 @@ export class HttpServers {
   #closed(server: NetServer): void {
     if (server.listening || !this.#listening.delete(server) || this.#listening.size > 0) return;
     const { cluster, closer, profiler } = this.#parts;
-    if (this.#hosting?.isClosed === undefined || closer.isClosing) return this.#close();
+    if (!this.#hosting || closer.isClosing) return this.#close();
     profiler.update();
     for (const link of cluster.links) link.keepProcessAlive(false);
     this.#isPaused = true;

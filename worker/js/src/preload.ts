@@ -1,17 +1,18 @@
 // The module that the supervisor loads into every Node.js process of an application, with `--require`.
 //
-// Invariant: this file and preload/stock_process.ts also run on Node.js 12, so they use no `?.`, `??` or `node:`.
+// Invariant: this file and its two imports also run on Node.js 12, so they use no `?.`, `??` or `node:`.
 
 import { Server } from "net";
 import { failureOf, leaveAsStock, missingPermissions } from "./preload/stock_process.js";
+import { refuseOldSupervisor } from "./preload/supervisor_version.js";
 
 function install(): void {
+  refuseOldSupervisor();
   const { listen } = Server.prototype;
   try {
     // eslint-disable-next-line @typescript-eslint/no-require-imports -- The error of an import could not be caught.
     require("./preload/install.js");
   } catch (error) {
-    if (!/stock_fallback/.test(process.env.STARLING_RUN_SETTINGS || "")) throw error;
     Server.prototype.listen = listen;
     leaveAsStock(failureOf(error));
   }

@@ -42,7 +42,7 @@ export interface StarlingOptions {
   httpPort?: number | undefined;
   /**
    * Refuses a client, instead of warning, if its handshake cannot pass through all checks of the HTTP server. Default:
-   * false, and true for a redirect under `starling run`.
+   * false, and true for a redirect under `starling start`.
    */
   requireGuards?: boolean;
   /** The worker's name in the node's status and log. Default: host name and process id. */

@@ -15,8 +15,6 @@ import { RoomReads } from "./room_reads.js";
 
 type Factory = (namespace: Namespace) => unknown;
 
-const CUT_OFF = "so this process is cut off from the other instances and the jobs that use it";
-const REMEDY = "use starling start, which keeps it, or remove it from the application";
 const TOO_LATE = "io.adapter(...) after useStarling would cut the application off from its clients: remove the call";
 
 /** The adapters of every present and future namespace of one server. */
@@ -26,7 +24,6 @@ export class Adapters {
   readonly #services: Services;
   readonly #namespaces: Map<string, Namespace>;
   readonly #setting: AdapterSetting | undefined;
-  readonly #isSupervised: boolean;
   readonly #bypasses: Bypasses;
   /** socket.io's own `io.adapter`. */
   readonly #stock: (factory?: Factory) => unknown;
@@ -35,19 +32,21 @@ export class Adapters {
   #use: AdapterUse;
 
   constructor(io: Server, services: Services, options: WorkerOptions & AdapterOptions) {
-    const { adapter: setting, isSupervised = false } = options;
+    const { adapter: setting } = options;
     this.#io = io;
     this.#services = services;
     this.#namespaces = namespacesOf(io);
     this.#setting = setting;
-    this.#isSupervised = isSupervised;
     this.#bypasses = new Bypasses(services.peers);
     this.#stock = io.adapter.bind(io) as (factory?: Factory) => unknown;
     const name = nameOf(io.sockets.adapter);
     this.#use = { mode: modeOf(setting, name !== null), name };
     if (this.#use.mode === "replace") this.#replace();
     else for (const namespace of this.#namespaces.values()) this.#keep(namespace);
-    if (name && !setting) this.#warn(`Starling replaces the adapter ${name}`);
+    if (name && !setting) {
+      const message = `Starling replaces the adapter ${name}: remove it from the application`;
+      services.report(new StarlingError("adapter_replaced", message));
+    }
     io.adapter = ((...args: Factory[]) => (args[0] ? this.#set(args[0]) : this.#stock())) as Server["adapter"];
     this.#followNamespaces();
     servePeers(services.peers, this.#namespaces);
@@ -103,12 +102,11 @@ export class Adapters {
 
   /** An unmodified application may set its adapter at any time, such as when it has connected to Redis. */
   #set(factory: Factory): Server {
-    if (!this.#isSupervised) throw new StarlingError("unsupported", TOO_LATE);
+    if (!this.#setting) throw new StarlingError("unsupported", TOO_LATE);
     if (factory === this.#stock()) return this.#io;
     const mode = modeOf(this.#setting, true);
     if (mode === "replace") {
       this.#use = { mode, name: nameInFactory(factory) };
-      if (!this.#setting) this.#warn(`Starling ignores io.adapter(...) with ${this.#use.name}`);
     } else {
       const previous = this.#current();
       this.#stock(factory);
@@ -140,13 +138,6 @@ export class Adapters {
 
   #current(): { namespace: Namespace; adapter: Namespace["adapter"] }[] {
     return [...this.#namespaces.values()].map((namespace) => ({ namespace, adapter: namespace.adapter }));
-  }
-
-  #warn(action: string): void {
-    const message = this.#isSupervised
-      ? `${action}, ${CUT_OFF}, unless the Redis bridge connects them: ${REMEDY}`
-      : `${action}: remove it from the application`;
-    this.#services.report(new StarlingError("adapter_replaced", message));
   }
 }
 

@@ -16,7 +16,7 @@ export interface AdapterUse {
 }
 
 export interface AdapterOptions {
-  /** Without it, the worker replaces an adapter and warns. */
+  /** Only a supervisor sets it. Without it, the worker replaces an adapter and warns. */
   adapter?: AdapterSetting | undefined;
 }
 

@@ -65,12 +65,12 @@ export function bindEngine(io: Server, engine: Engine, options: BindOptions, rec
     isSupervised && !allows(engine.opts, withQuery(request)[QUERY].transport);
   // Direct clients would miss all broadcasts, so they are relayed to the node, or else refused.
   Object.assign(engine, {
-    attach: hosting?.relay ? stockEngines.attach.bind(stockEngines) : unsupported("io.engine.attach"),
+    attach: hosting ? stockEngines.attach.bind(stockEngines) : unsupported("io.engine.attach"),
     handleRequest(request: IncomingMessage, response: ServerResponse) {
       if (replayer.receive(request, response)) return;
       if ((request.method !== "GET" && request.method !== "POST") || hasRefusedTransport(request))
         return void decide(engine, withQuery(request), false).then((verdict) => respond(response, verdict));
-      if (hosting?.relay?.([request, response])) return;
+      if (hosting?.relay([request, response])) return;
       reportDirect(report);
       response.writeHead(403).end(DIRECT);
     },
@@ -80,7 +80,7 @@ export function bindEngine(io: Server, engine: Engine, options: BindOptions, rec
         socket.on("error", () => socket.destroy());
         return void decide(engine, withQuery(request), true).then((verdict) => refuseUpgrade(socket, verdict));
       }
-      if (hosting?.relay?.([request, socket, head])) return;
+      if (hosting?.relay([request, socket, head])) return;
       reportDirect(report);
       socket.destroy();
     },

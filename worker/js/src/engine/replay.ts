@@ -1,7 +1,7 @@
 // Passes a handshake through the application's HTTP server, on a connection in memory that has the client's address.
 //
 // Invariant: the client is accepted only if the request has reached the engine, and the engine's acceptance has come
-// back out. The one exception is a redirect outside `starling run`, which gets a warning.
+// back out. The one exception is a redirect outside `starling start`, which gets a warning.
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Server } from "node:net";
@@ -75,7 +75,7 @@ export class Replayer {
     return true;
   }
 
-  /** A node accepts the path without its last slash. Under `starling run` the application decides about that. */
+  /** A node accepts the path without its last slash. Under `starling start` the application decides about that. */
   #lacksSlash({ url }: Handshake): boolean {
     return this.#parts.isSupervised && `${url.slice(0, url.indexOf("?"))}/` === this.#path;
   }

@@ -38,7 +38,7 @@ export class StockEngines {
   }
 
   add(stock: StockEngine, server: Server | undefined): void {
-    const main = this.#hosting?.relay && this.#hosting.server;
+    const main = this.#hosting?.server;
     const hasPredecessor = main && server && this.#latest;
     this.#latest = stock;
     if (!hasPredecessor) return this.#retire(stock, server);

@@ -7,13 +7,13 @@ import { sleep } from "../timers.js";
 import type { Worker } from "../worker.js";
 import { Rollback } from "./rollback.js";
 import type { Run } from "./run.js";
-import { hasSetting } from "./settings.js";
+import { NEEDS_WORKER } from "./settings.js";
 
 /** The time for the first link is counted in pauses, so that an application which blocks its event loop loses none. */
 const LINK_PAUSES = 40;
 const PAUSE_MS = 250;
 
-/** With the setting `stock_fallback`, the server is a stock server again when this rejects. */
+/** The server is a stock server again when this rejects, unless the process has another worker. */
 export async function startWorker(run: Run, io: Server): Promise<void> {
   const warn = warningPrinter();
   let [isStarting, problem] = [true, "the node has not replied"];
@@ -23,13 +23,13 @@ export async function startWorker(run: Run, io: Server): Promise<void> {
     if (!isStarting || warning.code !== "node_unreachable" || warning.cause instanceof TypeError) warn(warning);
   };
   const create = () => createWorker(io, { onWarning });
-  const rollback = hasSetting("stock_fallback") && !run.takeover ? new Rollback(io) : undefined;
+  const rollback = run.takeover ? undefined : new Rollback(io);
   run.isStartingWorker = Boolean(rollback);
   try {
     const worker = rollback ? rollback.record(create) : create();
     const started = worker.start();
     // Where a stock server would be refused, waiting is better than giving up.
-    if (rollback && !hasSetting("needs_worker") && !(await linksInTime(worker, started))) throw new Error(problem);
+    if (rollback && !NEEDS_WORKER && !(await linksInTime(worker, started))) throw new Error(problem);
     await started;
     isStarting = false;
   } catch (error) {

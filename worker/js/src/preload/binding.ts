@@ -3,10 +3,8 @@
 // Invariant: the application gets no event for a change between the two, unless that fails.
 
 import { lookup } from "node:dns/promises";
-import { Server as HttpServer } from "node:http";
-import { Server as HttpsServer } from "node:https";
 import { type AddressInfo, isIP, isIPv6, type ListenOptions, Server } from "node:net";
-import { attemptOf, closeListener, handleOf, listenAtOnce, notifyPrimaryOnce, readsTls } from "../hosts/node.js";
+import { attemptOf, closeListener, handleOf, listenAtOnce, notifyPrimaryOnce } from "../hosts/node.js";
 import { intercept } from "./events.js";
 import { resumeTls, suspendTls } from "./https.js";
 
@@ -22,7 +20,7 @@ export interface Address {
 export const stockListen = Server.prototype.listen as Listen;
 
 /** The address in the arguments of `listen`. */
-export function addressIn([first, second]: unknown[]): Address {
+function addressIn([first, second]: unknown[]): Address {
   const options = typeof first === "object" && first ? (first as Partial<Address>) : { port: first, host: second };
   return { host: (typeof options.host === "string" && options.host) || undefined, port: Number(options.port) || 0 };
 }
@@ -41,23 +39,9 @@ export function emitSoon(server: Server, event: string, ...args: unknown[]): voi
   process.nextTick(() => server.emit(event, ...args));
 }
 
-/** Packages such as httpolyglot replace the listener of an HTTPS server, so that it also accepts plain HTTP. */
-export function servesPlainHttp(server: Server): boolean {
-  return server instanceof HttpsServer ? !readsTls(server) : server instanceof HttpServer;
-}
-
 /** A visitor's address as a server at the requested address would report it. */
 export function asSeenAt({ host = "::" }: Address, address: string): string {
   return host === "::" && !address.includes(":") ? `::ffff:${address}` : address;
-}
-
-export function isLoopback(host: string | undefined): boolean {
-  return /^(localhost$|::1$|(::ffff:)?127\.)/.test(host ?? "");
-}
-
-/** The address at which the node reaches a server that listens on `host`. */
-export function reachable(host = "::"): string {
-  return host === "::" || host === "0.0.0.0" ? "127.0.0.1" : host;
 }
 
 export class Binding {
@@ -163,13 +147,11 @@ export class Binding {
     return this.#bind(this.#args);
   }
 
-  /** Listens on `port` or, if that is taken, on any. The server still reports the address that was requested. */
-  async divert(host: string, port: number): Promise<Failure> {
+  /** Listens on a private port. The server still reports the address that was requested. */
+  divert(host: string): Promise<Failure> {
     this.#isDiverted = true;
     this.reportRequested(host);
-    const { signal } = this.options;
-    const failure = await this.#bind([{ host, port, signal }]);
-    return failure?.code === "EADDRINUSE" ? this.#bind([{ host, port: 0, signal }]) : failure;
+    return this.#bind([{ host, port: 0, signal: this.options.signal }]);
   }
 
   /** As `divert`, but the server listens when the call returns, and shares its port with no child of a cluster. */

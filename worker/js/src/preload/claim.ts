@@ -4,7 +4,6 @@ import cluster from "node:cluster";
 import { connect, type Socket } from "node:net";
 import { basename } from "node:path";
 import { createInterface } from "node:readline";
-import type { Address } from "./binding.js";
 
 /** Programs that start an application and are never one. Any other only delays the first start of its child. */
 const LAUNCHERS =
@@ -15,7 +14,6 @@ export interface ClaimRequest {
   /** The port that the server has requested. */
   port?: number | undefined;
   isWorker?: boolean;
-  own?: Address | undefined;
   /** The address and the token of a server without Socket.IO. */
   pages?: [string, string] | undefined;
 }
@@ -23,14 +21,13 @@ export interface ClaimRequest {
 export class Claim {
   /** Whether the Node.js program that has started this one may be the application. */
   readonly isNested: boolean;
-  /** Undefined for a supervisor of version 0.3.0, which knows no claims. */
-  readonly #control: { port: number; token: string } | undefined;
+  readonly #control: { port: number; token: string };
   readonly #family = cluster.isWorker ? process.ppid : process.pid;
   readonly #waiting: ((isGranted: boolean) => void)[] = [];
   #socket: Socket | undefined;
 
   constructor(control: { port: number; token: string }, env: NodeJS.ProcessEnv) {
-    this.#control = env.STARLING_RUN_REVISION ? control : undefined;
+    this.#control = control;
     this.isNested = Number(env.STARLING_RUN_ANCESTOR ?? this.#family) !== this.#family;
     const isLauncher = LAUNCHERS.test(basename(process.argv[1] ?? "")) || process.execArgv.includes("--watch");
     if (!isLauncher) env.STARLING_RUN_ANCESTOR ??= String(this.#family);
@@ -42,12 +39,11 @@ export class Claim {
   }
 
   /** Replaces this process's earlier claim. Resolves to whether it is granted. */
-  request({ strength, port, isWorker: is_worker, own, pages }: ClaimRequest): Promise<boolean> {
-    if (!this.#control) return Promise.resolve(true);
+  request({ strength, port, isWorker: is_worker, pages }: ClaimRequest): Promise<boolean> {
     const socket = (this.#socket ??= this.#connect(this.#control.port));
     if (socket.destroyed) return Promise.resolve(false);
     const claim = { family: this.#family, port: cluster.isWorker ? port : undefined, strength };
-    socket.ref().write(`${JSON.stringify({ token: this.#control.token, claim, is_worker, own, pages })}\n`);
+    socket.ref().write(`${JSON.stringify({ token: this.#control.token, claim, is_worker, pages })}\n`);
     return new Promise((resolve) => this.#waiting.push(resolve));
   }
 

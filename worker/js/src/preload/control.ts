@@ -1,4 +1,4 @@
-// The connection to the supervisor of `starling run`. node/src/app/supervisor/control.md describes its lines.
+// The connection to the supervisor of `starling start`. node/src/app/supervisor/control.md describes its lines.
 
 import cluster from "node:cluster";
 import { connect, type Socket } from "node:net";
@@ -10,10 +10,8 @@ import type { Listener } from "./late_listener.js";
 import type { Settings } from "./options.js";
 import type { Run } from "./run.js";
 
-/** The supervisor sends a process of this revision more lines than `accepted` and `drain`. */
+/** Without this revision, the supervisor of 0.7.0 sends only `accepted` and `drain`. */
 const REVISION = 2;
-/** How long an older supervisor waits for HTTP responses. */
-const RESPONSES_MS = 30_000;
 const RECEIVED_TICKS = 4;
 
 /** What the worker has found in the application. */
@@ -50,14 +48,14 @@ export class Control {
     createInterface(socket)
       .on("line", (line) => {
         const [verb, ...words] = line.split(" ");
-        const [first = 0, second] = words.map(Number);
+        const [first = 0, second = 0] = words.map(Number);
         const reply = (text: string) => socket.write(`${text}\n`);
         if (verb === "accepted") this.#waiting.shift()?.();
         if (verb === "refused") exitWith(words.join(" "));
         if (verb === "isolate") handler.isolate(first === 1);
         if (verb === "leaving") handler.expectClosures(first === 1);
         if (verb === "settle") void handler.settle(first, second === 1).then((is) => reply(is ? "settled" : "declined"));
-        if (verb === "drain") void handler.drain(first, second ?? RESPONSES_MS).finally(() => reply("drained"));
+        if (verb === "drain") void handler.drain(first, second).finally(() => reply("drained"));
         if (this.#waiting.length === 0) socket.unref();
       })
       .on("error", () => {});

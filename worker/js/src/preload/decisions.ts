@@ -4,9 +4,9 @@ import { exitWith } from "../errors.js";
 
 export type Decide = (decision: () => Promise<unknown>) => Promise<unknown>;
 
-/** `failed` gets the error of a decision. One whose turn comes after `isOver` has become true is skipped. */
-export function decisionQueue(isOver = () => false, failed: (error: unknown) => unknown = exitWith): Decide {
+/** `failed` gets the error of a decision. */
+export function decisionQueue(failed: (error: unknown) => unknown): Decide {
   let last: Promise<unknown> = Promise.resolve();
-  const attempt = async (decision: () => Promise<unknown>) => (isOver() ? undefined : decision());
+  const attempt = async (decision: () => Promise<unknown>) => decision();
   return (decision) => (last = last.then(() => attempt(decision).catch(failed)).catch(exitWith));
 }

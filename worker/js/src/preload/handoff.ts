@@ -39,7 +39,7 @@ export class Handoff {
   #released: Promise<Address | undefined> | undefined;
 
   /** `restore` gives the primary's server its port back. */
-  constructor(ports: PrivatePorts, replace: Replace, restore?: (binding: Binding) => void) {
+  constructor(ports: PrivatePorts, replace: Replace, restore: (binding: Binding) => void) {
     this.#ports = ports;
     this.#replace = replace;
     cluster.on("fork", (child) => {

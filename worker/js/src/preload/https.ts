@@ -9,7 +9,7 @@ import type { Server, Socket } from "node:net";
 import { StarlingError, warningPrinter } from "../errors.js";
 import { isTlsReader, readHttp, readsTls, requestsCertificates, secureContextOf, tlsCallbackOf } from "../hosts/node.js";
 import { type Credentials, credentialsOf, ruleInContext } from "./certificate.js";
-import { hasSetting } from "./settings.js";
+import { NEEDS_WORKER } from "./settings.js";
 
 type Listener = (socket: Socket) => void;
 /** Resolves to the reason if the node cannot use the certificate. */
@@ -33,7 +33,6 @@ const tlsReaders = new WeakMap<Server, Listener>();
 /** The servers whose certificate the node has, each with the function that removes its patches. */
 const followed = new WeakMap<Server, () => void>();
 
-const isNeeded = () => hasSetting("needs_worker") && hasSetting("own_ports");
 const credentialsOfHttps = (server: HttpsServer) => credentialsOf(secureContextOf(server), server.getTicketKeys());
 const addTlsMembers: Listener = (socket) => void Object.assign(socket, TLS_MEMBERS);
 
@@ -41,7 +40,7 @@ const addTlsMembers: Listener = (socket) => void Object.assign(socket, TLS_MEMBE
 export function obstacleInTls(server: Server): string | undefined {
   const rule = ruleInServer(server);
   if (rule) return `it serves HTTPS with ${rule}`;
-  return isNeeded() ? undefined : ONLY_IF_NEEDED;
+  return NEEDS_WORKER ? undefined : ONLY_IF_NEEDED;
 }
 
 /** Undefined for a server of plain HTTP. */
@@ -52,7 +51,7 @@ export function credentialsOfServer(server: Server): Credentials | undefined {
 /** Makes an HTTPS server read plain HTTP, if the node may serve TLS for it. */
 export function suspendTls(server: Server): void {
   const reader = (server.listeners("connection") as Listener[]).find(isTlsReader);
-  if (!reader || !(server instanceof HttpsServer) || !isNeeded()) return;
+  if (!reader || !(server instanceof HttpsServer) || !NEEDS_WORKER) return;
   tlsReaders.set(server, reader);
   replaceReader(server, reader, readHttp);
   server.prependListener("connection", addTlsMembers as never);

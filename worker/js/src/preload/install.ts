@@ -1,8 +1,7 @@
 // Installs the hooks of the preload.
 //
 // It takes over the first Socket.IO server whose HTTP server listens. A process without one, such as npm or a build
-// tool, is left alone, and so is one that the application has started. preload/site.ts has the rules, and
-// preload/own_site.ts those of the setting `own_ports`.
+// tool, is left alone, and so is one that the application has started. preload/site.ts has the rules.
 
 import cluster from "node:cluster";
 import { createRequire } from "node:module";
@@ -15,22 +14,17 @@ import { observeModules } from "../hosts/node.js";
 import { ENTRY_POINT, isBuiltIn } from "../hosts/socket_io.js";
 import { pathOf } from "./attachments.js";
 import { EarlyOperations, type Treatment } from "./early_operations.js";
-import { acceptReadyMessage, keepPreload } from "./launchers.js";
+import { keepPreload } from "./launchers.js";
 import { isTooOld, MICRO_WEBSOCKETS, OWN_ENGINE } from "./obstacles.js";
-import type { OwnSite } from "./own_site.js";
 import { currentRun, type Run } from "./run.js";
 import { ADAPTER, HAS_PEERS } from "./settings.js";
 import type { Site } from "./site.js";
-import { setTimeout, soon } from "../timers.js";
+import { soon } from "../timers.js";
 import { until } from "../wait.js";
 
 const STICKY = /[\\/]@socket\.io[\\/]sticky[\\/]index\.js$/;
 /** How long an application that has loaded this package has for its own call, after it listens. */
 const OWN_CALL_MS = 3000;
-const UNATTACHED_MS = 8000;
-const UNATTACHED =
-  "Socket.IO is not attached to the HTTP server that listens, as with io.bind(engine) or own routing, so it is no " +
-  "worker and its clients are forwarded like pages. Unless this is a setup page, pass that server to new Server";
 const SIDE_SERVER =
   "a second Socket.IO server stays a stock server, whose rooms exist in this process only: make it a namespace";
 
@@ -58,7 +52,7 @@ function contain(hook: () => void): void {
   try {
     hook();
   } catch (error) {
-    if (!run?.site || !("fail" in run.site)) throw error;
+    if (!run?.site) throw error;
     run.site.fail(error);
   }
 }
@@ -80,36 +74,29 @@ function watchServers(run: Run, prototype: object, filename: string): void {
   const methods = prototype as Methods;
   // Before version 3, `listen` is the same function instead of a call of it.
   const isAlias = methods.listen === methods.attach;
-  if (site && "placeUnattached" in site) watchAtOwnPorts(run, site, prototype, version);
-  else watchAtNodePort(run, site, prototype, version);
+  if (site) watchWithSite(run, site, prototype, version);
+  else watchWithoutSite(run, prototype, version);
   if (isAlias) methods.listen = methods.attach;
 }
 
-function watchAtNodePort(run: Run, site: Site | undefined, prototype: object, version: () => string): void {
-  site?.ports.expectSocketIo();
+/** The node forwards no pages to its workers, as with `server.upstream`, so every server keeps its port. */
+function watchWithoutSite(run: Run, prototype: object, version: () => string): void {
   const placed = (io: Server) => {
     if (!run.takeover && isTooOld(version()))
-      throw new StarlingError("unsupported", `starling run needs socket.io 4.6 or later, and found ${version()}`);
-    return takeOver(run, io, () => site?.isCertain ?? false);
+      throw new StarlingError("unsupported", `a worker needs socket.io 4.6 or later, and found ${version()}`);
+    return takeOver(run, io);
   };
   observe(prototype, "attach", (io: Server) => {
-    acceptReadyMessage();
     const listening = run.ports.place(io.httpServer);
     listening.then(() => placed(io)).catch(exitWith);
   });
-  observe(prototype, "bind", (io: Server) => {
-    setTimeout(() => {
-      const isAside = !run.takeover && !io.httpServer?.listening && site?.servesPages;
-      if (isAside) warningPrinter()(new StarlingError("unsupported", UNATTACHED));
-    }, UNATTACHED_MS).unref();
-  });
 }
 
-function watchAtOwnPorts(run: Run, site: OwnSite, prototype: object, version: () => string): void {
+function watchWithSite(run: Run, site: Site, prototype: object, version: () => string): void {
   const placed = async (io: Server) => {
     if (site.hasFailed) return;
     await dismissPredecessor(run, io);
-    await takeOver(run, io, () => true);
+    await takeOver(run, io);
   };
   if ((HAS_PEERS || cluster.isWorker) && !isTooOld(version())) {
     const early = (run.early ??= new EarlyOperations((io) => treatmentOf(run, site, io)));
@@ -131,8 +118,8 @@ function watchAtOwnPorts(run: Run, site: OwnSite, prototype: object, version: ()
 }
 
 /** What becomes of an operation of a server that has no linked worker. */
-function treatmentOf({ takeover }: Run, site: OwnSite, io: Server): Treatment {
-  if (takeover && (takeover.io !== io || !takeover.reportsLink)) return "run";
+function treatmentOf({ takeover }: Run, site: Site, io: Server): Treatment {
+  if (takeover && takeover.io !== io) return "run";
   if (takeover) return takeover.worker.adapters.use.mode === "keep" ? "run" : "wait";
   const mode = modeOf(ADAPTER, !isBuiltIn(io.sockets.adapter));
   if (mode === "keep") return "run";
@@ -153,20 +140,19 @@ async function dismissPredecessor(run: Run, io: Server): Promise<void> {
   run.isPackageLoaded = false;
 }
 
-/** `isCertain` returns whether the HTTP server of a worker that exists is evidently the application's main one. */
-async function takeOver(run: Run, io: Server, isCertain: () => boolean): Promise<void> {
+async function takeOver(run: Run, io: Server): Promise<void> {
   if (run.isPackageLoaded) await until(() => Boolean(run.takeover), OWN_CALL_MS);
   const { startWorker } = await import("./automatic.js");
   if (run.takeover?.io === io) return;
-  if (isSideServer(run, io, isCertain())) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
+  if (isSideServer(run, io)) return warningPrinter()(new StarlingError("unsupported", SIDE_SERVER));
   run.isPlain = !cluster.isWorker;
   await startWorker(run, io);
 }
 
-/** Whether the worker's server is evidently the application's main one, and `io` can work beside it as it is. */
-function isSideServer({ takeover, site }: Run, io: Server, isCertain: boolean): boolean {
+/** Whether `io` can work beside the worker's server as it is. */
+function isSideServer({ takeover, site }: Run, io: Server): boolean {
   if (!takeover || !site) return false;
-  return io.httpServer === site.server ? pathOf(io) !== pathOf(takeover.io) : isCertain;
+  return io.httpServer !== site.server || pathOf(io) !== pathOf(takeover.io);
 }
 
 const run = currentRun();

@@ -1,4 +1,4 @@
-// Adapts to the programs that start an application: package managers, which may replace NODE_OPTIONS, and pm2.
+// Keeps the preload through the package managers that start an application, which may replace NODE_OPTIONS.
 
 import { adjustSpawns, type SpawnOptions } from "../hosts/node.js";
 
@@ -25,14 +25,5 @@ function withPreload(options: SpawnOptions): SpawnOptions {
     ...options,
     args: args.map((arg, index) => (index === script ? arg.replace(ASSIGNMENT, extend) : arg)),
     envPairs: [...others, `NODE_OPTIONS=${given.includes(preload.trim()) ? "" : preload}${given}`],
-  };
-}
-
-/** An application that was written for pm2 calls `process.send("ready")`, which throws if no parent has a channel. */
-export function acceptReadyMessage(): void {
-  process.send ??= (...args: unknown[]) => {
-    const callback = args.at(-1);
-    if (typeof callback === "function") process.nextTick(callback, null);
-    return true;
   };
 }

@@ -5,7 +5,6 @@ import type { Server, ServerOptions } from "socket.io";
 import { listedOrigins } from "../engine/origins.js";
 import { headerLimit } from "../hosts/node.js";
 import { configuredPathOf, servesClient } from "../hosts/socket_io.js";
-import { hasSetting } from "./settings.js";
 
 /** An option at its default is left out. */
 export interface Settings extends HttpSettings {
@@ -19,7 +18,7 @@ export interface Settings extends HttpSettings {
   transports: string[] | undefined;
 }
 
-/** The node adopts these with the setting `own_options`. Otherwise it warns about those that it does not meet. */
+/** The options for HTTP and compression. The node warns about those that it does not meet. */
 interface HttpSettings {
   serve_client: boolean;
   header_bytes: number;
@@ -32,7 +31,7 @@ interface HttpSettings {
 
 const ADOPTED_NAMES = [
   "path|cors\\.origin|maxHttpBufferSize|pingInterval|pingTimeout|allowEIO3|transports|allowUpgrades: false",
-  ...(hasSetting("own_options") ? ["perMessageDeflate|initialPacket"] : []),
+  "perMessageDeflate|initialPacket",
 ];
 /** The start of the warning about each of these options. The node reports those that it does not adopt. */
 export const ADOPTED = new RegExp(`^(${ADOPTED_NAMES.join("|")}) is `);

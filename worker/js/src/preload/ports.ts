@@ -1,41 +1,53 @@
-// Intercepts `listen`, so that the application's server can get a private port and two of its versions can run.
+// Intercepts `listen`, and passes a server's address between this process and the node.
 //
-// Which server that is may become known only later. Until then, one whose port is taken gets a private port
-// provisionally. It gets its error when the application turns out to use another.
+// An HTTP server opens its port only after the code that follows `listen`, which often attaches Socket.IO.
+// A server whose port is taken listens on a private one provisionally, because the node may hold that port for it.
+//
+// Invariants:
+// - The node listens for this process at one address at most, and never for a probe of a port.
+// - The application's errors come from a real attempt to listen, so they are those of a stock server.
 
+import cluster from "node:cluster";
+import { Server as HttpServer } from "node:http";
 import { Server } from "node:net";
-import { passesConnections } from "../hosts/node.js";
-import type { Address, Failure, Listen } from "./binding.js";
-import { addressIn, Binding, emitSoon, isLoopback, servesPlainHttp, stockListen } from "./binding.js";
+import { performance, sleep } from "../timers.js";
+import { Binding, emitSoon, type Failure, type Listen, requestsTcpPort, stockListen } from "./binding.js";
+import { followCertificate, resumeTls } from "./https.js";
+import type { PortState, Requests } from "./requests.js";
 
-const UNAVAILABLE = new Set<string | undefined>(["EADDRINUSE", "EACCES", "EADDRNOTAVAIL"]);
+/** How long other processes of the application may keep the port before they pass it to the node too. */
+const SIBLINGS_MS = 30_000;
+const RETRY_MS = 50;
+/** An application may give up the right to listen on a lower port directly after its call. */
+const UNPRIVILEGED = 1024;
 
 export interface PortRules {
-  /** Whether the server may be the one that visitors use. */
-  isCandidate(server: Server, requested: Address): boolean;
-  /** Whether it is so likely to be that one that it should never have the requested port. */
+  /** Whether the node will most likely listen for the server, which then should not open its port at all. */
   isExpected(server: Server): boolean;
   /** The server listens. The application gets that event when the promise has resolved. */
   listening(binding: Binding): Promise<void>;
+  /** Takes an error of the preload itself. Resolves when the node has given up the addresses of this process. */
+  failed(error: unknown): Promise<unknown>;
 }
 
 export class Ports {
   /** The interface of private ports. */
   readonly host: string;
-  /** The value of PORT. */
-  readonly #assigned: number;
-  readonly #node: number;
-  /** The port that an earlier process has requested, and on which the node listens. */
-  readonly #own: number;
+  /** The port that the node held when this process started. */
+  readonly #inherited: number;
+  readonly #hasOtherSlots: boolean;
+  readonly #requests: Requests;
   readonly #rules: PortRules;
-  readonly #bindings = new Map<Server, Binding>();
-  #expectsSocketIo = false;
+  readonly #known = new WeakMap<Server, Binding>();
+  readonly #open = new Set<Binding>();
+  /** The port on which the node listens for this process. */
+  #published: number | undefined;
 
-  constructor(env: NodeJS.ProcessEnv, rules: PortRules) {
+  constructor(env: NodeJS.ProcessEnv, requests: Requests, rules: PortRules) {
     this.host = env.STARLING_HTTP_HOST!;
-    this.#assigned = Number(env.STARLING_HTTP_PORT);
-    this.#node = Number(env.STARLING_RUN_NODE_PORT);
-    this.#own = Number(env.STARLING_RUN_OWN_PORT);
+    this.#inherited = Number(env.STARLING_RUN_OWN_PORT);
+    this.#hasOtherSlots = Number(env.STARLING_RUN_PROCESSES) > 1;
+    this.#requests = requests;
     this.#rules = rules;
     const intercepted = (server: Server, args: unknown[]) => this.#listen(server, args);
     (Server.prototype as { listen: Listen }).listen = function (...args) {
@@ -43,78 +55,136 @@ export class Ports {
     };
   }
 
-  /** The servers that listen. */
+  /** The servers that listen on a TCP port. */
   get bindings(): Binding[] {
-    return [...this.#bindings.values()].filter(({ server }) => server.listening);
+    return [...this.#open].filter(({ server }) => server.listening);
   }
 
-  /** From now on a server whose port is taken may be that of Socket.IO. */
-  expectSocketIo(): void {
-    this.#expectsSocketIo = true;
+  /** Whether the server listens on a TCP port, or is about to. */
+  isOpen(server: Server): boolean {
+    return this.#known.get(server)?.isOpen ?? false;
   }
 
-  /** Whether a server that requests this address evidently expects the node's visitors. */
-  isPublic({ host, port }: Address): boolean {
-    return port === this.#assigned || (port === this.#node && !isLoopback(host));
+  /** Whether the application has served on the server's port before. */
+  isInherited({ requested }: Binding): boolean {
+    return requested.port === this.#inherited;
   }
 
-  /** As `isPublic`, or the application has served there before. */
-  isKnown(requested: Address): boolean {
-    return this.isPublic(requested) || requested.port === this.#own;
+  hasPublished(port: number): boolean {
+    return this.#published === port;
   }
 
-  /** Whether no process has served on a port of its own yet. */
-  get isFirstStart(): boolean {
-    return !this.#own;
+  /** Whether the node listens on the port of a server that has found it taken. */
+  async stateOf({ requested: { port } }: Binding): Promise<PortState> {
+    const mayBeAtSibling = this.#hasOtherSlots && !this.#inherited;
+    const isUndecided = (state: PortState) => state === "free" && mayBeAtSibling && !this.#published;
+    return repeatWhile(isUndecided, () => this.#requests.stateOf(port));
   }
 
-  /** The address at which the node should listen in the place of a server. */
-  ownAddress({ host, port }: Address): Address {
-    return { host, port: port === this.#assigned ? 0 : port };
+  /** Makes the node listen in the server's place. Resolves to the reason if it cannot. */
+  async publish(binding: Binding): Promise<string | undefined> {
+    const hasSiblings = this.#hasOtherSlots || (cluster.isWorker && !binding.options.exclusive);
+    const failure = await repeatWhile<string | undefined>(
+      (reason) => hasSiblings && /in use/.test(reason ?? ""),
+      () => this.#requests.listen(binding, () => this.divert(binding)),
+    );
+    if (failure) return failure;
+    this.#published = binding.requested.port;
+    followCertificate(binding.server, (credentials) => this.#requests.certificate(credentials));
+    return undefined;
+  }
+
+  async release(port: number): Promise<void> {
+    if (this.hasPublished(port)) this.#published = undefined;
+    await this.#requests.release(port);
   }
 
   /** Moves a server that listens to a private port. */
   async divert(binding: Binding): Promise<void> {
     if (binding.isDiverted || !binding.server.listening) return;
-    const failure = await binding.divert(this.host, binding.requested.port > 0 ? 0 : (binding.port ?? 0));
+    const failure = await binding.divert(this.host);
     if (failure) throw failure;
   }
 
-  /** Gives a server that is not the application's the address that it has requested, or else the error. */
+  /** Gives a server the address that it has requested, or else the error. */
   async restore(binding: Binding): Promise<void> {
-    if (!binding.isDiverted) return;
+    if (!binding.isDiverted || !binding.server.listening) return;
     const failure = await binding.bindAsRequested();
-    if (failure && this.#isNodes(binding.requested.port))
-      failure.message += "; that port belongs to Starling: select another with starling run --port";
-    if (failure) emitSoon(binding.server, "error", failure);
-  }
-
-  #isNodes(port: number): boolean {
-    return port === this.#node || port === this.#node + 1;
+    if (failure) this.#fail(binding, failure);
   }
 
   #listen(server: Server, args: unknown[]): Server {
-    const requested = addressIn(args);
-    const { port } = requested;
-    // An application may test with a TCP server whether its port is free.
-    const mayServe = servesPlainHttp(server) || passesConnections(server) || port === this.#own;
-    if (!mayServe || server.listening || !this.#rules.isCandidate(server, requested))
+    if (server.listening) return stockListen.apply(server, args);
+    if (!requestsTcpPort(args)) {
+      this.#open.delete(this.#known.get(server)!);
+      resumeTls(server);
       return stockListen.apply(server, args);
-    const binding = this.#bindings.get(server) ?? new Binding(server);
-    this.#bindings.set(server, binding);
+    }
+    const binding = this.#bindingOf(server);
     if (typeof args.at(-1) === "function") server.once("listening", args.pop() as () => void);
     binding.request(args);
-    const isPrivate = this.isKnown(requested) || this.#isNodes(port) || (port > 0 && this.#rules.isExpected(server));
-    const bound = isPrivate ? binding.divert(this.host, port === this.#assigned ? port : 0) : binding.bindAsRequested();
-    this.#finish(binding, bound).catch((error: unknown) => emitSoon(server, "error", error));
+    const { host, port } = binding.requested;
+    const mayDivert = port > 0 && !this.bindings.some((other) => other.requested.port === port);
+    const waits = (server instanceof HttpServer && port >= UNPRIVILEGED) || this.#isExpected(binding);
+    const bound = mayDivert && waits ? this.#bindAfterCaller(binding) : binding.bindAsRequested();
+    // Without a host, a stock server has its address as soon as `listen` returns.
+    if (mayDivert && !host && !server.listening && !cluster.isWorker) binding.reportRequested(this.host);
+    this.#open.add(binding);
+    this.#finish(binding, bound, mayDivert)
+      .catch((error: unknown) => this.#listenAsStock(binding, error))
+      .catch((error: unknown) => this.#fail(binding, error));
     return server;
   }
 
-  async #finish(binding: Binding, bound: Promise<Failure>): Promise<void> {
+  /** A child of a cluster whose attempt has failed could not share the port with its siblings later. */
+  #isExpected(binding: Binding): boolean {
+    return this.#rules.isExpected(binding.server) || (cluster.isWorker && this.isInherited(binding));
+  }
+
+  async #bindAfterCaller(binding: Binding): Promise<Failure> {
+    const failure = await binding.park(this.host);
+    if (failure || !binding.server.listening) return failure;
+    return this.#isExpected(binding) ? binding.divert(this.host) : binding.bindAsRequested();
+  }
+
+  #bindingOf(server: Server): Binding {
+    const known = this.#known.get(server);
+    if (known) return known;
+    const binding = new Binding(server);
+    this.#known.set(server, binding);
+    server.on("close", () => binding.isOpen || this.#open.delete(binding));
+    return binding;
+  }
+
+  async #finish(binding: Binding, bound: Promise<Failure>, mayDivert: boolean): Promise<void> {
     let failure = await bound;
-    if (this.#expectsSocketIo && UNAVAILABLE.has(failure?.code)) failure = await binding.divert(this.host, 0);
+    if (mayDivert && failure?.code === "EADDRINUSE") failure = await binding.park(this.host);
     if (failure) throw failure;
-    await this.#rules.listening(binding);
+    await binding.resolve().catch(() => this.restore(binding));
+    if (binding.server.listening) await this.#rules.listening(binding);
     if (binding.server.listening) binding.announce();
+  }
+
+  /** An error with a code is one of Node.js, which a stock server would get too. */
+  async #listenAsStock(binding: Binding, error: unknown): Promise<void> {
+    if ((error as Failure)?.code) throw error;
+    await this.#rules.failed(error);
+    const failure = binding.server.listening ? undefined : await binding.bindAsRequested();
+    if (failure) throw failure;
+    binding.announce();
+  }
+
+  #fail(binding: Binding, error: unknown): void {
+    this.#open.delete(binding);
+    emitSoon(binding.server, "error", error);
+  }
+}
+
+async function repeatWhile<T>(isUndecided: (result: T) => boolean, attempt: () => Promise<T>): Promise<T> {
+  const deadline = performance.now() + SIBLINGS_MS;
+  for (;;) {
+    const result = await attempt();
+    if (!isUndecided(result) || performance.now() > deadline) return result;
+    await sleep(RETRY_MS);
   }
 }

@@ -6,7 +6,6 @@ import type { Binding } from "./binding.js";
 import type { Credentials } from "./certificate.js";
 import { credentialsOfServer } from "./https.js";
 import { BUNDLED } from "./obstacles.js";
-import { hasSetting } from "./settings.js";
 
 /** The node listens on a port at the request of this run of the command, for another reason, or not at all. */
 export type PortState = "requested" | "held" | "free";
@@ -59,8 +58,6 @@ export class Requests {
 
   /** Reports a server whose socket.io is bundled. Resolves to whether that makes the command a stock server. */
   async bundled({ requested }: Binding): Promise<boolean> {
-    // A supervisor of version 0.6.0 or earlier leaves this to the preload.
-    if (!hasSetting("placement")) return Boolean(process.env.STARLING_RUN_CLUSTER);
     const place = { pid: process.pid, ports: [requested.port], socket_io: "bundled", obstacle: BUNDLED };
     return (await this.#send({ place }))?.startsWith("stock ") ?? false;
   }

@@ -1,21 +1,20 @@
-// The state of a process under `starling run`. The preload and each copy of this package in the process share it.
+// The state of a process under `starling start`. The preload and each copy of this package in the process share it.
 
 import type { Server as NetServer } from "node:net";
 import { isMainThread } from "node:worker_threads";
 import type { Server } from "socket.io";
-import { StarlingError, warningPrinter } from "../errors.js";
 import { nextTurn } from "../timers.js";
 import type { StarlingOptions } from "../types.js";
 import type { Worker } from "../worker.js";
 import { Claim } from "./claim.js";
 import type { EarlyOperations } from "./early_operations.js";
 import { obstacleInNode } from "./obstacles.js";
-import { OwnSite } from "./own_site.js";
 import { Requests } from "./requests.js";
-import { hasSetting } from "./settings.js";
+import { NEEDS_WORKER } from "./settings.js";
 import { Site } from "./site.js";
 import { leaveAsStock } from "./stock_process.js";
 import { beforeStopSignal } from "./stop_signal.js";
+import { refuseOldSupervisor } from "./supervisor_version.js";
 
 const RUN = Symbol.for("starling-worker.run");
 
@@ -24,8 +23,8 @@ export interface Run {
   readonly control: { port: number; token: string };
   /** `place` marks a server as that of Socket.IO. It resolves when that listens, if this process is the application. */
   readonly ports: { place(server: NetServer): Promise<void> };
-  /** Undefined if the node forwards no pages to its workers, or if a copy of version 0.3.0 has created this object. */
-  readonly site?: Site | OwnSite | undefined;
+  /** Undefined if the node forwards no pages to its workers. */
+  readonly site?: Site | undefined;
   /** Why no server of this process can be a worker. */
   readonly obstacle?: string | undefined;
   /** Whether `useStarling` has been imported, so that the application may be about to call it. */
@@ -39,33 +38,28 @@ export interface Run {
   /** Present if other processes have clients that this one's first operations concern. */
   early?: EarlyOperations;
   /**
-   * The one server that is a worker. `dismiss` ends its control connection. A worker of version 0.5.0 or earlier, which
-   * an application may have bundled, lacks `reportsLink` and never calls `early.linked`.
+   * The one server that is a worker. `dismiss` ends its control connection. Without `reportsLink`, the preload of 0.7.0
+   * would not keep the operations of a bundled copy waiting for its link.
    */
-  takeover?: { io: Server; worker: Worker; options: StarlingOptions; reportsLink?: boolean; dismiss?(): void };
+  takeover?: { io: Server; worker: Worker; options: StarlingOptions; reportsLink: true; dismiss?(): void };
 }
 
-/** Undefined unless this is the main thread of a process that `starling run` has started. */
+/** Undefined unless this is the main thread of a process that `starling start` has started. */
 export function currentRun(): Run | undefined {
   const shared = globalThis as { [RUN]?: Run };
   const [port, token] = process.env.STARLING_RUN?.split(":") ?? [];
-  if (token && isMainThread) shared[RUN] ??= createRun({ port: Number(port), token }, process.env);
-  return shared[RUN];
+  if (!token || !isMainThread) return shared[RUN];
+  refuseOldSupervisor();
+  return (shared[RUN] ??= createRun({ port: Number(port), token }, process.env));
 }
 
 function createRun(control: Run["control"], env: NodeJS.ProcessEnv): Run {
   const [claim, requests] = [new Claim(control, env), new Requests(control)];
-  const lack = obstacleInNode();
-  const obstacle = hasSetting("stock_fallback") ? lack : undefined;
+  const obstacle = obstacleInNode();
   if (obstacle) leaveAsStock(obstacle);
-  else if (lack) warningPrinter()(new StarlingError("unsupported", `the application may fail, because ${lack}`));
   const isPreloaded = env.STARLING_RUN_PRELOAD && env.NODE_OPTIONS?.includes(env.STARLING_RUN_PRELOAD.trim());
-  if (hasSetting("needs_worker") && !isPreloaded) void requests.loaded();
-  const worker = () => run.takeover;
-  const createSite = () =>
-    hasSetting("own_ports")
-      ? new OwnSite(env, claim, requests, worker, () => run.isPackageLoaded)
-      : new Site(env, claim, worker);
+  if (NEEDS_WORKER && !isPreloaded) void requests.loaded();
+  const createSite = () => new Site(env, claim, requests, () => run.takeover, () => run.isPackageLoaded);
   const site = env.STARLING_HTTP_HOST && !obstacle ? createSite() : undefined;
   // Without a site, every server keeps its port.
   const place = async (server: NetServer) => {

@@ -1,81 +1,135 @@
-// Decides which HTTP servers of this process get the node's visitors.
+// Decides for which server of this process the node listens.
 //
-// The first server of Socket.IO that listens gets the handshakes. It also gets the pages, unless another listens on the
-// port in PORT. Before that, a server without Socket.IO gets the pages if it is evidently the application's.
+// That is the first server of Socket.IO that listens and can be a worker's. After a restart, the server on the port
+// that the node still holds gets pages until then. Every other server listens as it would without Starling.
 //
-// Invariant: a server gets no visitor before the supervisor has granted this process's claim.
+// Invariant: the preload makes a Socket.IO server a worker only after the node has its address.
 
 import cluster from "node:cluster";
-import { type AddressInfo, isIPv6, type Server } from "node:net";
-import { Server as TlsServer } from "node:tls";
-import { StarlingError, warningPrinter } from "../errors.js";
+import type { Server as NetServer } from "node:net";
+import type { Server } from "socket.io";
+import { prefixOf } from "../engine/path.js";
+import { exitWith, StarlingError } from "../errors.js";
 import { nextTurn, sleep } from "../timers.js";
-import { deferred } from "../wait.js";
-import { type Address, asSeenAt, type Binding, isLoopback, reachable, servesPlainHttp } from "./binding.js";
+import { deferred, until } from "../wait.js";
+import { Attachments } from "./attachments.js";
+import { type Address, asSeenAt, type Binding } from "./binding.js";
 import type { Claim, ClaimRequest } from "./claim.js";
 import { decisionQueue } from "./decisions.js";
+import { holdClients } from "./early_clients.js";
 import { Handoff } from "./handoff.js";
+import { reportInspector } from "./inspector.js";
+import {
+  type Attachment,
+  BUNDLED,
+  hasBundledEngine,
+  obstacleInHandoff,
+  obstacleInListener,
+  obstacleInServer,
+  OWN_DISTRIBUTOR,
+} from "./obstacles.js";
 import { Ports } from "./ports.js";
-import { type Main, Router, type SiteWorker } from "./router.js";
+import type { Requests } from "./requests.js";
+import { Router, type SiteWorker } from "./router.js";
+import { reportSideServer } from "./side_server.js";
+import { failureOf } from "./stock_process.js";
 
-/** How long a server that may not be the application's leaves a more likely one to listen. */
-const GRACE_MS = 5000;
-const NOT_THE_FIRST =
-  "another Socket.IO or HTTP server of this command already gets the visitors. If this process should get them, " +
-  "start the other program without the variable STARLING_RUN";
-const SKIPPED =
-  "the node passes visitors directly to the children of this cluster, so the primary's connection listener does " +
-  "not see them: if it checks anything, move that into the children";
-const KEEP_ADDRESS = "Use starling start, which keeps the application's address";
+/** A server that listens for longer is no probe of its port. */
+const PROBE_MS = 500;
+/** How long the clients of a server wait for its worker to be created. */
+const TAKEOVER_MS = 10_000;
+
+/** The server of Socket.IO. */
+interface Main {
+  readonly server: NetServer;
+  readonly requested: Address;
+  /** Its private port, while it listens. */
+  port(): number | undefined;
+}
+
+type ServerWorker = SiteWorker & { readonly io: Server };
 
 export class Site {
   readonly router: Router;
-  readonly ports: Ports;
   readonly handoff: Handoff;
+  readonly #ports: Ports;
   readonly #claim: Claim;
-  readonly #worker: () => SiteWorker | undefined;
-  readonly #isDevelopment: boolean;
-  /** The interface of the node's client port. */
-  readonly #nodeHost: string | undefined;
-  readonly #report = warningPrinter();
-  readonly #attached = new Map<Server, { placed: Promise<void>; resolve(): void }>();
+  readonly #requests: Requests;
+  readonly #worker: () => ServerWorker | undefined;
+  /** The port of a configured `server.listen`, which the node never gives up. */
+  readonly #nodePort: number;
+  readonly #attachments = new Attachments();
+  readonly #placements = new WeakMap<NetServer, { promise: Promise<void>; resolve(): void }>();
+  /** The servers of Socket.IO that have been decided on since they last began to listen. */
+  readonly #decided = new WeakSet<NetServer>();
+  /** The servers of Socket.IO that have kept their own listeners. */
+  readonly #passedOver = new WeakSet<NetServer>();
   #main: Main | undefined;
-  #isBystander = false;
-  readonly #decide = decisionQueue(() => this.#isBystander);
+  #pages: Binding | undefined;
+  /** Why a Socket.IO server that has no HTTP server is a stock server. */
+  #unattached: string | undefined;
+  /** Why this process serves as a stock server after an unexpected error. */
+  #failure: string | undefined;
+  /** False in a tool that the application has started, and if the application may still call `useStarling`. */
+  readonly #reportsBundles: () => boolean;
+  readonly #decide = decisionQueue((error) => {
+    if (error instanceof StarlingError) throw error;
+    this.#noteFailure(error);
+    return this.#fallBack();
+  });
 
-  constructor(env: NodeJS.ProcessEnv, claim: Claim, worker: () => SiteWorker | undefined) {
-    this.router = new Router(env, () => this.#main, worker);
+  constructor(
+    env: NodeJS.ProcessEnv,
+    claim: Claim,
+    requests: Requests,
+    worker: () => ServerWorker | undefined,
+    isPackageLoaded: () => boolean,
+  ) {
+    this.#reportsBundles = () => !claim.isNested && !isPackageLoaded();
+    this.router = new Router(env, worker);
     this.#claim = claim;
+    this.#requests = requests;
     this.#worker = worker;
-    this.#isDevelopment = Boolean(env.STARLING_RUN_DEVELOPMENT);
-    this.#nodeHost = env.STARLING_RUN_NODE_HOST;
-    this.ports = new Ports(env, {
-      isCandidate: (server, requested) =>
-        !this.#isBystander && (!this.#main || this.#main.server === server || this.#takesPages(requested)),
-      isExpected: (server) => this.#attached.has(server) && !this.#isNested,
+    this.#nodePort = Number(env.STARLING_RUN_NODE_PORT);
+    this.#ports = new Ports(env, requests, {
+      isExpected: (server) => this.#placements.has(server) && this.#isVacantFor(server) && !obstacleInServer(server),
       listening: (binding) => this.#listening(binding),
+      failed: (error) => {
+        this.#noteFailure(error);
+        return this.#decide(() => this.#fallBack());
+      },
     });
-    this.handoff = new Handoff(this.ports, (binding, isGuarded) => this.#replacePrimary(binding, isGuarded));
+    this.handoff = new Handoff(
+      this.#ports,
+      (binding, isGuarded) => this.#replacePrimary(binding, isGuarded),
+      (binding) => void this.#decide(() => this.#giveBack(binding)),
+    );
+  }
+
+  get hasFailed(): boolean {
+    return this.#failure !== undefined;
   }
 
   /** The server that gets the handshakes. */
-  get server(): Server | undefined {
+  get server(): NetServer | undefined {
     return this.#main?.server;
-  }
-
-  /** Whether that server has requested the public port. */
-  get isCertain(): boolean {
-    return Boolean(this.#main && this.ports.isPublic(this.#main.requested));
-  }
-
-  get servesPages(): boolean {
-    return this.ports.bindings.some(({ server }) => this.router.has(server));
   }
 
   /** The private port for pages. */
   get port(): number | undefined {
-    const other = this.ports.bindings.find((it) => this.router.has(it.server) && this.#takesPages(it.requested));
-    return other?.port ?? this.#main?.port();
+    return this.#main?.port();
+  }
+
+  /** Whether the application has closed that server, which may listen again. */
+  get isClosed(): boolean {
+    return this.#main !== undefined && this.#main.port() === undefined;
+  }
+
+  /** Whether the node listens for a server of Socket.IO, or that server has called `listen` and awaits the decision. */
+  expects(server: NetServer): boolean {
+    if (this.#failure) return false;
+    if (this.#main) return this.#main.server === server;
+    return this.#ports.isOpen(server) && !this.#passedOver.has(server);
   }
 
   /** A visitor's address as the server of the handshakes would report it. */
@@ -83,159 +137,246 @@ export class Site {
     return this.#main ? asSeenAt(this.#main.requested, address) : address;
   }
 
-  /** Marks a server as one of Socket.IO. Resolves when it listens on its final port, if this is the application. */
-  place(server: Server): Promise<void> {
-    const known = this.#attached.get(server);
-    if (known) return known.placed;
-    const { promise, resolve } = deferred<void>();
-    // The application's own listeners run first.
-    const placed = promise.then(() => nextTurn());
-    this.#attached.set(server, { placed, resolve });
-    if (!this.#isNested) this.#claim.intend();
-    if (cluster.isWorker) void this.#awaitHandoff(server);
-    const listening = () => {
-      const binding = this.ports.bindings.find((each) => each.server === server);
-      void (binding ? this.#listening(binding) : this.#decide(() => this.#unbound(server)));
-    };
-    if (server.listening) void nextTurn().then(listening);
-    else server.once("listening", listening);
-    return placed;
+  relay(args: unknown[]): boolean {
+    return this.router.relay(args);
   }
 
-  /** A process that calls `useStarling` itself is meant to be a worker. */
-  get #isNested(): boolean {
-    return this.#claim.isNested && !this.#worker();
+  /** Marks a server as one of Socket.IO. Resolves when the node listens in its place, and so never for a stock server. */
+  place(server: NetServer, attachment: Attachment = { io: this.#worker()!.io }): Promise<void> {
+    this.#attachments.add(server, attachment);
+    const known = this.#placements.get(server);
+    if (known) return known.promise;
+    const placement = deferred<void>();
+    this.#placements.set(server, placement);
+    if (!this.#claim.isNested) this.#claim.intend();
+    if (cluster.isWorker) this.#awaitHandoff(server).catch((error: unknown) => this.fail(error));
+    server.on("listening", () => void this.#decide(() => this.#consider(server)));
+    if (server.listening && !this.#bindingOf(server)?.isStarting) void this.#considerLate(server, attachment.io);
+    return placement.promise;
   }
 
-  #takesPages(requested: Address): boolean {
-    return this.ports.isPublic(requested) && !this.isCertain;
+  /** Notes a Socket.IO server that gets its requests in another way than from an attached HTTP server. */
+  placeUnattached(reason: string, hasOwnListener = false): void {
+    if (this.#unattached) return;
+    this.#unattached = reason;
+    if (hasOwnListener || this.#ports.bindings.length > 0) void this.#decide(() => this.#serveAsStock(reason));
+  }
+
+  /** Makes the process a stock server after an unexpected error. One without a server may be a job, and goes on. */
+  fail(error: unknown): void {
+    this.#noteFailure(error);
+    if (this.#main || this.#ports.bindings.length > 0 || cluster.isWorker) void this.#decide(() => this.#fallBack());
+  }
+
+  /** Ends a process that has a worker. */
+  #noteFailure(error: unknown): void {
+    if (this.#worker()) exitWith(error);
+    if (!this.#failure) console.error("Starling cannot make this process a worker:", error);
+    this.#failure ??= failureOf(error);
+  }
+
+  async #fallBack(): Promise<void> {
+    if (this.#main) this.router.remove(this.#main.server);
+    this.#main = undefined;
+    await this.#serveAsStock(this.#failure!);
+    this.handoff.giveUp();
+  }
+
+  #bindingOf(server: NetServer): Binding | undefined {
+    return this.#ports.bindings.find((binding) => binding.server === server);
+  }
+
+  #isVacantFor(server: NetServer): boolean {
+    if (this.#main) return this.#main.server === server || this.isClosed;
+    // A worker that exists before any server listens is the application's own.
+    return (this.#worker()?.io.httpServer ?? server) === server;
   }
 
   async #listening(binding: Binding): Promise<void> {
-    if (this.handoff.offer(binding) || !servesPlainHttp(binding.server)) return;
-    const [isAttached, isKnown] = [this.#attached.has(binding.server), this.ports.isKnown(binding.requested)];
-    const decide = () => this.#decide(() => this.#consider(binding));
-    if (isAttached && (isKnown || !this.#isNested)) return void (await decide());
-    // The application may attach Socket.IO when it gets the event.
-    void (isKnown ? nextTurn() : sleep(GRACE_MS, undefined, { ref: false })).then(decide);
-  }
-
-  async #consider(binding: Binding): Promise<void> {
-    const { server, requested } = binding;
+    const { server } = binding;
+    if (this.#failure) return void (await this.#decide(() => this.#fallBack()));
+    this.#decided.delete(server);
+    const distributes = this.handoff.offer(binding);
+    if (!this.#placements.has(server) && binding.isDiverted) await this.#examineTaken(binding);
+    if (this.#placements.has(server)) return void (await this.#decide(() => this.#consider(server)));
     if (!server.listening) return;
-    const attached = this.#attached.get(server);
-    if (!attached) return this.#considerPages(binding);
-    if (!this.#main) {
-      // The server with the public port wins, also if it has begun to listen a moment later.
-      const best = this.ports.bindings.find((it) => this.#attached.has(it.server) && this.ports.isPublic(it.requested));
-      if (best && !this.ports.isPublic(requested)) await this.#consider(best);
-    }
-    if (!this.#main) {
-      if (!(await this.#request(requested))) return this.#standBy(requested);
-      this.#reportUnixSocket(server);
-      await this.ports.divert(binding);
-      await this.#settle({ server, requested, port: () => binding.port });
-    }
-    attached.resolve();
+    if (this.handoff.isSticky(server)) await this.#decide(() => this.#holdForChildren(binding));
+    // When it gets the event, the application may attach Socket.IO, or close a probe.
+    void nextTurn().then(() => this.#decide(() => this.#considerOther(binding, distributes)));
   }
 
-  async #considerPages(binding: Binding): Promise<void> {
-    const { server, requested } = binding;
-    if (this.#main) return this.#takesPages(requested) ? this.#publish(server, requested) : undefined;
-    const isKnown = this.ports.isKnown(requested);
-    if (Object.keys(cluster.workers ?? {}).length > 0 || !(isKnown || this.#isOnlyCandidate(binding))) return;
-    // A guess leaves the server where it is, and another program of the command can still claim the visitors.
-    const strength = isKnown ? "serving" : "guess";
-    const host = reachable(binding.isDiverted ? this.ports.host : (server.address() as AddressInfo | null)?.address);
-    if (!binding.port) return;
-    this.#publish(server, requested);
-    const address = `${isIPv6(host) ? `[${host}]` : host}:${binding.port}`;
-    if (!(await this.#request(requested, { strength, pages: [address, this.router.token] }))) return this.#standBy();
-    server.once("close", () => {
-      if (!this.#main && this.ports.bindings.length === 0) void this.#request(requested, { strength });
+  /** Passes the port of a sticky cluster to the node before any child serves, because a later handover loses visitors. */
+  async #holdForChildren(binding: Binding): Promise<void> {
+    if (binding.isDiverted || this.#main || obstacleInHandoff(binding.server)) return;
+    if (!(await this.#request("guess"))) return;
+    if (await this.#ports.publish(binding)) await this.#ports.restore(binding);
+  }
+
+  /** Leaves a server whose port is taken on its private one only if the node holds that port for this process. */
+  async #examineTaken(binding: Binding): Promise<void> {
+    if ((await this.#ports.stateOf(binding)) === "free") return this.#ports.restore(binding);
+    await this.#decide(async () => {
+      const isOurs = this.#main ? this.isClosed : this.#pages !== undefined || (await this.#request("guess"));
+      if (!isOurs) await this.#giveBack(binding);
     });
   }
 
-  /** A server on loopback may be private, so it gets visitors only from a node that is set up for development. */
-  #isOnlyCandidate({ requested: { host, port } }: Binding): boolean {
-    const isOnly = this.ports.isFirstStart && this.ports.bindings.length === 1 && !cluster.isWorker;
-    return isOnly && !this.#isNested && port > 0 && (this.#isDevelopment || reachable(host) !== host);
+  /** Decides about a server of Socket.IO. */
+  async #consider(server: NetServer): Promise<void> {
+    if (this.#failure || !server.listening || this.#decided.has(server)) return;
+    this.#decided.add(server);
+    await this.#assignListener(server);
+    if (this.server !== server) this.#passedOver.add(server);
   }
 
-  async #replacePrimary(binding: Binding, isGuarded: boolean): Promise<boolean> {
-    if (isGuarded) this.#report(new StarlingError("guard_skipped", SKIPPED));
-    await this.ports.divert(binding);
-    for (const other of this.ports.bindings) if (other !== binding) await this.ports.restore(other);
-    return true;
+  /** Makes the node listen for a server of Socket.IO, or leaves that its own listener. */
+  async #assignListener(server: NetServer): Promise<void> {
+    const binding = this.#bindingOf(server);
+    if (!this.#isVacantFor(server)) return this.#standBy(server);
+    const isReopened = this.#main !== undefined && this.#attachments.first(server) === this.#worker()?.io;
+    const obstacle = isReopened ? obstacleInServer(server) : await this.#attachments.obstacle(server);
+    if (obstacle || !binding) return this.#serveAsStock(obstacle ?? obstacleInListener(server), server);
+    if (this.handoff.mayReceive(binding))
+      return this.#serveAsStock("its server listens, but may also get connections from its parent process", server);
+    // No client has connected yet to a server that is starting, and none should until it is a worker's.
+    if (binding.isStarting) await this.#ports.divert(binding);
+    const isNested = this.#claim.isNested && !this.#worker() && !this.#ports.isInherited(binding);
+    if (!(await this.#request(isNested ? "nested" : "serving", binding.requested))) return this.#standBy(server);
+    if (this.#pages && this.#pages !== binding) await this.#giveBack(this.#pages);
+    if (await this.#publish(binding)) this.#settle({ server, requested: binding.requested, port: () => binding.port });
   }
 
-  async #awaitHandoff(server: Server): Promise<void> {
-    await this.handoff.receives(server);
-    const requested = await this.handoff.address();
-    await this.#decide(() => this.#handed(server, requested));
+  /** As `#consider`, for a server that has visitors already. */
+  async #considerLate(server: NetServer, io: Server): Promise<void> {
+    // The engine of a socket.io before version 3 has no `opts`.
+    const release = holdClients(server, prefixOf(io.engine.opts ?? {}));
+    await this.#decide(() => this.#consider(server));
+    await until(() => this.server !== server || this.#worker()?.io === io, TAKEOVER_MS);
+    release();
   }
 
-  /** Serves the connections that the primary of a `cluster` would hand to `server`. */
-  async #handed(server: Server, requested: Address): Promise<void> {
-    if (this.#main) return void (await this.#request(this.#main.requested, { own: this.ports.ownAddress(requested) }));
-    if (!(await this.#request(requested))) return this.#standBy(requested);
-    const port = await this.handoff.open(server);
-    await this.#settle({ server, requested, port: () => port });
-    this.#attached.get(server)!.resolve();
+  /** Decides about a server without Socket.IO. */
+  async #considerOther(binding: Binding, distributes: boolean): Promise<void> {
+    const { server } = binding;
+    if (!server.listening || this.#placements.has(server)) return;
+    if (this.#unattached) await this.#serveAsStock(this.#unattached);
+    else if (this.#reportsBundles() && hasBundledEngine(server) && (await this.#requests.bundled(binding)))
+      await this.#serveAsStock(BUNDLED);
+    if (!binding.isDiverted || this.#pages === binding) return;
+    if (distributes || this.#main || obstacleInServer(server)) return void this.#awaitUse(binding).catch(exitWith);
+    await this.#forwardPages(binding);
   }
 
-  /** A server of Socket.IO listens without having passed `Ports`. */
-  async #unbound(server: Server): Promise<void> {
-    if (this.#main) return this.#attached.get(server)!.resolve();
-    await sleep(this.#isNested ? GRACE_MS : 0);
-    if (!(await this.#request({ host: undefined, port: 0 }))) return this.#standBy();
-    if (server instanceof TlsServer) {
-      const message = "under starling run the application must serve plain HTTP: put the certificate into server.tls";
-      throw new StarlingError("unsupported", message);
+  /** Gives the port back to a server that turns out to be neither a probe, nor one for which the node listens. */
+  async #awaitUse(binding: Binding): Promise<void> {
+    const { server, requested } = binding;
+    const waits = () => server.listening && binding.isDiverted && !this.#placements.has(server);
+    while (waits() && !this.handoff.isReplaced) {
+      await sleep(PROBE_MS, undefined, { ref: false });
+      // The children of a sticky cluster may still be starting. If they are stock servers, the node closes the port.
+      if (this.handoff.isSticky(server) && (await this.#requests.stateOf(requested.port)) !== "free") continue;
+      await this.#decide(async () => waits() && this.#giveBack(binding));
     }
-    const port = () => (server.address() as AddressInfo | null)?.port;
-    await this.#settle({ server, requested: { host: undefined, port: 0 }, port });
-    this.#attached.get(server)!.resolve();
   }
 
-  async #settle(main: Main): Promise<void> {
-    const { server, requested } = (this.#main = main);
-    this.#publish(server, requested);
-    await this.#request(requested, { own: requested.port > 0 ? this.ports.ownAddress(requested) : undefined });
-    const others = this.ports.bindings.filter((it) => it.server !== server && !this.#takesPages(it.requested));
-    await Promise.all(others.map((binding) => this.ports.restore(binding)));
-  }
-
-  /** Lets a server get the node's visitors. */
-  #publish(server: Server, requested: Address): void {
-    if (!this.router.has(server) && isLoopback(requested.host) && this.#nodeHost && !isLoopback(this.#nodeHost)) {
-      const change = `the application listens on loopback (${requested.host}), but the node serves it on ${this.#nodeHost}`;
-      this.#report(new StarlingError("guard_skipped", `${change}, past any proxy on this machine. ${KEEP_ADDRESS}`));
-    }
+  async #forwardPages(binding: Binding): Promise<void> {
+    const { server, requested } = binding;
+    if (!(await this.#request("serving", requested))) return this.#giveBack(binding);
+    if (await this.#ports.publish(binding)) return this.#giveBack(binding);
+    if (!server.listening) return;
+    this.#pages = binding;
     this.router.add(server, requested);
+    await this.#request("serving", requested, [`${this.#ports.host}:${binding.port}`, this.router.token]);
+    server.once("close", () => {
+      if (this.#pages !== binding) return;
+      this.#pages = undefined;
+      void this.#request("guess");
+    });
   }
 
-  #reportUnixSocket(server: Server): void {
-    const path = server.address();
-    if (typeof path !== "string") return;
-    const change = `starling run closes the Unix socket ${path}, and serves the application on the node's port instead`;
-    this.#report(new StarlingError("guard_skipped", `${change}. ${KEEP_ADDRESS}`));
+  /** Returns whether the node listens for the server. If not, the server has its address or its error. */
+  async #publish(binding: Binding): Promise<boolean> {
+    const failure = await this.#ports.publish(binding);
+    if (!failure) return true;
+    await this.#ports.restore(binding);
+    await this.#request("guess");
+    if (binding.server.listening) await this.#serveAsStock(`the node cannot listen at its address (${failure})`);
+    return false;
   }
 
-  /** Leaves this process as it would be without Starling. `requested` is the address of its Socket.IO server. */
-  async #standBy(requested?: Address): Promise<void> {
-    if (requested && !this.#claim.isNested) {
-      const error = new StarlingError("unsupported", NOT_THE_FIRST);
-      if (this.ports.isPublic(requested)) throw error;
-      this.#report(error);
+  #settle(main: Main): void {
+    const { server, requested } = main;
+    if (!this.#main) void reportInspector(this.#requests);
+    [this.#main, this.#pages] = [main, undefined];
+    this.router.add(server, requested);
+    // A launcher may start the next process while this one is still ending.
+    server.once("close", () => void this.#decide(async () => this.isClosed && this.#request("guess")));
+    const confirm = async () => {
+      const obstacle = this.#worker() ? undefined : await this.#attachments.obstacle(server);
+      if (!obstacle) return this.#placements.get(server)!.resolve();
+      this.#main = undefined;
+      this.#passedOver.add(server);
+      await this.#serveAsStock(obstacle, server);
+    };
+    // The application's own listeners run first, and may change its servers.
+    void nextTurn().then(() => this.#decide(confirm));
+  }
+
+  /** In a child of a cluster: serves the connections that the primary would hand to `server`. */
+  async #awaitHandoff(server: NetServer): Promise<void> {
+    await this.handoff.receives(server);
+    if (this.#ports.isOpen(server)) return;
+    const obstacle = obstacleInHandoff(server) ?? (await this.#attachments.obstacle(server));
+    if (obstacle) return void this.#decide(() => this.#serveAsStock(obstacle, server));
+    const requested = await this.handoff.address();
+    await this.#decide(async () => {
+      if (this.#main || !(await this.#request("serving", requested))) return;
+      const port = await this.handoff.open(server);
+      this.#settle({ server, requested, port: () => port });
+    });
+  }
+
+  /** In the primary of a cluster: returns whether the node has taken the place of its server. */
+  async #replacePrimary(binding: Binding, isGuarded: boolean): Promise<boolean> {
+    const obstacle = isGuarded ? OWN_DISTRIBUTOR : obstacleInHandoff(binding.server);
+    const replace = async () => (await this.#request("serving")) && this.#publish(binding);
+    return Boolean(await this.#decide(obstacle ? () => this.#serveAsStock(obstacle) : replace));
+  }
+
+  /** Leaves the application a stock server, unless another of its servers is a worker's. */
+  async #serveAsStock(reason: string, server?: NetServer): Promise<void> {
+    const worker = this.#worker();
+    if (worker && worker.io.httpServer === server)
+      throw new StarlingError("unsupported", `the node cannot serve the clients of this worker, because ${reason}`);
+    const hasWorker = this.#main ? !this.isClosed : Boolean(worker);
+    if (hasWorker || !(await this.#request("guess"))) return server && this.#standBy(server);
+    this.#pages = undefined;
+    await this.#requests.stock(reason, this.hasFailed);
+    for (const binding of this.#ports.bindings.filter(({ isDiverted }) => isDiverted)) {
+      const isForwarded = binding.requested.port === this.#nodePort && !obstacleInServer(binding.server);
+      await (isForwarded ? this.#forwardPages(binding) : this.#giveBack(binding));
     }
-    this.#isBystander = true;
-    await Promise.all(this.ports.bindings.map((binding) => this.ports.restore(binding)));
   }
 
-  async #request(requested: Address, details?: Partial<ClaimRequest>): Promise<boolean> {
-    const strength = this.#isNested && !this.ports.isKnown(requested) ? "nested" : "serving";
-    const isWorker = Boolean(this.#worker());
-    return (await this.#claim.request({ strength, port: requested.port, isWorker, ...details })) || isWorker;
+  /** Leaves a server its listener, because the node listens for another. One of the worker relays its clients. */
+  async #standBy(server: NetServer): Promise<void> {
+    const [binding, io] = [this.#bindingOf(server), this.#attachments.first(server)!];
+    if (binding) await this.#giveBack(binding);
+    if (server.listening && io !== this.#worker()?.io) reportSideServer(io);
+  }
+
+  /** A port that another process of this command has requested is really taken. */
+  async #giveBack(binding: Binding): Promise<void> {
+    if (!binding.isDiverted) return;
+    const { port } = binding.requested;
+    if (this.#pages === binding) this.#pages = undefined;
+    if (!this.#worker()) this.router.remove(binding.server);
+    if (this.#ports.hasPublished(port) || (await this.#requests.stateOf(port)) === "held")
+      await this.#ports.release(port);
+    await this.#ports.restore(binding);
+  }
+
+  async #request(strength: ClaimRequest["strength"], at?: Address, pages?: [string, string]): Promise<boolean> {
+    return this.#claim.request({ strength, port: at?.port, isWorker: Boolean(this.#worker()), pages });
   }
 }

@@ -1,4 +1,4 @@
-// The part of a process in its own stop under `starling run`. The supervisor chooses the steps, and sends the signal.
+// The part of a process in its own stop under `starling start`. The supervisor chooses the steps, and sends the signal.
 //
 // A plain process settles and gets its signal while it has its sockets, as on a stock server. Any other is drained first.
 

@@ -1,4 +1,4 @@
-// Makes a worker follow the supervisor of `starling run`, whether the preload or the application creates it.
+// Makes a worker follow the supervisor of `starling start`, whether the preload or the application creates it.
 
 import cluster from "node:cluster";
 import type { Server as NetServer } from "node:net";
@@ -13,14 +13,14 @@ import { Control } from "./control.js";
 import { listenerOf, untilListener } from "./late_listener.js";
 import { ADOPTED, settingsOf } from "./options.js";
 import { currentRun, type Run } from "./run.js";
-import { ADAPTER, HAS_PEERS, hasSetting } from "./settings.js";
+import { ADAPTER, HAS_PEERS } from "./settings.js";
 import { Stopper } from "./stop.js";
 import { describeServer } from "./version.js";
 
 const run = currentRun();
 if (run) run.isPackageLoaded = true;
 
-/** Outside `starling run` this is `build`. */
+/** Outside `starling start` this is `build`. */
 export function supervised(
   io: Server,
   given: StarlingOptions,
@@ -64,7 +64,7 @@ export function supervised(
 /** Serves a call of the application that comes after the preload's. */
 function reuse(first: NonNullable<Run["takeover"]>, io: Server, given: StarlingOptions, warn: Report): Worker {
   if (first.io !== io) {
-    const message = "starling run serves one Socket.IO server, and this is a second one: make it a namespace";
+    const message = "starling start serves one Socket.IO server, and this is a second one: make it a namespace";
     throw new StarlingError("unsupported", message);
   }
   const names = ["recover", "resume", "standby", "serveClients", "httpPort", "ready"] as const;
@@ -100,13 +100,13 @@ function follow(run: Run, io: Server, worker: Worker): void {
   const stopper = new Stopper(run);
   const control = new Control(address, worker.id, stopper);
   run.takeover!.dismiss = () => control.close();
-  if (ADAPTER && (HAS_PEERS || cluster.isWorker)) worker.adapters.watchRoomReads(() => control.reportRoomRead());
+  if (HAS_PEERS || cluster.isWorker) worker.adapters.watchRoomReads(() => control.reportRoomRead());
   const announce = () =>
     control.announce({ settings: settingsOf(io), server: describeServer(io), adapter: worker.adapters.use });
   let listening: Promise<void> | undefined;
   const noteServer = () => {
     const server = io.httpServer as NetServer | undefined;
-    if (!server || (listening && !hasSetting("own_ports"))) return;
+    if (!server) return;
     const placed = ports.place(server).then(() => {
       stopper.watch(server);
       return announce();
@@ -128,7 +128,7 @@ function follow(run: Run, io: Server, worker: Worker): void {
   worker.start = (timeout, ready) =>
     (started ??= (async () => {
       await announce();
-      if (ADAPTER) control.reportReceived(() => worker.adapters.arrivals.take());
+      control.reportReceived(() => worker.adapters.arrivals.take());
       let setUp = () => {};
       // An application may attach its HTTP server directly after the call. One that has none by then serves no pages.
       const admitting = new Promise<void>((resolve) => (setUp = resolve)).then(async () => {
