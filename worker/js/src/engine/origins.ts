@@ -1,4 +1,4 @@
-// CORS under `starling run` while it cannot be left to the application: the operator has set `allowed_origins`, or the
+// CORS under `starling start` while it cannot be left to the application: the operator has set `allowed_origins`, or the
 // node forwards no pages.
 
 import type { ServerOptions } from "socket.io";

@@ -20,8 +20,8 @@ export interface VisitorRules {
   readonly requested: Address;
   /** Whether the node still listens for this server. Its open connections can outlast that. */
   isActive(): boolean;
-  /** Returns whether it has taken a request away from this server. `isForwarded` is set for one of a node. */
-  reroute(event: string, args: unknown[], isForwarded: boolean): boolean;
+  /** Gets each request that is not from a node. Returns whether it has taken it away from this server. */
+  reroute(args: unknown[]): boolean;
 }
 
 /** The properties of a socket that describe its visitor. */
@@ -92,7 +92,7 @@ export function receiveVisitors(server: Server, { token, requested, isActive, re
       for (const listener of server.rawListeners("connection"))
         if (listener !== readHttp) listener.call(server, socket);
     }
-    return (isForwarded && !socket.writable) || (isActive() && reroute(event, args, isForwarded));
+    return isForwarded ? !socket.writable : isActive() && reroute(args);
   });
 }
 
