@@ -35,12 +35,12 @@ use crate::{
         trace::Tracer,
         workers::{
             host::{Host, Parts},
+            join_waits::values::ValueRead,
             membership::Membership,
             retainer,
             state::Workers,
             storage::Request,
             subscription::Subscription,
-            value_waits::ValueRead,
         },
     },
 };

@@ -267,8 +267,8 @@ impl<'a, G: Host> Driver<'a, G> {
             self.gateway.workers_mut().order.retry(link.id());
             while self.run_one(link, Pick::Next) {}
         }
-        let Workers { order, replays, .. } = self.gateway.workers_mut();
-        if !order.needs_review() && order.break_cycle(|room| replays.is_probing(room, self.now), self.now) {
+        let Workers { order, waits, .. } = self.gateway.workers_mut();
+        if !order.needs_review() && order.break_cycle(|room| waits.is_probing(room, self.now), self.now) {
             self.gateway.env().context.metrics.worker_order_cycles.inc();
         }
     }

@@ -107,7 +107,7 @@ impl<G: Host> Executor<'_, G> {
             }
             Action::Decline { namespace } => Restorer::new(self.gateway, self.now).decline(key, &namespace),
             Action::AwaitReplay { room, early } => Replayer::new(self.gateway, &room, self.now).announce(key, &early),
-            Action::Settled => self.gateway.workers_mut().note_settled(key, self.now),
+            Action::Settled => self.gateway.workers_mut().waits.note_settled(key, self.now),
             Action::Drain => self.gateway.delivery().await_drain(key),
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
@@ -209,7 +209,7 @@ impl<G: Host> Executor<'_, G> {
             let recovered = audience(target).into_iter().flat_map(|room| selector.recovered_past(&room, at));
             skip.extend(recovered.filter_map(|id| selector.clients.connection_of_socket(&id)));
         }
-        if let Some((room, number)) = marker.filter(|(room, _)| self.gateway.workers().replays.has_room(room)) {
+        if let Some((room, number)) = marker.filter(|(room, _)| self.gateway.workers().waits.has_replays(room)) {
             let (id, excluded) = (publish_id(&self.link.hello().id, number), self.gateway.selector().excluded(target));
             let selects = |_: &G, socket: &SocketRef| !excluded.contains(&socket.key) && !skip.contains(&socket.key);
             let waiting = Replayer::new(self.gateway, room, self.now).withhold(id.into(), message, selects);
@@ -343,7 +343,7 @@ pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Insta
         let members = gateway.members();
         let is_selected = |it: SocketRef| members.is_in(&it, room.room()) && !members.is_excluded(&it, &frame.except);
         keys.retain(|key| gateway.clients().socket_in(*key, room.namespace()).is_some_and(is_selected));
-        keys.retain(|key| !gateway.workers_mut().replays.note_late(*key, &frame, now));
+        keys.retain(|key| !gateway.workers_mut().waits.note_late(*key, &frame, now));
         gateway.delivery().multicast(keys.iter().copied(), room.namespace(), Message::of_frame(&frame));
         for key in keys {
             if let Some(socket) = gateway.clients().socket_in(key, room.namespace()) {

@@ -15,8 +15,8 @@ use protocol::{
 };
 
 use super::{
-    delivery::Delivery, handshakes::Handshaker, operation::Recipients, order::Order, selection::Selector,
-    state::Workers, storage::Request, subscription::Subscription, value_waits::ValueRead,
+    delivery::Delivery, handshakes::Handshaker, join_waits::values::ValueRead, operation::Recipients, order::Order,
+    selection::Selector, state::Workers, storage::Request, subscription::Subscription,
 };
 use crate::{
     auth::identity::Identity,
@@ -147,7 +147,7 @@ pub(crate) trait Host {
         let Parts { fanout: Fanout { env, clients, rooms, .. }, workers, .. } = self.parts();
         (
             &mut workers.order,
-            Recipients::new(env, clients, rooms, &workers.connections, &workers.sessions, &workers.replays),
+            Recipients::new(env, clients, rooms, &workers.connections, &workers.sessions, &workers.waits),
         )
     }
 }

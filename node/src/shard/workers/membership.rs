@@ -234,7 +234,7 @@ impl<'a, G: Host> Membership<'a, G> {
             self.gateway.workers_mut().order.unsettle(&room);
         }
         if matches!(purpose, Purpose::Replay(_)) {
-            self.gateway.workers_mut().replays.set_reading(&room, false);
+            self.gateway.workers_mut().waits.set_reading(&room, false);
         }
         let history = match outcome {
             Ok(history) => history,

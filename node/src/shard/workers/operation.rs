@@ -10,8 +10,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     connections::Connections,
+    join_waits::JoinWaits,
     recovery::Sessions,
-    replay_waits::ReplayWaits,
     scheduler::{Footprint, World},
     selection::{self, Selector, room_key, room_keys},
     sequencer::Sequencer,
@@ -56,7 +56,7 @@ pub(crate) struct Recipients<'a> {
     env: &'a Env,
     selector: Selector<'a>,
     sessions: &'a Sessions,
-    replays: &'a ReplayWaits,
+    waits: &'a JoinWaits,
 }
 
 impl<'a> Recipients<'a> {
@@ -66,9 +66,9 @@ impl<'a> Recipients<'a> {
         rooms: &'a Rooms,
         connections: &'a Connections,
         sessions: &'a Sessions,
-        replays: &'a ReplayWaits,
+        waits: &'a JoinWaits,
     ) -> Recipients<'a> {
-        Recipients { env, selector: Selector { clients, rooms, connections }, sessions, replays }
+        Recipients { env, selector: Selector { clients, rooms, connections }, sessions, waits }
     }
 
     fn of(self, room: &RoomKey) -> impl Iterator<Item = ConnKey> + use<'a> {
@@ -92,8 +92,7 @@ pub(super) struct Snapshot<'a> {
 impl Snapshot<'_> {
     fn is_marker_ready(&self, publish: &Publish) -> bool {
         let room = publish.room_key();
-        (self.sequencer.is_due(self.link, publish.number, &room)
-            && !self.recipients.replays.is_probing(&room, self.now))
+        (self.sequencer.is_due(self.link, publish.number, &room) && !self.recipients.waits.is_probing(&room, self.now))
             || !self.recipients.awaits_frame(&room, publish)
             || self.sequencer.is_overdue(self.link, publish.number, self.now)
     }
@@ -132,7 +131,7 @@ impl World<Operation> for Snapshot<'_> {
                 false
             }
             Step::Connection(key, Action::Write { .. } | Action::Emit { .. }, _) => {
-                !self.recipients.replays.holds_output(*key, self.now)
+                !self.recipients.waits.holds_output(*key, self.now)
             }
             Step::AwaitJoin { join, .. } => join.strong_count() == 0,
             Step::Shared(Shared::Marker(publish)) => self.is_marker_ready(publish),

@@ -30,7 +30,7 @@ use mesh::{
 use super::{
     delivery::{Message, unordered_source},
     host::Host,
-    replay_waits::{Wait, Withheld},
+    join_waits::replays::{PendingReplay, Withheld},
     retainer,
     returns::Need,
     subscription::{LOOK_BACK, Purpose, Subscription},
@@ -59,11 +59,11 @@ pub(super) struct Replayer<'a, G> {
 
 /// Ends the waits that have timed out or have nothing to replay, and reads the rooms of those that are due.
 pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
-    for (room, key, result) in gateway.workers().replays.ended(gateway.env().settings.config.replay.hold, now) {
+    for (room, key, result) in gateway.workers().waits.ended_replays(gateway.env().settings.config.replay.hold, now) {
         let mut replayer = Replayer::new(gateway, &room, now);
         if result == ReplayResult::Sent { replayer.finish(key, &[]) } else { replayer.cancel(key, result) }
     }
-    for room in gateway.workers().replays.unread(now) {
+    for room in gateway.workers().waits.unread(now) {
         // A newcomer has yet to receive some messages since its join, which would count as old ones.
         if gateway.workers().newcomers.of(&room).is_none() {
             let mut replayer = Replayer::new(gateway, &room, now);
@@ -74,7 +74,7 @@ pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
 
 /// Ends the waits of a socket that is about to be disconnected.
 pub(super) fn cancel_all(gateway: &mut impl Host, socket: &SocketRef, now: Instant) {
-    for room in gateway.workers().replays.rooms_of(socket.key) {
+    for room in gateway.workers().waits.rooms_of(socket.key) {
         if room.namespace() == &*socket.namespace {
             Replayer::new(gateway, &room, now).cancel(socket.key, ReplayResult::Left);
         }
@@ -87,7 +87,7 @@ pub(super) fn explain_bulk(gateway: &impl Host, socket: &SocketRef, change: &Cha
     let lacks_replay = |room: RoomKey| {
         settings.policy.stores_for_joins(room.room())
             && !gateway.members().is_in(socket, room.room())
-            && gateway.workers().replays.get(&room, socket.key).is_none()
+            && gateway.workers().waits.replay(&room, socket.key).is_none()
     };
     if settings.config.replay.stores() && names.iter().map(|name| room_key(&socket.namespace, name)).any(lacks_replay) {
         gateway.env().context.workers.replay_names().explain_bulk_join();
@@ -105,22 +105,21 @@ impl<'a, G: Host> Replayer<'a, G> {
         if socket.is_some_and(|socket| self.gateway.members().is_in(&socket, self.room.room())) {
             return;
         }
-        let replays = &mut self.gateway.workers_mut().replays;
-        replays.begin(self.room, key, self.now);
+        let waits = &mut self.gateway.workers_mut().waits;
+        waits.begin(self.room, key, self.now);
         for packet in early {
-            replays.withhold(self.room, &[key], ByteString::new(), Message::of(packet.frames()), self.now);
+            waits.withhold(self.room, &[key], ByteString::new(), Message::of(packet.frames()), self.now);
         }
     }
 
     /// Must follow each plain join. The subscription of a newcomer also serves as its probe.
     pub(super) fn note_join(&mut self, socket: &SocketRef, is_newcomer: bool) {
-        if !self.gateway.workers().replays.has_room(self.room) {
+        if !self.gateway.workers().waits.has_replays(self.room) {
             return;
         }
         let need = self.gateway.workers().connections.get(socket.key).map(|it| it.returns.need(socket, self.now));
-        let replays = &mut self.gateway.workers_mut().replays;
-        let Some(wait) = replays.note_join(self.room, socket, need == Some(Need::Rest)) else { return };
-        let due = wait.due();
+        let waits = &mut self.gateway.workers_mut().waits;
+        let Some(wait) = waits.note_join(self.room, socket, need == Some(Need::Rest)) else { return };
         if !wait.withheld().is_empty() {
             Tracker::new(self.gateway, self.now).note_withheld(socket, self.room);
         }
@@ -128,12 +127,12 @@ impl<'a, G: Host> Replayer<'a, G> {
         let is_storable = name.is_empty() || (context.names.room(name).is_ok() && !context.is_socket_id(name));
         let is_served = is_storable && self.gateway.workers().connections.get(socket.key).is_some();
         if is_served {
-            retainer::note_join(self.gateway, self.room, socket, due, self.now);
+            retainer::note_join(self.gateway, self.room, socket);
         }
         match need.filter(|_| is_served && self.gateway.env().settings.policy.has_replay(name)) {
             None => _ = self.end(socket.key, None),
             Some(Need::Nothing) => self.skip(socket.key, ReplayResult::Returning),
-            Some(_) if self.gateway.workers().replays.is_full() => self.skip(socket.key, ReplayResult::Overflow),
+            Some(_) if self.gateway.workers().waits.is_full() => self.skip(socket.key, ReplayResult::Overflow),
             Some(_) => {
                 self.gateway.workers_mut().order.sequencer_mut().add_joiner(self.room, socket.key, 0, self.now);
                 self.probe(socket.key, is_newcomer);
@@ -146,8 +145,8 @@ impl<'a, G: Host> Replayer<'a, G> {
         if rooms.find(self.room).and_then(|id| rooms.get(id)).is_some_and(|room| room.head.has_messages()) {
             return;
         }
-        self.gateway.workers_mut().replays.probe(self.room, key);
-        if !is_newcomer && !self.gateway.workers().replays.is_reading(self.room) {
+        self.gateway.workers_mut().waits.probe(self.room, key);
+        if !is_newcomer && !self.gateway.workers().waits.is_reading(self.room) {
             self.read(LOOK_BACK as usize);
         }
     }
@@ -159,7 +158,7 @@ impl<'a, G: Host> Replayer<'a, G> {
         if self.gateway.workers().newcomers.of(self.room).is_some() {
             return;
         }
-        let keys = self.gateway.workers_mut().replays.take_unprobed(self.room);
+        let keys = self.gateway.workers_mut().waits.take_unprobed(self.room);
         if keys.is_empty() {
             return;
         }
@@ -169,9 +168,10 @@ impl<'a, G: Host> Replayer<'a, G> {
             self.gateway.rooms_mut().get_mut(id).into_iter().for_each(|room| room.head.note_messages());
         }
         for key in keys.into_iter().filter(|_| is_all) {
-            let Some(wait) = self.gateway.workers().replays.get(self.room, key) else { continue };
-            if let Some(socket) = wait.socket().filter(|socket| self.select(socket, wait, &old).is_empty()).cloned() {
-                let withheld = self.gateway.workers_mut().replays.open(self.room, key);
+            let Some((socket, wait)) = self.gateway.workers().waits.joined(self.room, key) else { continue };
+            if self.select(socket, wait, &old).is_empty() {
+                let socket = socket.clone();
+                let withheld = self.gateway.workers_mut().waits.open(self.room, key);
                 self.release(&socket, &withheld, &[]);
                 self.note_shown(&socket, history, &old);
             }
@@ -186,15 +186,15 @@ impl<'a, G: Host> Replayer<'a, G> {
         selects: impl Fn(&G, &SocketRef) -> bool,
     ) -> Vec<ConnKey> {
         let gateway = &*self.gateway;
-        let sockets = gateway.workers().replays.sockets(self.room);
+        let sockets = gateway.workers().waits.awaiting_replay(self.room);
         let sockets = sockets.filter(|it| gateway.members().is_in(it, self.room.room()) && selects(gateway, it));
         let mut keys = Vec::from_iter(sockets.map(|socket| socket.key));
-        self.gateway.workers_mut().replays.pass(self.room, &mut keys);
-        if keys.is_empty() || self.gateway.workers().replays.is_full() {
+        self.gateway.workers_mut().waits.pass(self.room, &mut keys);
+        if keys.is_empty() || self.gateway.workers().waits.is_full() {
             keys.into_iter().for_each(|key| self.cancel(key, ReplayResult::Overflow));
             return Vec::new();
         }
-        for socket in self.gateway.workers_mut().replays.withhold(self.room, &keys, id, message, self.now) {
+        for socket in self.gateway.workers_mut().waits.withhold(self.room, &keys, id, message, self.now) {
             Tracker::new(self.gateway, self.now).note_withheld(&socket, self.room);
         }
         keys
@@ -212,7 +212,7 @@ impl<'a, G: Host> Replayer<'a, G> {
 
     /// Ends a connection's wait, if it has one, without a replay.
     pub(super) fn cancel(&mut self, key: ConnKey, why: ReplayResult) {
-        if let Some(wait) = self.gateway.workers().replays.get(self.room, key) {
+        if let Some(wait) = self.gateway.workers().waits.replay(self.room, key) {
             let why = if why == ReplayResult::Left || wait.may_lose_events() { why } else { ReplayResult::Sent };
             self.gateway.workers_mut().order.sequencer_mut().remove_joiner(self.room, key);
             self.skip(key, why);
@@ -226,9 +226,9 @@ impl<'a, G: Host> Replayer<'a, G> {
         if old.len() < self.needed() && history.frames.len() >= count {
             return self.read(count.saturating_mul(4));
         }
-        for key in Vec::from_iter(self.gateway.workers().replays.due(self.room, self.now).map(|(key, _)| *key)) {
-            let Some(wait) = self.gateway.workers().replays.get(self.room, key) else { continue };
-            let (Some(socket), is_returning) = (wait.socket().cloned(), wait.is_returning()) else { continue };
+        for key in Vec::from_iter(self.gateway.workers().waits.due(self.room, self.now).map(|(key, _)| key)) {
+            let Some((socket, wait)) = self.gateway.workers().waits.joined(self.room, key) else { continue };
+            let (socket, is_returning) = (socket.clone(), wait.is_returning());
             let mut tracker = Tracker::new(self.gateway, self.now);
             let inherited = tracker.positions(&socket).filter(|_| is_returning);
             let last_shown = inherited.map_or(0, |positions| shown::last_offset(positions, &history.frames));
@@ -260,8 +260,8 @@ impl<'a, G: Host> Replayer<'a, G> {
     pub(super) fn note_excepted(&mut self, frame: &Frame) {
         for id in frame.exceptions() {
             let Some(socket) = self.gateway.clients().find_socket(id) else { continue };
-            let wait = self.gateway.workers().replays.get(self.room, socket.key);
-            if wait.is_none_or(Wait::has_no_past) && self.gateway.members().is_in(&socket, self.room.room()) {
+            let wait = self.gateway.workers().waits.replay(self.room, socket.key);
+            if wait.is_none_or(PendingReplay::has_no_past) && self.gateway.members().is_in(&socket, self.room.room()) {
                 Tracker::new(self.gateway, self.now).send_token(&socket, Message::of_frame(frame).stored);
             }
         }
@@ -279,12 +279,12 @@ impl<'a, G: Host> Replayer<'a, G> {
 
     /// How many of the room's last events the due waits need.
     fn needed(&self) -> usize {
-        let withheld = self.gateway.workers().replays.due(self.room, self.now).map(|(_, wait)| wait.withheld().len());
+        let withheld = self.gateway.workers().waits.due(self.room, self.now).map(|(_, wait)| wait.withheld().len());
         withheld.max().map_or(0, |most| most + self.gateway.env().settings.config.replay.last)
     }
 
     fn read(&mut self, count: usize) {
-        self.gateway.workers_mut().replays.set_reading(self.room, true);
+        self.gateway.workers_mut().waits.set_reading(self.room, true);
         let subscription = Subscription { room: self.room.clone(), purpose: Purpose::Replay(count) };
         self.gateway.subscribe(subscription, Want::Last(u32::try_from(count).unwrap_or(u32::MAX)), self.now);
     }
@@ -308,11 +308,11 @@ impl<'a, G: Host> Replayer<'a, G> {
     /// Ends a wait: sends its part of `old`, and then its withheld events. Without `old` it sends nothing from before the
     /// join. Returns whether the socket is still a member.
     fn end(&mut self, key: ConnKey, old: Option<&[&Frame]>) -> bool {
-        let Some(wait) = self.gateway.workers_mut().replays.take(self.room, key) else { return false };
-        let Some(socket) = wait.socket().filter(|it| self.gateway.members().is_in(it, self.room.room())) else {
+        let Some((socket, wait)) = &self.gateway.workers_mut().waits.take_replay(self.room, key) else { return false };
+        if !self.gateway.members().is_in(socket, self.room.room()) {
             return false;
-        };
-        let (late, old) = old.map(|old| (wait.late(), self.select(socket, &wait, old))).unwrap_or_default();
+        }
+        let (late, old) = old.map(|old| (wait.late(), self.select(socket, wait, old))).unwrap_or_default();
         self.release(socket, wait.withheld(), &old);
         late.iter().for_each(|event| self.send(socket, event.message(self.room)));
         if let Some(id) = self.gateway.rooms().find(self.room) {
@@ -338,7 +338,7 @@ impl<'a, G: Host> Replayer<'a, G> {
     }
 
     /// The messages of a socket's replay, newest first.
-    fn select<'f>(&self, socket: &SocketRef, wait: &Wait, old: &[&'f Frame]) -> Vec<&'f Frame> {
+    fn select<'f>(&self, socket: &SocketRef, wait: &PendingReplay, old: &[&'f Frame]) -> Vec<&'f Frame> {
         let (is_withheld, members) = (wait.withholds(), self.gateway.members());
         let newest = old.iter().rev().filter(|it| !is_withheld(it) && !members.is_excluded(socket, &it.except));
         newest.take(self.gateway.env().settings.config.replay.last).copied().collect()

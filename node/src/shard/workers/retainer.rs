@@ -17,8 +17,8 @@ use mesh::{room::RoomKey, slot::History, wire::message::Frame};
 use super::{
     delivery::Message,
     host::Host,
+    join_waits::values::{Delivery, Read, ValueRead},
     selection::audience,
-    value_waits::{Delivery, Read, ValueRead},
 };
 use crate::{
     logging::log_limit::warn_limited,
@@ -29,42 +29,36 @@ use crate::{
     worker::{command::Broadcast, retained},
 };
 
-/// Must follow a join that its worker has announced. `due` is set if the socket's handlers have already finished.
-pub(super) fn note_join(
-    gateway: &mut impl Host,
-    room: &RoomKey,
-    socket: &SocketRef,
-    due: Option<Instant>,
-    now: Instant,
-) {
+/// Must follow a join that its worker has announced.
+pub(super) fn note_join(gateway: &mut impl Host, room: &RoomKey, socket: &SocketRef) {
     let settings = &gateway.env().settings;
     let names = settings.config.replay.retain.len();
-    if settings.policy.has_values(room.room()) && !gateway.workers_mut().values.begin(room, socket, names, due, now) {
+    if settings.policy.has_values(room.room()) && !gateway.workers_mut().waits.await_values(room, socket.key, names) {
         count(gateway, ReplayResult::Overflow);
     }
 }
 
 pub(super) fn note_leave(gateway: &mut impl Host, room: &RoomKey, socket: &SocketRef) {
-    if gateway.workers_mut().values.remove(room, socket.key) {
+    if gateway.workers_mut().waits.end_values(room, socket.key) {
         count(gateway, ReplayResult::Left);
     }
 }
 
 /// Must precede the delivery of a worker's broadcast.
 pub(super) fn note_broadcast(gateway: &mut impl Host, Broadcast { target, packet, .. }: &Broadcast) {
-    if !gateway.workers().values.is_empty()
+    if gateway.workers().waits.has_values()
         && let Some(name) = retained::index_of(&gateway.env().settings.config.replay, packet.frames())
     {
         let excluded = gateway.selector().excluded(target);
         for room in audience(target) {
-            gateway.workers_mut().values.note_live(&room, name, |key| excluded.contains(key));
+            gateway.workers_mut().waits.note_live(&room, name, |key| excluded.contains(key));
         }
     }
 }
 
 /// Ends the waits that need nothing more or have timed out, and reads the values of those that are due.
 pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
-    for result in gateway.workers_mut().values.take_ended(now) {
+    for result in gateway.workers_mut().waits.take_ended_values(now) {
         count(gateway, result);
     }
     read_due(gateway, now);
@@ -73,7 +67,7 @@ pub(super) fn handle_tick(gateway: &mut impl Host, now: Instant) {
 fn read_due(gateway: &mut impl Host, now: Instant) {
     let workers = gateway.workers_mut();
     // A newcomer has yet to receive some events since its join, which may be older than the value.
-    for (room, names) in workers.values.begin_rounds(|room| workers.newcomers.of(room).is_none(), now) {
+    for (room, names) in workers.waits.begin_rounds(|room| workers.newcomers.of(room).is_none(), now) {
         let retained = gateway.env().settings.config.replay.retain.iter().enumerate();
         let lacked = retained.filter(|(name, _)| names & 1 << name != 0);
         let reads =
@@ -86,7 +80,7 @@ fn read_due(gateway: &mut impl Host, now: Instant) {
 pub(crate) fn complete(gateway: &mut impl Host, read: &ValueRead, history: Option<&History>, now: Instant) {
     let result = history.map_or(Read::Again, |history| examine(gateway, read, &history.frames, now));
     for Delivery { socket, values, is_last } in
-        gateway.workers_mut().values.complete(&read.room, read.name, result, now)
+        gateway.workers_mut().waits.complete_read(&read.room, read.name, result, now)
     {
         let is_member = gateway.members().is_in(&socket, read.room.room());
         for value in values.iter().filter(|_| is_member) {

@@ -14,15 +14,14 @@ use super::{
     doubts::Doubts,
     handshakes::Handshakes,
     interest::Interest,
+    join_waits::JoinWaits,
     newcomers::Newcomers,
     order::Order,
     peers::Peers,
     recent_leaves::RecentLeaves,
     recovery::Sessions,
-    replay_waits::ReplayWaits,
     resume::{Balance, Evacuations},
     subscription::Retries,
-    value_waits::ValueWaits,
 };
 use crate::{
     config::route_by::RouteBy,
@@ -55,8 +54,7 @@ pub(crate) struct Workers {
     pub(super) sessions: Sessions,
     pub(super) doubts: Doubts,
     pub(super) newcomers: Newcomers,
-    pub(super) replays: ReplayWaits,
-    pub(super) values: ValueWaits,
+    pub(super) waits: JoinWaits,
     pub(super) recent_leaves: RecentLeaves,
     enabled: bool,
     has_had_listeners: bool,
@@ -95,14 +93,13 @@ impl Workers {
                 room.head.handle_message(Position { lineage: frame.lineage, n: frame.n });
             }
         }
-        if !self.values.is_empty()
-            && self.values.has_room(&frame.room)
+        if self.waits.has_values()
             && frame.except.iter().all(|name| is_digest(name))
             && let Some(name) = retained::index_of(&env.settings.config.replay, &frame.payload)
         {
-            self.values.note_live(&frame.room, name, |_| false);
+            self.waits.note_live(&frame.room, name, |_| false);
         }
-        let may_be_withheld = self.newcomers.of(&frame.room).is_some() || self.replays.has_room(&frame.room);
+        let may_be_withheld = self.newcomers.of(&frame.room).is_some() || self.waits.has_replays(&frame.room);
         self.enabled && self.order.take_frame(frame, may_be_withheld, clock::now)
     }
 
@@ -112,12 +109,6 @@ impl Workers {
             self.order.note_member(room, member);
             self.interest.add(unescape(room.room()));
         }
-    }
-
-    /// Records that the handlers which were running at a connection's joins have finished.
-    pub(super) fn note_settled(&mut self, key: ConnKey, now: Instant) {
-        self.replays.note_settled(key, now);
-        self.values.note_settled(key, now);
     }
 
     /// Has the workers' broadcasts to a room routed to this shard, although it may have no member here.
@@ -180,8 +171,7 @@ impl Workers {
             && self.acks.is_empty()
             && self.retries.is_idle()
             && self.evacuations.is_empty()
-            && self.replays.is_empty()
-            && self.values.is_empty()
+            && self.waits.is_empty()
             && self.doubts.is_empty()
             && self.balance.is_idle()
             && !self.sessions.has_unwritten()

@@ -1,0 +1,154 @@
+//! The joins that wait for their room's past: the old events of `replay.events`, the values of `replay.retain`, or both.
+//!
+//! A connection has at most one wait in a room. `replays` and `values` each keep their part of a wait, and the reads
+//! that serve it.
+//!
+//! Invariants:
+//! - A wait is due only after the handlers that were running at its join have finished.
+//! - A wait leaves the table when both of its parts have ended.
+
+pub(crate) mod replays;
+pub(crate) mod values;
+
+use std::time::{Duration, Instant};
+
+use mesh::room::RoomKey;
+
+use self::{
+    replays::{Budget, PendingReplay, RoomReplays},
+    values::{Names, RoomValues, ValueCounts},
+};
+use crate::{
+    formats::{
+        conn_key::ConnKey,
+        maps::{HashMap, OwnMap},
+    },
+    shard::socket_ref::SocketRef,
+};
+
+/// The time after a socket's handlers in which its page can mount or clear the list that shows the events.
+const PAGE_DELAY: Duration = Duration::from_millis(250);
+
+/// One connection's wait in one room.
+struct Wait {
+    /// Absent until the join, which follows the worker's announcement.
+    socket: Option<SocketRef>,
+    began: Instant,
+    /// Absent while the socket's handlers run.
+    due: Option<Instant>,
+    replay: Option<PendingReplay>,
+    /// The values that the socket still lacks. Absent if it waits for none.
+    lacking: Option<Names>,
+}
+
+impl Wait {
+    fn is_due(&self, now: Instant) -> bool {
+        self.socket.is_some() && self.due.is_some_and(|due| due <= now)
+    }
+}
+
+#[derive(Default)]
+struct Room {
+    waits: OwnMap<ConnKey, Wait>,
+    replays: RoomReplays,
+    values: RoomValues,
+}
+
+/// The waits of one shard.
+#[derive(Default)]
+pub(crate) struct JoinWaits {
+    rooms: HashMap<RoomKey, Room>,
+    by_connection: OwnMap<ConnKey, Vec<RoomKey>>,
+    budget: Budget,
+    values: ValueCounts,
+}
+
+impl JoinWaits {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rooms.is_empty()
+    }
+
+    pub(crate) fn rooms_of(&self, key: ConnKey) -> Vec<RoomKey> {
+        self.by_connection.get(&key).cloned().unwrap_or_default()
+    }
+
+    /// Begins the wait of a join that a worker has announced, in place of an earlier one. It begins with a replay, so
+    /// that the room's events can be withheld until the join shows what the socket needs.
+    pub(crate) fn begin(&mut self, room: &RoomKey, key: ConnKey, now: Instant) {
+        self.take_replay(room, key);
+        self.end_values(room, key);
+        let replay = Some(PendingReplay::new(&self.budget));
+        let entry = self.rooms.entry(room.clone()).or_default();
+        entry.waits.insert(key, Wait { socket: None, began: now, due: None, replay, lacking: None });
+        entry.replays.add();
+        self.by_connection.entry(key).or_default().push(room.clone());
+    }
+
+    /// Records that the handlers which were running at a connection's joins have finished.
+    pub(crate) fn note_settled(&mut self, key: ConnKey, now: Instant) {
+        for room in self.by_connection.get(&key).into_iter().flatten() {
+            if let Some(wait) = self.rooms.get_mut(room).and_then(|room| room.waits.get_mut(&key)) {
+                wait.due.get_or_insert(now + PAGE_DELAY);
+            }
+        }
+    }
+
+    fn get(&self, room: &RoomKey, key: ConnKey) -> Option<&Wait> {
+        self.rooms.get(room)?.waits.get(&key)
+    }
+
+    fn get_mut(&mut self, room: &RoomKey, key: ConnKey) -> Option<&mut Wait> {
+        self.rooms.get_mut(room)?.waits.get_mut(&key)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&RoomKey, ConnKey, &Wait)> {
+        self.rooms.iter().flat_map(|(name, room)| room.waits.iter().map(move |(key, wait)| (name, *key, wait)))
+    }
+
+    /// Must follow the end of either part of a wait.
+    fn remove_if_ended(&mut self, name: &RoomKey, key: ConnKey) {
+        let Some(room) = self.rooms.get_mut(name) else { return };
+        if room.waits.get(&key).is_none_or(|wait| wait.replay.is_some() || wait.lacking.is_some()) {
+            return;
+        }
+        room.waits.remove(&key);
+        self.remove_room_if_unused(name);
+        let rooms = self.by_connection.entry(key).or_default();
+        rooms.retain(|other| other != name);
+        if rooms.is_empty() {
+            self.by_connection.remove(&key);
+        }
+    }
+
+    fn remove_room_if_unused(&mut self, name: &RoomKey) {
+        if self.rooms.get(name).is_some_and(|room| room.waits.is_empty() && !room.values.is_reading()) {
+            self.rooms.remove(name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{runtime::clock, shard::socket_ref::Requester};
+
+    #[test]
+    fn a_wait_for_a_replay_and_values_stays_until_both_have_ended_and_only_its_replay_withholds_events() {
+        for replay_ends_first in [false, true] {
+            let (mut waits, room, socket) =
+                (JoinWaits::default(), RoomKey::new("/", "a"), Requester::Program.socket_ref());
+            waits.begin(&room, socket.key, clock::now());
+            assert!(waits.note_join(&room, &socket, false).is_some() && waits.await_values(&room, socket.key, 1));
+            for ends_replay in [replay_ends_first, !replay_ends_first] {
+                assert_eq!(waits.rooms_of(socket.key), std::slice::from_ref(&room));
+                if ends_replay {
+                    assert!(waits.has_replays(&room) && waits.take_replay(&room, socket.key).is_some());
+                    assert!(!waits.has_replays(&room) && waits.awaiting_replay(&room).next().is_none());
+                } else {
+                    assert!(waits.has_values() && waits.end_values(&room, socket.key) && !waits.has_values());
+                }
+            }
+            assert!(waits.is_empty() && waits.by_connection.is_empty());
+        }
+    }
+}

@@ -1,0 +1,445 @@
+//! The part of a wait that is for a replay, with the live events of its room that must follow that replay.
+//!
+//! Invariants:
+//! - A wait has every stored event that its socket would have received since the join, in order.
+//! - A wait that has nothing to replay withholds nothing.
+
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
+
+use super::{JoinWaits, Room, Wait};
+use crate::{
+    config::Replay,
+    formats::{conn_key::ConnKey, maps::OwnSet},
+    metrics::ReplayResult,
+    shard::{socket_ref::SocketRef, workers::delivery::Message},
+};
+
+/// Once the handlers have finished, a live event waits at least this long for the replay to be read.
+const WITHHELD_MAX: Duration = Duration::from_secs(3);
+/// For at most so long after a join, a worker's events wait until it is known whether the room has old ones.
+const PROBE_MAX: Duration = Duration::from_millis(250);
+/// The most memory of a shard's waits and their events.
+const BYTES_MAX: usize = 64 << 20;
+/// What a wait is charged for itself, its table entries and its read.
+const WAIT_BYTES: usize = 1 << 10;
+
+/// The memory that a shard's pending replays use.
+#[derive(Default)]
+pub(super) struct Budget(Rc<Cell<usize>>);
+
+impl Budget {
+    fn used(&self) -> usize {
+        self.0.get()
+    }
+
+    fn charge(&self, bytes: usize) -> Charge {
+        self.0.set(self.used() + bytes);
+        Charge { total: self.0.clone(), bytes }
+    }
+}
+
+/// A part of `BYTES_MAX`, until it is dropped.
+struct Charge {
+    total: Rc<Cell<usize>>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.total.set(self.total.get() - self.bytes);
+    }
+}
+
+/// A live event. All waits of its room share it.
+pub(crate) struct Withheld {
+    /// The id of its stored message, or empty.
+    id: ByteString,
+    frames: Bytes,
+    position: Option<Position>,
+    source: Option<(u64, u64)>,
+    since: Instant,
+    _charge: Charge,
+}
+
+impl Withheld {
+    pub(crate) fn precedes(&self, frame: &Frame) -> bool {
+        self.position.is_some_and(|at| at.lineage == frame.lineage && at.n < frame.n)
+    }
+
+    pub(crate) fn message<'a>(&'a self, room: &'a RoomKey) -> Message<'a> {
+        Message { stored: self.position.map(|at| (room, at)), source: self.source, ..Message::of(&self.frames) }
+    }
+}
+
+/// Whether a room has old events for a socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Past {
+    /// The first read since the join has not returned.
+    Unknown,
+    Some,
+    /// That read found none. An event from before the join may still be on its way to the room's owner.
+    None,
+    /// As `None`, and a live event has been delivered, so no replay can precede it any more.
+    Overtaken,
+}
+
+/// The replay that one connection awaits in one room.
+pub(crate) struct PendingReplay {
+    past: Past,
+    /// The client has reconnected, and its session's inherited positions narrow the replay.
+    is_returning: bool,
+    withheld: Vec<Rc<Withheld>>,
+    /// Events from before the join that were stored after a live one. Like a replay, they wait for the handlers.
+    late: Vec<Withheld>,
+    _charge: Charge,
+}
+
+impl PendingReplay {
+    pub(super) fn new(budget: &Budget) -> PendingReplay {
+        let _charge = budget.charge(WAIT_BYTES);
+        PendingReplay { past: Past::Some, is_returning: false, withheld: Vec::new(), late: Vec::new(), _charge }
+    }
+
+    pub(crate) fn withheld(&self) -> &[Rc<Withheld>] {
+        &self.withheld
+    }
+
+    pub(crate) fn is_returning(&self) -> bool {
+        self.is_returning
+    }
+
+    pub(crate) fn late(&self) -> &[Withheld] {
+        &self.late
+    }
+
+    pub(crate) fn has_no_past(&self) -> bool {
+        matches!(self.past, Past::None | Past::Overtaken)
+    }
+
+    /// Returns a test for whether a stored message is among the withheld events.
+    pub(crate) fn withholds(&self) -> impl Fn(&Frame) -> bool {
+        let (mut ids, mut offsets) = (BTreeSet::new(), BTreeSet::new());
+        for event in &self.withheld {
+            ids.extend(Some(&event.id).filter(|id| !id.is_empty()));
+            offsets.extend(event.position.map(|at| (at.lineage, at.n)));
+        }
+        move |frame| ids.contains(&frame.id) || offsets.contains(&(frame.lineage, frame.n))
+    }
+
+    /// Whether ending the wait without a replay costs the socket an event.
+    pub(crate) fn may_lose_events(&self) -> bool {
+        !self.has_no_past() || !self.late.is_empty()
+    }
+}
+
+impl Wait {
+    /// The socket and its pending replay, from the join on.
+    fn joined(&self) -> Option<(&SocketRef, &PendingReplay)> {
+        self.socket.as_ref().zip(self.replay.as_ref())
+    }
+
+    fn is_probing(&self, now: Instant) -> bool {
+        self.joined().is_some_and(|(_, replay)| replay.past == Past::Unknown) && now < self.began + PROBE_MAX
+    }
+
+    /// How the replay ends now without a read, if it does.
+    fn replay_result(&self, hold: Duration, now: Instant) -> Option<ReplayResult> {
+        let replay = self.replay.as_ref()?;
+        let most = if self.due.is_some() { hold.max(WITHHELD_MAX) } else { hold };
+        let has_waited = replay.withheld.first().is_some_and(|oldest| oldest.since + most <= now);
+        let is_overdue = has_waited || self.began + Replay::WAIT_MAX <= now;
+        match (replay.has_no_past(), self.is_due(now)) {
+            (true, true) => Some(ReplayResult::Sent),
+            (false, true) => is_overdue.then_some(ReplayResult::Unavailable),
+            (_, false) => is_overdue.then_some(ReplayResult::SlowHandler),
+        }
+    }
+}
+
+/// What the pending replays of one room share.
+#[derive(Default)]
+pub(super) struct RoomReplays {
+    count: usize,
+    /// One read serves all waits that are due when its reply arrives.
+    is_reading: bool,
+    /// The connections that have joined since the last read, and whose past is unknown.
+    unprobed: OwnSet<ConnKey>,
+}
+
+impl RoomReplays {
+    pub(super) fn add(&mut self) {
+        self.count += 1;
+    }
+
+    fn remove(&mut self, key: ConnKey) {
+        self.unprobed.remove(&key);
+        self.count -= 1;
+        self.is_reading &= self.count > 0;
+    }
+}
+
+impl JoinWaits {
+    pub(crate) fn is_full(&self) -> bool {
+        self.budget.used() > BYTES_MAX
+    }
+
+    pub(crate) fn has_replays(&self, room: &RoomKey) -> bool {
+        self.rooms.get(room).is_some_and(|room| room.replays.count > 0)
+    }
+
+    pub(crate) fn replay(&self, room: &RoomKey, key: ConnKey) -> Option<&PendingReplay> {
+        self.get(room, key)?.replay.as_ref()
+    }
+
+    /// As `replay`, with the socket, once that has joined.
+    pub(crate) fn joined(&self, room: &RoomKey, key: ConnKey) -> Option<(&SocketRef, &PendingReplay)> {
+        self.get(room, key)?.joined()
+    }
+
+    /// The members of a room that wait for a replay.
+    pub(crate) fn awaiting_replay(&self, room: &RoomKey) -> impl Iterator<Item = &SocketRef> {
+        let waits = self.rooms.get(room).into_iter().flat_map(|room| room.waits.values());
+        waits.filter_map(Wait::joined).map(|(socket, _)| socket)
+    }
+
+    /// Returns the replay that was announced for this join, if there is one.
+    pub(crate) fn note_join(
+        &mut self,
+        room: &RoomKey,
+        socket: &SocketRef,
+        is_returning: bool,
+    ) -> Option<&PendingReplay> {
+        let wait = self.get_mut(room, socket.key).filter(|wait| wait.socket.is_none())?;
+        let replay = wait.replay.as_mut()?;
+        (wait.socket, replay.is_returning) = (Some(socket.clone()), is_returning);
+        Some(replay)
+    }
+
+    /// Lets the room's next read decide whether a connection has to wait at all.
+    pub(crate) fn probe(&mut self, room: &RoomKey, key: ConnKey) {
+        if let Some(room) = self.rooms.get_mut(room)
+            && let Some(replay) = room.waits.get_mut(&key).and_then(|wait| wait.replay.as_mut())
+        {
+            replay.past = Past::Unknown;
+            room.replays.unprobed.insert(key);
+        }
+    }
+
+    /// Takes the connections for which a read must decide that. They count as having a past until [`Self::open`].
+    pub(crate) fn take_unprobed(&mut self, room: &RoomKey) -> Vec<ConnKey> {
+        let mut keys = Vec::from_iter(self.rooms.get_mut(room).into_iter().flat_map(|it| it.replays.unprobed.drain()));
+        keys.retain(|key| {
+            let unknown = self.replay_mut(room, *key).filter(|replay| replay.past == Past::Unknown);
+            unknown.map(|replay| replay.past = Past::Some).is_some()
+        });
+        keys
+    }
+
+    /// Records that a connection has nothing to replay, and returns the events that have waited for that.
+    pub(crate) fn open(&mut self, room: &RoomKey, key: ConnKey) -> Vec<Rc<Withheld>> {
+        let Some(replay) = self.replay_mut(room, key) else { return Vec::new() };
+        replay.past = if replay.withheld.is_empty() { Past::None } else { Past::Overtaken };
+        std::mem::take(&mut replay.withheld)
+    }
+
+    /// Whether a worker's stored event to a room should wait for a read, so that it need not be withheld.
+    pub(crate) fn is_probing(&self, room: &RoomKey, now: Instant) -> bool {
+        self.rooms.get(room).is_some_and(|Room { waits, replays, .. }| {
+            replays.unprobed.iter().filter_map(|key| waits.get(key)).any(|wait| wait.is_probing(now))
+        })
+    }
+
+    /// Whether a connection's output should wait for a read, because it would overtake events that need not be withheld.
+    pub(crate) fn holds_output(&self, key: ConnKey, now: Instant) -> bool {
+        let rooms = self.by_connection.get(&key).filter(|_| self.budget.used() > 0);
+        let mut waits = rooms.into_iter().flatten().filter_map(|room| self.get(room, key));
+        waits.any(|wait| wait.is_probing(now) && wait.replay.as_ref().is_some_and(|it| !it.withheld.is_empty()))
+    }
+
+    /// Takes a stored event from before a connection's join. Returns false if the connection awaits no replay.
+    pub(crate) fn note_late(&mut self, key: ConnKey, frame: &Frame, now: Instant) -> bool {
+        let Some(past) = self.replay(&frame.room, key).map(|replay| replay.past) else { return false };
+        let late = (past == Past::Overtaken && !self.is_full())
+            .then(|| self.keep(frame.id.clone(), Message::of_frame(frame), 0, now));
+        if let Some(replay) = self.replay_mut(&frame.room, key) {
+            replay.late.extend(late);
+            // Otherwise the replay will be read, and have the event.
+            replay.past = if past == Past::Overtaken { past } else { Past::Some };
+        }
+        true
+    }
+
+    /// Removes the connections that have nothing to replay from `keys`, because they are about to receive a live event.
+    pub(crate) fn pass(&mut self, room: &RoomKey, keys: &mut Vec<ConnKey>) {
+        keys.retain(|key| {
+            let open = self.replay_mut(room, *key).filter(|replay| replay.has_no_past());
+            open.map(|replay| replay.past = Past::Overtaken).is_none()
+        });
+    }
+
+    /// Adds an event to the waits of `keys`. Returns the sockets for which it is the first.
+    pub(crate) fn withhold(
+        &mut self,
+        room: &RoomKey,
+        keys: &[ConnKey],
+        id: ByteString,
+        message: Message<'_>,
+        now: Instant,
+    ) -> Vec<SocketRef> {
+        let (event, mut first) = (Rc::new(self.keep(id, message, keys.len(), now)), Vec::new());
+        let Some(room) = self.rooms.get_mut(room) else { return first };
+        for key in keys {
+            if let Some(Wait { socket, replay: Some(replay), .. }) = room.waits.get_mut(key) {
+                first.extend(socket.as_ref().filter(|_| replay.withheld.is_empty()).cloned());
+                replay.withheld.push(event.clone());
+            }
+        }
+        first
+    }
+
+    /// Ends a connection's wait for a replay. Returns that with its socket, if the socket had joined.
+    pub(crate) fn take_replay(&mut self, room: &RoomKey, key: ConnKey) -> Option<(SocketRef, PendingReplay)> {
+        let Room { waits, replays, .. } = self.rooms.get_mut(room)?;
+        let wait = waits.get_mut(&key)?;
+        let (replay, socket) = (wait.replay.take()?, wait.socket.clone());
+        replays.remove(key);
+        self.remove_if_ended(room, key);
+        Some((socket?, replay))
+    }
+
+    /// The replays that end without a read. `hold` is `replay.hold`.
+    pub(crate) fn ended_replays(&self, hold: Duration, now: Instant) -> Vec<(RoomKey, ConnKey, ReplayResult)> {
+        let results = self.iter().filter_map(|(room, key, wait)| Some((room, key, wait.replay_result(hold, now)?)));
+        results.map(|(room, key, result)| (room.clone(), key, result)).collect()
+    }
+
+    /// The connections in a room that have a replay, and may be sent it.
+    pub(crate) fn due(&self, room: &RoomKey, now: Instant) -> impl Iterator<Item = (ConnKey, &PendingReplay)> {
+        let waits = self.rooms.get(room).into_iter().flat_map(|room| &room.waits);
+        let due = waits.filter(move |(_, wait)| wait.is_due(now));
+        due.filter_map(|(key, wait)| Some((*key, wait.replay.as_ref().filter(|replay| !replay.has_no_past())?)))
+    }
+
+    /// The rooms that have a due replay and no read.
+    pub(crate) fn unread(&self, now: Instant) -> Vec<RoomKey> {
+        let is_due = |wait: &Wait| wait.replay.is_some() && wait.is_due(now);
+        let needs_read = |room: &Room| !room.replays.is_reading && room.waits.values().any(is_due);
+        self.rooms.iter().filter(|(_, room)| needs_read(room)).map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(crate) fn is_reading(&self, room: &RoomKey) -> bool {
+        self.rooms.get(room).is_some_and(|room| room.replays.is_reading)
+    }
+
+    pub(crate) fn set_reading(&mut self, room: &RoomKey, is_reading: bool) {
+        if let Some(Room { replays, .. }) = self.rooms.get_mut(room) {
+            replays.is_reading = is_reading && replays.count > 0;
+        }
+    }
+
+    fn replay_mut(&mut self, room: &RoomKey, key: ConnKey) -> Option<&mut PendingReplay> {
+        self.get_mut(room, key)?.replay.as_mut()
+    }
+
+    /// An event for this many waits.
+    fn keep(&self, id: ByteString, message: Message<'_>, waits: usize, now: Instant) -> Withheld {
+        let Message { frames, stored, source, .. } = message;
+        let _charge = self.budget.charge(size_of::<Withheld>() + frames.len() + waits * size_of::<Rc<Withheld>>());
+        Withheld { id, frames: frames.clone(), position: stored.map(|(_, at)| at), source, since: now, _charge }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::PAGE_DELAY, *};
+    use crate::{formats::envelope::tests::frame_of, runtime::clock, shard::socket_ref::Requester};
+
+    const HOLD: Duration = Duration::from_secs(3);
+
+    fn joined(now: Instant) -> (JoinWaits, RoomKey, ConnKey) {
+        let (mut waits, room, socket) = (JoinWaits::default(), RoomKey::new("/", "a"), Requester::Program.socket_ref());
+        waits.begin(&room, socket.key, now);
+        assert!(waits.note_join(&room, &socket, false).is_some());
+        (waits, room, socket.key)
+    }
+
+    #[test]
+    fn a_replay_is_due_250_ms_after_the_handlers_and_holds_a_live_event_for_3_s() {
+        let start = clock::now();
+        let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
+        assert!(waits.unread(at(4_999)).is_empty() && waits.ended_replays(HOLD, at(4_999)).is_empty());
+        assert_eq!(waits.ended_replays(HOLD, at(5_000)), [(room.clone(), key, ReplayResult::SlowHandler)]);
+        waits.note_settled(key, at(600));
+        assert_eq!([849, 850].map(|ms| waits.unread(at(ms)).len()), [0, 1]);
+        waits.withhold(&room, &[key], ByteString::new(), Message::of(&Bytes::new()), at(1_000));
+        assert!(waits.ended_replays(HOLD, at(3_999)).is_empty());
+        assert_eq!(waits.ended_replays(HOLD, at(4_000)), [(room, key, ReplayResult::Unavailable)]);
+    }
+
+    #[test]
+    fn a_short_hold_applies_only_while_the_handlers_run() {
+        let start = clock::now();
+        let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
+        let hold = Duration::from_millis(100);
+        waits.withhold(&room, &[key], ByteString::new(), Message::of(&Bytes::new()), at(20));
+        assert_eq!([119, 120].map(|ms| waits.ended_replays(hold, at(ms)).len()), [0, 1]);
+        waits.note_settled(key, at(110));
+        assert_eq!([3_019, 3_020].map(|ms| waits.ended_replays(hold, at(ms)).len()), [0, 1]);
+    }
+
+    #[test]
+    fn events_wait_for_the_first_read_for_at_most_250_ms_and_a_join_alone_holds_no_output() {
+        let start = clock::now();
+        let ((mut waits, room, key), at) = (joined(start), |ms| start + Duration::from_millis(ms));
+        waits.probe(&room, key);
+        assert!(
+            waits.is_probing(&room, at(249)) && !waits.is_probing(&room, at(250)) && !waits.holds_output(key, start)
+        );
+        waits.withhold(&room, &[key], ByteString::new(), Message::of(&Bytes::new()), start);
+        assert!(waits.holds_output(key, at(249)) && !waits.holds_output(key, at(250)));
+        assert_eq!(waits.take_unprobed(&room), [key]);
+        assert!(!waits.is_probing(&room, start) && !waits.holds_output(key, start));
+        assert_eq!(waits.open(&room, key).len(), 1);
+    }
+
+    #[test]
+    fn an_event_from_before_the_join_waits_for_the_handlers_although_the_room_seemed_empty() {
+        for has_live_event in [false, true] {
+            let start = clock::now();
+            let ((mut waits, room, key), due) = (joined(start), start + PAGE_DELAY);
+            waits.open(&room, key);
+            let mut keys = Vec::from_iter(has_live_event.then_some(key));
+            waits.pass(&room, &mut keys);
+            assert!(keys.is_empty() && !waits.replay(&room, key).unwrap().may_lose_events());
+            assert!(waits.note_late(key, &Frame { room: room.clone(), ..frame_of("/", 1, "old".into()) }, start));
+            assert!(waits.ended_replays(HOLD, due).is_empty() && waits.replay(&room, key).unwrap().may_lose_events());
+            waits.note_settled(key, start);
+            let (late, read) = (waits.replay(&room, key).unwrap().late().len(), waits.due(&room, due).count());
+            assert_eq!(
+                (late, waits.ended_replays(HOLD, due).len(), read),
+                if has_live_event { (1, 1, 0) } else { (0, 0, 1) }
+            );
+        }
+    }
+
+    #[test]
+    fn withheld_events_count_until_their_wait_ends() {
+        let ((mut waits, room, key), frames) = (joined(clock::now()), Bytes::from(vec![0; 1 << 20]));
+        for _ in 0..64 {
+            assert!(!waits.is_full());
+            waits.withhold(&room, &[key], ByteString::new(), Message::of(&frames), clock::now());
+        }
+        assert!(waits.is_full());
+        drop(waits.take_replay(&room, key));
+        assert!(waits.is_empty() && waits.by_connection.is_empty() && waits.budget.used() == 0);
+    }
+}
