@@ -45,7 +45,10 @@ use crate::{
         },
         room_users,
         transport::forwarded::{Forwarded, Intent},
-        workers::{audit, journals, reporting},
+        workers::{
+            moves::audit,
+            recovery::{journals, reporting},
+        },
     },
     state::{
         distance,

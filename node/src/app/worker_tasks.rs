@@ -8,7 +8,7 @@ use crate::{
     links::{absence, emitters::hub, machines, pauses, presence_use::PresenceUse, reach, readiness, vetting::Vetting},
     shard::{
         context::Context,
-        workers::{audit, journals},
+        workers::{moves::audit, recovery::journals},
     },
     state::{anti_entropy, distance},
 };

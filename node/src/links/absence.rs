@@ -19,7 +19,7 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     runtime::{clock, time::next_tick},
-    shard::{context::Context, workers::audit},
+    shard::{context::Context, workers::moves::audit},
     worker::{
         ProtocolError,
         command::{Backlog, Command, Hello, Start},

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     runtime::{clock, time::next_tick},
-    shard::{context::Context, workers::audit},
+    shard::{context::Context, workers::moves::audit},
     worker::{link::Link, tails::Head},
 };
 

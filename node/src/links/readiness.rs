@@ -26,7 +26,7 @@ use crate::{
         clock,
         time::{IDLE_TICK, next_tick, sleep},
     },
-    shard::{context::Context, workers::journals},
+    shard::{context::Context, workers::recovery::journals},
     state::{anti_entropy, health::Condition},
     worker::link::Link,
 };

@@ -76,7 +76,7 @@ use crate::{
         session_moves::SessionMoves,
         trace::Tracer,
         transport::deflate::Deflater,
-        workers::{continuity, driver::Driver, state::Workers},
+        workers::{driver::Driver, sockets::continuity, state::Workers},
     },
 };
 

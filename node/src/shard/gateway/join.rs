@@ -35,7 +35,7 @@ use crate::{
         room::{Encoding, JoinOptions, JoinParams, RoomId},
         socket_ref::SocketRef,
         trace::Tracer,
-        workers::tracker::Tracker,
+        workers::sockets::tracker::Tracker,
     },
     trace::Kind,
 };

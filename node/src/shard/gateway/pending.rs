@@ -25,7 +25,7 @@ use crate::{
         handler::{Ack, Code, Refused, host::Call},
         room::{JoinOptions, RoomId, overlap::is_digest},
         socket_ref::{NO_CONNECTION, SocketRef},
-        workers::{join_waits::values::ValueRead, subscription::Subscription},
+        workers::ordering::{join_waits::values::ValueRead, subscription::Subscription},
     },
 };
 

@@ -40,7 +40,7 @@ use crate::{
         message::{HandlerMessage, Message},
         room::overlap::is_digest,
         socket_ref::{Requester, SocketRef},
-        workers::storage::value_log_of,
+        workers::ordering::storage::value_log_of,
     },
     worker::PUBLISH_ID_PREFIX,
 };

@@ -14,7 +14,7 @@ use super::{Gateway, outgoing::Task};
 use crate::shard::{
     recovery::{self, Claimant, Mode, Operation, PendingConnect, Phase, RecoveryAttempt, Session, SessionId, Timer},
     socket_ref::SocketRef,
-    workers::tracker::Tracker,
+    workers::sockets::tracker::Tracker,
 };
 
 impl Gateway {

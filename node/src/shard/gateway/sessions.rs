@@ -35,7 +35,7 @@ use crate::{
         },
         message::reply,
         transport::{deflate::Window, poll_reply::PollReply, tcp::Tcp},
-        workers::mover,
+        workers::moves::mover,
     },
     state::admission::NewSession,
     trace::{Actor, Cause},

@@ -32,7 +32,7 @@ use crate::{
         room::JoinParams,
         socket_ref::SocketRef,
         trace::Tracer,
-        workers::{tracker::Tracker, uplink::Uplink},
+        workers::{sockets::tracker::Tracker, uplink::Uplink},
     },
     state::admission::BARRED,
 };

@@ -35,12 +35,9 @@ use crate::{
         trace::Tracer,
         workers::{
             host::{Host, Parts},
-            join_waits::values::ValueRead,
-            membership::Membership,
-            retainer,
+            ordering::{join_waits::values::ValueRead, storage::Request, subscription::Subscription},
+            sockets::{membership::Membership, retainer},
             state::Workers,
-            storage::Request,
-            subscription::Subscription,
         },
     },
 };

@@ -35,10 +35,12 @@ use crate::{
             missed::{ClaimedSession, Entries, Replay},
         },
         workers::{
-            journals,
-            recovery::Taken,
-            reporting::{self, Search},
-            restorer::Restorer,
+            clients::sessions::Taken,
+            recovery::{
+                journals,
+                reporting::{self, Search},
+                restorer::Restorer,
+            },
         },
     },
     worker::journal::{Excerpt, Park},

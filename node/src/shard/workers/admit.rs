@@ -4,7 +4,11 @@ use std::{sync::Arc, time::Instant};
 
 use protocol::engine::session::CloseReason;
 
-use super::{admission::Admission, closing::close, host::Host, restorer::Restorer, tracker::Tracker};
+use super::{
+    host::Host,
+    recovery::restorer::Restorer,
+    sockets::{admission::Admission, closing::close, tracker::Tracker},
+};
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,

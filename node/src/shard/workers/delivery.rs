@@ -6,6 +6,12 @@
 //!
 //! Invariant: at most one room's log holds undelivered packets of workers for a connection, and its own output is older.
 
+pub(super) mod acks;
+mod backlogs;
+pub(super) mod doubts;
+pub(super) mod interest;
+pub(super) mod selection;
+
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -15,11 +21,11 @@ use protocol::{
     socketio::{self, OpenEvent, Parser},
 };
 
-use super::{
+use self::{
     backlogs::Backlogs,
-    connections::Connections,
-    selection::{self, Keys, Selector},
+    selection::{Keys, Selector},
 };
+use super::clients::connections::Connections;
 use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,

@@ -8,26 +8,19 @@ use std::{sync::Arc, time::Instant};
 use protocol::engine::session::CloseReason;
 
 use super::{
-    announcer,
-    balancer::Balancer,
-    closing::close,
-    continuity,
+    clients::{peers::Unlinked, sessions::Missing},
+    delivery::selection::room_key,
     executor::{Executor, release_frames},
-    handover,
     host::{Host, Parts},
-    membership::Membership,
-    mover::Mover,
-    operation::{Operation, Step},
-    order::Pick,
-    peers::Unlinked,
-    recovery::Missing,
-    replayer,
-    restorer::Restorer,
-    retainer,
-    selection::room_key,
+    moves::{balancer::Balancer, handover, mover::Mover},
+    ordering::{
+        operation::{Operation, Step},
+        order::Pick,
+        storage::{self, Request},
+    },
+    recovery::{announcer, restorer::Restorer},
+    sockets::{closing::close, continuity, membership::Membership, replayer, retainer, tracker::Tracker},
     state::Workers,
-    storage::{self, Request},
-    tracker::Tracker,
 };
 use crate::{
     shard::socket_ref::SocketRef,

@@ -10,24 +10,27 @@ use mesh::{room::RoomKey, wire::message::Frame};
 use protocol::{engine::session::CloseReason, socketio::Parser};
 
 use super::{
-    acks::Group,
     admit,
-    cancellation::cancel,
-    closing::{self, close},
-    delivery::{Message, unordered_source},
+    clients::resume::{Evacuation, Phase},
+    delivery::{
+        Message,
+        acks::Group,
+        selection::{audience, room_key},
+        unordered_source,
+    },
     host::{Host, Parts},
-    identity,
-    membership::Membership,
-    mover::Mover,
-    operation::Step,
-    replayer::{self, Replayer},
-    restorer::Restorer,
-    resume::{Evacuation, Phase},
-    retainer,
-    selection::{audience, room_key},
-    sequencer::Release,
-    subscription::HistoryJoin,
-    tracker::Tracker,
+    moves::mover::Mover,
+    ordering::{operation::Step, sequencer::Release, subscription::HistoryJoin},
+    recovery::restorer::Restorer,
+    sockets::{
+        cancellation::cancel,
+        closing::{self, close},
+        identity,
+        membership::Membership,
+        replayer::{self, Replayer},
+        retainer,
+        tracker::Tracker,
+    },
 };
 use crate::{
     formats::conn_key::ConnKey,

@@ -15,8 +15,13 @@ use protocol::{
 };
 
 use super::{
-    delivery::Delivery, handshakes::Handshaker, join_waits::values::ValueRead, operation::Recipients, order::Order,
-    selection::Selector, state::Workers, storage::Request, subscription::Subscription,
+    clients::handshakes::Handshaker,
+    delivery::{Delivery, selection::Selector},
+    ordering::{
+        join_waits::values::ValueRead, operation::Recipients, order::Order, storage::Request,
+        subscription::Subscription,
+    },
+    state::Workers,
 };
 use crate::{
     auth::identity::Identity,

@@ -8,20 +8,16 @@ use std::{
 use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 
 use super::{
-    acks::GroupAcks,
-    connections::Connections,
-    delivery::Output,
-    doubts::Doubts,
-    handshakes::Handshakes,
-    interest::Interest,
-    join_waits::JoinWaits,
-    newcomers::Newcomers,
-    order::Order,
-    peers::Peers,
-    recent_leaves::RecentLeaves,
-    recovery::Sessions,
-    resume::{Balance, Evacuations},
-    subscription::Retries,
+    clients::{
+        connections::Connections,
+        handshakes::Handshakes,
+        peers::Peers,
+        recent_leaves::RecentLeaves,
+        resume::{Balance, Evacuations},
+        sessions::Sessions,
+    },
+    delivery::{Output, acks::GroupAcks, doubts::Doubts, interest::Interest},
+    ordering::{join_waits::JoinWaits, newcomers::Newcomers, order::Order, subscription::Retries},
 };
 use crate::{
     config::route_by::RouteBy,

@@ -9,11 +9,10 @@ use std::time::Instant;
 use protocol::{engine::session::CloseReason, socketio::Packet};
 
 use super::{
-    closing::{close, close_gracefully},
-    connections::Deferred,
-    handover,
+    clients::connections::Deferred,
     host::{Host, Parts},
-    mover::Mover,
+    moves::{handover, mover::Mover},
+    sockets::closing::{close, close_gracefully},
 };
 use crate::{
     formats::{conn_key::ConnKey, marked_pid::Presented},

@@ -9,7 +9,7 @@ use crate::{
     metrics::RejectReason,
     shard::{
         gateway::{Gateway, expiry},
-        workers::closing,
+        workers::sockets::closing,
     },
 };
 

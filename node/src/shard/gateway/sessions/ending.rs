@@ -16,7 +16,7 @@ use crate::{
         handler::DisconnectReason,
         message::ShedResult,
         trace::{Tracer, causes},
-        workers::closing,
+        workers::sockets::closing,
     },
     state::motive::Motive,
     trace::Cause,

@@ -5,7 +5,7 @@ use std::time::Instant;
 use protocol::{engine::session::CloseReason, sid::Sid};
 
 use super::Gateway;
-use crate::shard::{session_moves::SessionMoves, workers::closing};
+use crate::shard::{session_moves::SessionMoves, workers::sockets::closing};
 
 impl Gateway {
     pub(crate) fn session_moves_mut(&mut self) -> &mut SessionMoves {

@@ -1,0 +1,21 @@
+//! Which worker has each client, and what the shard remembers about that client.
+//!
+//! | Module | State |
+//! |---|---|
+//! | `peers` | The workers' links, as this shard has seen them begin and end |
+//! | `handshakes` | The handshakes that wait for a worker's decision |
+//! | `connections` | Which worker owns each connection |
+//! | `recent_leaves` | The namespaces that clients have just left |
+//! | `returns` | Which sockets belong to a client that has reconnected |
+//! | `resume` | The connections that move between workers |
+//! | `claims` | The connections that wait until their worker alone has their key |
+//! | `sessions` | The sessions that the cluster holds for the workers' sockets |
+
+pub(super) mod claims;
+pub(super) mod connections;
+pub(super) mod handshakes;
+pub(super) mod peers;
+pub(super) mod recent_leaves;
+pub(super) mod resume;
+pub(super) mod returns;
+pub(crate) mod sessions;

@@ -1,0 +1,459 @@
+//! Which worker owns each connection of a shard.
+//!
+//! Invariants:
+//! - A connection belongs to one link at a time, or is held between two. Each link knows it by an id of its own.
+//! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse or release, and nothing after it.
+
+mod reasons;
+
+use std::{
+    collections::VecDeque,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytestring::ByteString;
+use protocol::{engine::session::CloseReason, socketio::Packet};
+use serde_json::Value;
+use thin_vec::ThinVec;
+
+use self::reasons::is_caused_by_node;
+pub(crate) use self::reasons::reason_text;
+use super::{
+    claims::Claims,
+    resume::{
+        Moves, Origins, Phase, Saved,
+        transitions::{Portable, Stage, Waiting},
+    },
+    returns::Returns,
+};
+use crate::{
+    formats::{conn_key::ConnKey, maps::OwnMap},
+    metrics,
+    shard::{
+        connection::{
+            client_limiter::{ClientLimiter, Input},
+            input_limits,
+        },
+        socket_ref::SocketRef,
+    },
+    worker::{
+        ConnId,
+        event::Event,
+        link::{Link, LinkId},
+        route::RouteKey,
+    },
+};
+
+/// How often the input of a moving connection is looked at. The end of the move releases it at once.
+const MOVING_RETRY: Duration = Duration::from_secs(1);
+/// How long a DISCONNECT waits for the worker's reply to the CONNECT of its namespace.
+const EARLY_DISCONNECT_WAIT: Duration = Duration::from_secs(5);
+
+/// A step that waits until the connection's worker has its keys.
+pub(crate) enum Deferred {
+    /// The `OPEN` of a new client.
+    Handshake(Value),
+    /// The `OPEN` of a connection that moves.
+    Move,
+    /// The CONNECT for a reserved socket.
+    Connect { socket: SocketRef, packet: Packet, may_recover: bool },
+}
+
+/// The steps of a graceful close.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// The transport is closing, and the client's last packets go to the worker.
+    Reading,
+    /// The worker has been sent `CLOSED`. The sockets stay until it has parked their sessions.
+    Parking(CloseReason),
+}
+
+/// A connection that belongs to a worker.
+pub(crate) struct Owned {
+    pub(crate) id: ConnId,
+    /// Its worker or, while it is held, the last one.
+    pub(crate) link: Arc<Link>,
+    /// The sockets whose CONNECT the worker has not decided on, oldest first.
+    pub(crate) reserved: ThinVec<SocketRef>,
+    /// The namespaces whose socket has left the room that is named by its id.
+    pub(crate) outside_own_room: ThinVec<ByteString>,
+    /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
+    pub(crate) saved: Option<Box<Saved>>,
+    pub(crate) route: Option<RouteKey>,
+    /// The keys of the namespaces that it has claimed at its worker, which holds them until the connection leaves.
+    pub(crate) claimed: ThinVec<RouteKey>,
+    pub(crate) ending: Option<Ending>,
+    pub(crate) returns: Returns,
+}
+
+impl Owned {
+    /// Drops what was saved only to route the connection, once it has reached its worker.
+    pub(crate) fn settle(&mut self) {
+        self.saved.take_if(|_| self.route.is_some() && !self.link.hello().resume);
+    }
+
+    /// The keys that it has claimed at its worker.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = RouteKey> {
+        self.route.filter(|_| self.claimed.is_empty()).into_iter().chain(self.claimed.iter().copied())
+    }
+
+    pub(crate) fn portable(&self) -> Portable {
+        match self.saved {
+            None => Portable::Nothing,
+            Some(_) if self.link.hello().resume => Portable::Sockets,
+            Some(_) => Portable::Handshake,
+        }
+    }
+
+    pub(crate) fn has_reserved(&self, namespace: &str) -> bool {
+        self.reserved.iter().any(|socket| socket.namespace == namespace)
+    }
+
+    /// Takes the reservation that a CONNECT or CONNECT_ERROR packet replies to: the one whose id is in the packet's
+    /// `body`, or else the oldest.
+    pub(crate) fn take_reserved(&mut self, namespace: &str, body: &str) -> Option<SocketRef> {
+        let in_namespace = || self.reserved.iter().enumerate().filter(|(_, socket)| socket.namespace == namespace);
+        let named = in_namespace().find(|(_, socket)| body.contains(&*socket.socket));
+        let socket = self.reserved.remove(named.or_else(|| in_namespace().next())?.0);
+        self.reserved.shrink_to_fit();
+        Some(socket)
+    }
+}
+
+/// The workers' connections on one shard.
+#[derive(Default)]
+pub(crate) struct Connections {
+    shard: u8,
+    next_serial: u64,
+    keys: OwnMap<ConnId, ConnKey>,
+    owned: OwnMap<ConnKey, Owned>,
+    moves: Moves,
+    origins: Origins,
+    claims: Claims<Deferred>,
+    /// When each wait for a `PARK` ends, earliest first.
+    parking: VecDeque<(Instant, ConnKey)>,
+}
+
+impl Connections {
+    pub(crate) fn new(shard: u8) -> Connections {
+        Connections { shard, claims: Claims::new(shard), ..Connections::default() }
+    }
+
+    pub(crate) fn next_id(&mut self) -> ConnId {
+        self.next_serial += 1;
+        ConnId::new(self.shard, self.next_serial)
+    }
+
+    /// Adds a connection whose worker has accepted its handshake.
+    pub(crate) fn insert(
+        &mut self,
+        key: ConnKey,
+        id: ConnId,
+        link: Arc<Link>,
+        saved: Option<Box<Saved>>,
+        route: Option<RouteKey>,
+    ) {
+        self.keys.insert(id, key);
+        let (reserved, outside_own_room, claimed, ending, returns) = Default::default();
+        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, saved, route, claimed, ending, returns });
+    }
+
+    /// Whether no connection waits for a worker.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.moves.len() == 0 && self.parking.is_empty() && self.claims.is_empty()
+    }
+
+    pub(crate) fn claims(&self) -> &Claims<Deferred> {
+        &self.claims
+    }
+
+    pub(crate) fn claims_mut(&mut self) -> &mut Claims<Deferred> {
+        &mut self.claims
+    }
+
+    /// Claims keys at the connection's worker, and defers `step` until that has them.
+    pub(crate) fn claim(&mut self, key: ConnKey, keys: &[(RouteKey, &str)], step: Deferred, now: Instant) {
+        if let Some(Owned { id, link, claimed, .. }) = self.owned.get_mut(&key) {
+            claimed.extend(keys.iter().filter(|(_, namespace)| !namespace.is_empty()).map(|(key, _)| *key));
+            self.claims.insert(*id, link, keys, step, now);
+        }
+    }
+
+    /// The keys of the connections that have a worker.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = (ConnId, LinkId, RouteKey)> {
+        let assigned = self.keys().filter_map(|key| self.assigned(key));
+        assigned.flat_map(|owned| owned.routes().map(|route| (owned.id, owned.link.id(), route)))
+    }
+
+    pub(crate) fn awaits_keys(&self, key: ConnKey) -> bool {
+        self.get(key).is_some_and(|owned| self.claims.is_waiting(owned.id))
+    }
+
+    /// Ends the connection's wait for keys, because it is about to leave its worker.
+    pub(crate) fn cancel_claims(&mut self, key: ConnKey) {
+        if let Some(owned) = self.owned.get(&key) {
+            self.claims.cancel(owned.id);
+        }
+    }
+}
+
+/// Moves between workers.
+impl Connections {
+    pub(crate) fn moves(&self) -> &Moves {
+        &self.moves
+    }
+
+    pub(crate) fn is_moving(&self, key: ConnKey) -> bool {
+        self.moves.phase(key).is_some()
+    }
+
+    pub(crate) fn stage(&self, key: ConnKey, has_sockets: bool) -> Stage {
+        match (self.get(key).and_then(|owned| owned.ending), self.moves.phase(key)) {
+            (Some(Ending::Parking(_)), _) => Stage::Parking,
+            (_, Some(Phase::Offered)) if self.awaits_keys(key) => Stage::Reclaiming,
+            (_, Some(_)) => Stage::Moving,
+            (Some(Ending::Reading), None) => Stage::Closing,
+            (None, None) if !has_sockets && self.awaits_keys(key) => Stage::Claiming,
+            (None, None) => Stage::Settled,
+        }
+    }
+
+    /// The state of each move, for its timeouts.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = (ConnKey, Waiting)> {
+        self.moves.iter().map(|(key, phase, since)| {
+            let is_worker_silent = self.get(key).is_some_and(|owned| owned.link.is_silent());
+            let is_optional =
+                self.moves.plan(key).is_some_and(|it| it.balance.is_some()) && !self.moves.has_admitted(key);
+            (key, Waiting { phase, since, awaits_keys: self.awaits_keys(key), is_worker_silent, is_optional })
+        })
+    }
+
+    /// Whether a moving connection's acks can be handled ahead of its other input.
+    pub(crate) fn takes_acks(&self, key: ConnKey) -> bool {
+        self.assigned(key).is_none_or(|owned| owned.link.has_credit())
+    }
+
+    pub(crate) fn moves_mut(&mut self) -> &mut Moves {
+        &mut self.moves
+    }
+
+    pub(crate) fn origins_mut(&mut self) -> &mut Origins {
+        &mut self.origins
+    }
+
+    /// Requests that the worker gives up a connection.
+    pub(crate) fn release(&mut self, key: ConnKey, timeout: Duration, optional: bool, now: Instant) {
+        let Some(Owned { id, link, .. }) = self.owned.get(&key) else { return };
+        link.queue(Event::Release { conn: *id, timeout, optional });
+        self.claims.cancel(*id);
+        self.origins.insert(key, link, *id);
+        self.moves.set(key, Phase::Releasing, now);
+    }
+
+    pub(crate) fn saved_mut(&mut self, key: ConnKey) -> Option<&mut Saved> {
+        self.get_mut(key)?.saved.as_deref_mut()
+    }
+
+    /// Takes a connection from its worker, which has released it or is gone.
+    pub(crate) fn hold(&mut self, key: ConnKey, now: Instant) {
+        if let Some(Owned { id, link, claimed, .. }) = self.owned.get_mut(&key)
+            && self.keys.remove(id).is_some()
+        {
+            claimed.clear();
+            self.claims.cancel(*id);
+            link.remove_connection();
+            self.moves.set(key, Phase::Held, now);
+        }
+    }
+
+    /// Gives a held connection to a worker. Its `OPEN` or its claims must follow.
+    pub(crate) fn assign(&mut self, key: ConnKey, link: &Arc<Link>, now: Instant) {
+        let id = self.next_id();
+        if let Some(owned) = self.owned.get_mut(&key) {
+            link.add_connection();
+            (owned.id, owned.link) = (id, link.clone());
+            self.keys.insert(id, key);
+            self.moves.set(key, Phase::Offered, now);
+        }
+    }
+
+    /// Drops what was saved for a socket that has disconnected.
+    pub(crate) fn forget_socket(&mut self, socket: &SocketRef) {
+        if let Some(saved) = self.saved_mut(socket.key) {
+            saved.remove(&socket.socket);
+            self.origins.note_socket_ended(socket.key, &socket.namespace);
+        }
+    }
+
+    /// The connection, unless it is held.
+    fn assigned(&self, key: ConnKey) -> Option<&Owned> {
+        self.get(key).filter(|_| self.moves.phase(key) != Some(Phase::Held))
+    }
+
+    /// Whether the connection's worker has its socket in this namespace. During a move it may not have it yet.
+    pub(crate) fn is_at_worker(&self, key: ConnKey, namespace: &str) -> bool {
+        match self.moves.phase(key) {
+            None | Some(Phase::Releasing) => true,
+            Some(Phase::Held | Phase::Offered) => false,
+            Some(Phase::Restoring) => !self.moves.is_offered(key, namespace),
+        }
+    }
+}
+
+/// Open connections. Each method does nothing for a connection that has no worker.
+impl Connections {
+    pub(crate) fn get(&self, key: ConnKey) -> Option<&Owned> {
+        self.owned.get(&key)
+    }
+
+    pub(crate) fn get_mut(&mut self, key: ConnKey) -> Option<&mut Owned> {
+        self.owned.get_mut(&key)
+    }
+
+    /// Finds a connection that a link's frame names.
+    pub(crate) fn find(&self, link: LinkId, id: ConnId) -> Option<ConnKey> {
+        self.keys.get(&id).copied().filter(|key| self.belongs_to(*key, link))
+    }
+
+    pub(crate) fn key_of(&self, id: ConnId) -> Option<ConnKey> {
+        self.keys.get(&id).copied()
+    }
+
+    pub(crate) fn belongs_to(&self, key: ConnKey, link: LinkId) -> bool {
+        self.assigned(key).is_some_and(|owned| owned.link.id() == link)
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = ConnKey> {
+        self.owned.keys().copied()
+    }
+
+    pub(crate) fn of_link(&self, link: LinkId) -> impl Iterator<Item = ConnKey> {
+        self.keys().filter(move |key| self.belongs_to(*key, link))
+    }
+
+    /// Whether a key of `workers.route_by` has chosen the connection's worker.
+    pub(crate) fn has_route(&self, key: ConnKey) -> bool {
+        self.get(key).is_some_and(|owned| owned.route.is_some())
+    }
+
+    pub(crate) fn has_tolerant_worker(&self, key: ConnKey) -> bool {
+        self.get(key).is_some_and(|owned| owned.link.hello().tolerant)
+    }
+
+    /// When to try the connection's next input again, if it has to wait for a worker.
+    pub(crate) fn delays_input(
+        &self,
+        key: ConnKey,
+        input: &Input,
+        limiter: &mut ClientLimiter,
+        now: Instant,
+    ) -> Option<Instant> {
+        let owned @ Owned { id, link, saved, .. } = self.get(key)?;
+        // What a silent worker receives is lost if it never returns.
+        if self.is_moving(key)
+            || self.claims.is_waiting(*id)
+            || (saved.is_some() && (link.has_ended() || link.is_silent()))
+        {
+            return Some(now + MOVING_RETRY);
+        }
+        // A stock server may have replied to the CONNECT by now, because it has no link to cross.
+        let is_early = matches!(input, Input::Packet(Packet::Disconnect { nsp }) if owned.has_reserved(nsp));
+        let lacks_credit = !link.has_credit() && !link.has_ended();
+        let held = limiter.time_held(is_early || lacks_credit, now)?;
+        if lacks_credit {
+            link.wait().note_held(held);
+        }
+        (lacks_credit || held < EARLY_DISCONNECT_WAIT).then(|| now + input_limits::RETRY)
+    }
+
+    /// Ends the worker's ownership of a connection.
+    pub(crate) fn detach(&mut self, key: ConnKey, reason: CloseReason) {
+        self.notify_closed(key, reason);
+        self.cancel_claims(key);
+        self.moves.end(key);
+        self.origins.close(key, reason_text(reason));
+        if let Some(Owned { id, link, .. }) = self.owned.remove(&key)
+            && self.keys.remove(&id).is_some()
+        {
+            link.remove_connection();
+        }
+    }
+
+    /// Reports the end of a connection to its worker, whose frames for it still apply until `deadline`.
+    pub(crate) fn await_park(&mut self, key: ConnKey, reason: CloseReason, deadline: Instant) {
+        self.notify_closed(key, reason);
+        self.moves.end(key);
+        self.get_mut(key).into_iter().for_each(|owned| owned.ending = Some(Ending::Parking(reason)));
+        self.parking.push_back((deadline, key));
+    }
+
+    /// Why a connection has ended that only waits for its worker to park its sessions.
+    pub(crate) fn parks_after(&self, key: ConnKey) -> Option<CloseReason> {
+        if let Ending::Parking(reason) = self.get(key)?.ending? { Some(reason) } else { None }
+    }
+
+    pub(crate) fn has_parking(&self) -> bool {
+        !self.parking.is_empty()
+    }
+
+    pub(crate) fn take_overdue_park(&mut self, now: Instant) -> Option<ConnKey> {
+        self.parking.front().filter(|(deadline, _)| *deadline <= now)?;
+        self.parking.pop_front().map(|(_, key)| key)
+    }
+
+    /// Makes a connection that is closing gracefully end with its session.
+    pub(crate) fn abort_graceful_close(&mut self, key: ConnKey) {
+        self.get_mut(key).and_then(|owned| owned.ending.take_if(|ending| *ending == Ending::Reading));
+    }
+
+    fn notify_closed(&self, key: ConnKey, reason: CloseReason) {
+        if is_caused_by_node(reason) {
+            self.notify_cause(key, metrics::CloseReason::from(reason).description());
+        }
+        self.notify(key, |conn| Event::Closed(conn, reason_text(reason)));
+    }
+
+    /// Reports why the node is about to close a connection. The worker keeps the first cause.
+    pub(crate) fn notify_cause(&self, key: ConnKey, cause: &str) {
+        self.notify(key, |conn| Event::Cause(conn, cause));
+    }
+
+    pub(crate) fn notify_upgraded(&self, key: ConnKey) {
+        self.notify(key, Event::Upgraded);
+    }
+
+    pub(crate) fn notify_pong(&self, key: ConnKey) {
+        if self.get(key).is_some_and(|owned| owned.link.hello().pongs) {
+            self.notify(key, Event::Pong);
+        }
+    }
+
+    /// Reports a join that the socket's worker did not request.
+    pub(crate) fn notify_joined(&self, socket: &SocketRef, rooms: &[ByteString]) {
+        self.notify_socket(socket, |conn| Event::Joined { conn, namespace: &socket.namespace, rooms });
+    }
+
+    /// Reports a leave that the socket's worker did not request.
+    pub(crate) fn notify_left(&self, socket: &SocketRef, rooms: &[ByteString]) {
+        self.notify_socket(socket, |conn| Event::Left { conn, namespace: &socket.namespace, rooms });
+    }
+
+    /// Reports a disconnect that the socket's worker did not request.
+    pub(crate) fn notify_disconnected(&self, socket: &SocketRef) {
+        self.notify_socket(socket, |conn| Event::Disconnected { conn, namespace: &socket.namespace });
+    }
+
+    fn notify_socket<'a>(&self, socket: &SocketRef, event: impl FnOnce(ConnId) -> Event<'a>) {
+        if self.is_at_worker(socket.key, &socket.namespace) {
+            self.notify(socket.key, event);
+        }
+    }
+
+    /// Queues a frame for the connection's worker.
+    pub(crate) fn notify<'a>(&self, key: ConnKey, event: impl FnOnce(ConnId) -> Event<'a>) {
+        if let Some(owned) = self.assigned(key).filter(|owned| !matches!(owned.ending, Some(Ending::Parking(_)))) {
+            owned.link.queue(event(owned.id));
+        }
+    }
+}

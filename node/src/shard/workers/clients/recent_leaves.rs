@@ -1,0 +1,40 @@
+//! The namespaces that clients have just left.
+//!
+//! A stock Node.js server ignores the packets that it reads together with the DISCONNECT of their namespace, and closes
+//! the connection for later ones. A worker cannot see which packets were read together, so the node drops them.
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use bytestring::ByteString;
+
+use crate::formats::conn_key::ConnKey;
+
+/// How long after a DISCONNECT a packet counts as sent together with it.
+const KEPT_FOR: Duration = Duration::from_secs(1);
+/// Few are needed, because a shard handles the packets of one read without a break.
+const ENTRIES_MAX: usize = 32;
+
+/// Oldest first.
+#[derive(Default)]
+pub(crate) struct RecentLeaves(VecDeque<(ConnKey, ByteString, Instant)>);
+
+impl RecentLeaves {
+    pub(crate) fn insert(&mut self, key: ConnKey, namespace: ByteString, now: Instant) {
+        if self.0.len() == ENTRIES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((key, namespace, now + KEPT_FOR));
+    }
+
+    pub(crate) fn remove(&mut self, key: ConnKey, namespace: &str) {
+        self.0.retain(|(other, left, _)| *other != key || *left != namespace);
+    }
+
+    pub(crate) fn contains(&mut self, key: ConnKey, namespace: &str, now: Instant) -> bool {
+        while self.0.pop_front_if(|(.., until)| *until <= now).is_some() {}
+        self.0.iter().any(|(other, left, _)| *other == key && *left == namespace)
+    }
+}

@@ -1,0 +1,77 @@
+//! The sockets of a shard that a worker's room names select.
+//!
+//! As in Socket.IO, any string names a room, and a socket is in the room of its own id until it leaves that. Other
+//! sockets may join that room too.
+
+use bytestring::ByteString;
+use indexmap::IndexSet;
+use mesh::room::RoomKey;
+
+pub(crate) use crate::worker::rooms::room_key;
+use crate::{
+    formats::conn_key::ConnKey,
+    shard::{
+        audience::EVERYONE, connection::clients::Clients, room::Rooms, workers::clients::connections::Connections,
+    },
+    worker::{command::Target, link::LinkId},
+};
+
+/// A set of connections in a reproducible order.
+pub(crate) type Keys = IndexSet<ConnKey, foldhash::fast::RandomState>;
+
+pub(crate) fn room_keys(namespace: &str, names: &[ByteString]) -> Vec<RoomKey> {
+    names.iter().map(|name| room_key(namespace, name)).collect()
+}
+
+/// The rooms whose members a target includes.
+pub(crate) fn audience(target: &Target) -> Vec<RoomKey> {
+    if target.rooms.is_empty() {
+        return vec![RoomKey::new(&target.namespace, EVERYONE)];
+    }
+    room_keys(&target.namespace, &target.rooms)
+}
+
+/// A read-only view for resolving room names.
+#[derive(Clone, Copy)]
+pub(crate) struct Selector<'a> {
+    pub(crate) clients: &'a Clients,
+    pub(crate) rooms: &'a Rooms,
+    pub(crate) connections: &'a Connections,
+}
+
+impl<'a> Selector<'a> {
+    /// The connection of the socket that is in this room because the room's name is its id.
+    pub(crate) fn namesake(self, room: &RoomKey) -> Option<ConnKey> {
+        let key = self.clients.connection_of_socket(room.room())?;
+        let socket = self.clients.get(key)?.socket(room.namespace())?;
+        let has_left = self.connections.get(key)?.outside_own_room.contains(&socket.namespace);
+        (socket.id == room.room() && !has_left).then_some(key)
+    }
+
+    pub(crate) fn members(self, room: &RoomKey) -> impl Iterator<Item = ConnKey> + use<'a> {
+        let joined = self.rooms.find(room).and_then(|id| self.rooms.get(id));
+        self.namesake(room).into_iter().chain(joined.into_iter().flat_map(|room| room.members().copied()))
+    }
+
+    /// The ids of the members whose sessions have a worker's operations up to this position, as after a recovery from
+    /// another node's journal.
+    pub(crate) fn recovered_past(self, room: &RoomKey, (source, position): (u64, u64)) -> Vec<ByteString> {
+        let sockets = self.members(room).filter_map(|key| self.clients.get(key)?.socket(room.namespace()));
+        let past =
+            sockets.filter(|socket| socket.recovery.as_ref().is_some_and(|it| it.positions.of(source) >= position));
+        past.map(|socket| socket.id.clone()).collect()
+    }
+
+    /// The members of a target's excepted rooms.
+    pub(crate) fn excluded(self, target: &Target) -> Keys {
+        target.except.iter().flat_map(|name| self.members(&room_key(&target.namespace, name))).collect()
+    }
+
+    /// The connections that a target of the worker `sender` selects.
+    pub(crate) fn select(self, target: &Target, sender: LinkId) -> Keys {
+        let excluded = self.excluded(target);
+        let is_selected =
+            |key: &ConnKey| !excluded.contains(key) && (!target.local || self.connections.belongs_to(*key, sender));
+        audience(target).iter().flat_map(|room| self.members(room)).filter(is_selected).collect()
+    }
+}

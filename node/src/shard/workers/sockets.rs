@@ -1,0 +1,27 @@
+//! A socket from its admission to its end: its user, its rooms, and the past that it receives when it joins late.
+//!
+//! A module uses only those below it.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `admission` | Creates the sockets that a worker admits |
+//! | `identity` | Names the user of a socket |
+//! | `membership` | Joins and leaves, with and without history |
+//! | `catch_up` | Sends a new member what was published before its subscription |
+//! | `continuity` | Closes the connections that may have missed events |
+//! | `closing` | Ends a connection |
+//! | `cancellation` | Ends a socket's recovery |
+//! | `replayer` | Sends a new member the old events of `replay.events` |
+//! | `retainer` | Sends a new member the newest events of `replay.retain` |
+//! | `tracker` | Keeps the session of a connected socket up to date |
+
+pub(super) mod admission;
+pub(super) mod cancellation;
+mod catch_up;
+pub(crate) mod closing;
+pub(crate) mod continuity;
+pub(super) mod identity;
+pub(crate) mod membership;
+pub(super) mod replayer;
+pub(crate) mod retainer;
+pub(crate) mod tracker;
