@@ -56,7 +56,7 @@ impl std::fmt::Debug for Endpoint {
 
 pub(super) struct Target {
     admin: String,
-    /// `None` for a node on another machine, or of an older release.
+    /// `None` for a node on another machine.
     application: Option<Application>,
     /// The link that leads to its new release.
     moved_link: Option<PathBuf>,
@@ -127,7 +127,7 @@ impl Target {
             None => return Ok(None),
         };
         let Some(Application { user, mut stream, .. }) = self.application else {
-            bail!("{what} needs a supervisor of 0.4.0 or later on this machine, and {} is none", self.admin);
+            bail!("{what} needs `starling start` on this machine, which {} is not", self.admin);
         };
         ensure!([0, user].contains(&geteuid().as_raw()), "{what} needs the application's user ({user}), or root");
         let sent = self.runtime.block_on(async {

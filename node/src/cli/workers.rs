@@ -91,7 +91,7 @@ impl Worker {
     }
 }
 
-/// Fetches the workers. Returns `None` if the node is not in worker mode or does not list them, as an older release.
+/// Fetches the workers. Returns `None` if the node is not in worker mode, or if the request fails.
 pub(super) fn fetch(node: &AdminArgs) -> Option<Summary> {
     let report: WorkersReport = admin_client::get(node, "/api/workers").ok()?;
     report.enabled.then(|| Summary::of(report))

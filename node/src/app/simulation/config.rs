@@ -21,17 +21,17 @@ pub(super) fn of_node(index: usize, features: Features) -> NodeConfig {
 }
 
 fn variables(index: usize, features: Features) -> Vec<(String, String)> {
-    let (ordinal, shards, is_start) =
+    let (ordinal, shards, has_application) =
         (index.to_string(), features.shards.to_string(), features.layout == Layout::Start);
     let all = [
-        ("CLUSTER", SEED, is_start),
-        ("SECRET", SECRET, is_start),
+        ("CLUSTER", SEED, has_application),
+        ("SECRET", SECRET, has_application),
         ("CLUSTER__ORDINAL", &ordinal, true),
         ("SERVER__SHARDS", &shards, true),
-        ("SOCKETIO__SERVE_CLIENT", "false", !is_start),
+        ("SOCKETIO__SERVE_CLIENT", "false", !has_application),
         ("WORKERS__ROUTE_BY", "query:doc", features.route_by),
         ("WORKERS__LINKS", "quic", features.carried && features.route_by),
-        ("WORKERS__LINKS", "tcp", is_start && !features.carried && !features.route_by),
+        ("WORKERS__LINKS", "tcp", has_application && !features.carried && !features.route_by),
         ("WORKERS__HISTORY", "chat", features.history),
         ("STORE__HISTORY__SIZE", "2", features.short_history),
         // Short limits keep the runs short.

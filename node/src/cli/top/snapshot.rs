@@ -25,7 +25,7 @@ pub(super) struct Sample {
     /// The namespace's rooms with their member counts, as fetched at `rooms_at`.
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) rooms_at: Instant,
-    /// Absent if the node is an older release.
+    /// Absent if that request has failed.
     pub(super) events: Option<EventsReport>,
     /// Present in worker mode.
     pub(super) workers: Option<Summary>,
