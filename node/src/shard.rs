@@ -16,7 +16,7 @@
 //!
 //! - Shared by the folders: `env`, `audience`, `socket_ref`, `disconnect`, `emit_error` and `counters`.
 //! - Between threads and nodes: `context`, `message`, `commands`, `cluster_commands`, `room_users`, `export`,
-//!   `survey`, `stored_history` and `deletion`.
+//!   `survey` and `stored_history`.
 //! - `session_moves` has the new sessions that may still move to another node.
 //! - `recovery_task` drives a recovery in `gateway` or `workers` through the [`Shard`].
 //!
@@ -31,7 +31,6 @@ pub(crate) mod commands;
 pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod counters;
-mod deletion;
 pub(crate) mod delivery;
 pub(crate) mod disconnect;
 pub(crate) mod emit_error;

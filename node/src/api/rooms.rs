@@ -18,6 +18,7 @@ use crate::{
     shard::{
         audience::EVERYONE,
         handler::{History, Item, Page, Present},
+        stored_history::StoredHistory,
     },
 };
 
@@ -194,7 +195,7 @@ pub(super) async fn forget(caller: Caller, params: Room) -> Result<ForgetAnswer,
     let position = || emitter.clone().history(Page { limit: 0, since: None, reverse: false });
     // This read validates the room's name, and fails if the slot's shard is overloaded.
     position().await?;
-    let unreachable = caller.state.node.delete_history(&RoomKey::new(&namespace, &room)).await?;
+    let unreachable = StoredHistory::of(&caller.state.context).delete(&RoomKey::new(&namespace, &room)).await?;
     let History { epoch, .. } = position().await?;
     Ok(ForgetAnswer { epoch, partial: unreachable.into() })
 }
@@ -213,15 +214,15 @@ pub(super) struct Erase {
 
 /// `POST /api/history/erase`
 pub(super) async fn erase(caller: Caller, Erase { room, namespace, retained }: Erase) -> Result<Partial, ApiError> {
-    let node = &caller.state.node;
+    let context = &caller.state.context;
     drop(caller.emitter(&namespace)?);
     if room != EVERYONE {
-        node.state().names.room(&room).map_err(ApiError::bad_request)?;
+        context.names.room(&room).map_err(ApiError::bad_request)?;
     }
-    retained.iter().try_for_each(|name| node.state().names.room(name)).map_err(ApiError::bad_request)?;
+    retained.iter().try_for_each(|name| context.names.room(name)).map_err(ApiError::bad_request)?;
     let room = RoomKey::new(&namespace, &room);
-    node.delete_values(&room, &retained).await?;
-    Ok(node.delete_history(&room).await?.into())
+    StoredHistory::of(context).delete_values(&room, &retained).await?;
+    Ok(StoredHistory::of(context).delete(&room).await?.into())
 }
 
 #[derive(Serialize, JsonSchema)]

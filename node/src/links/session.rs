@@ -47,9 +47,10 @@ const WORKER_BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// Serves a link that another node carries for one of its workers. It may be called on any thread.
 pub(crate) fn accept_carried(context: &Arc<Context>, carrier: NodeId, head: Bytes, stream: MeshStream) {
-    let (context, runtime) = (context.clone(), context.threads.runtime(context.threads.admin()));
+    let runtime = context.threads.runtime(context.threads.admin());
     let _entered = runtime.enter();
-    context.workers.spawn(async move {
+    let (workers, context) = (&context.workers, context.clone());
+    workers.spawn(async move {
         match quic::accept(&context, carrier, &head, stream).await {
             Ok((socket, port)) => serve(context, socket, port).await,
             // Running workers dial every node that starts or stops, and report those that they cannot reach.

@@ -16,8 +16,12 @@ use super::{
 };
 use crate::{
     formats::envelope,
-    policy::refusal::{Code, Refused},
+    policy::{
+        refusal::{Code, Refused},
+        value_log,
+    },
     runtime::{clock, pressure::Level},
+    state::anti_entropy,
 };
 
 /// How long an edit waits for a failover, a sort or other edits of its message.
@@ -55,9 +59,20 @@ impl<'a> StoredHistory<'a> {
         Ok(self.call(slot, StoredRequest::Restore(frames)).await?.1)
     }
 
-    /// Appends the record of a deletion.
-    pub(crate) async fn delete(self, room: &RoomKey) -> Result<(), Refused> {
+    /// Deletes a room's history, and gives the room a new epoch. Returns the names of the nodes that have not confirmed
+    /// that epoch.
+    pub(crate) async fn delete(self, room: &RoomKey) -> Result<Vec<String>, Refused> {
+        self.delete_values(room, &self.0.workers.retained_names().known()).await?;
         self.send(room.slot(), StoredRequest::Delete(room.clone())).await?;
+        let marks = self.0.tombstones.marks();
+        Ok(anti_entropy::broadcast(self.0, marks, marks.next(room, clock::wall_ms())).await.unwrap_or_default())
+    }
+
+    /// Deletes a room's retained events of these names.
+    pub(crate) async fn delete_values(self, room: &RoomKey, names: &[String]) -> Result<(), Refused> {
+        for log in names.iter().map(|name| value_log::of(room, name)) {
+            self.send(log.slot(), StoredRequest::Delete(log)).await?;
+        }
         Ok(())
     }
 
