@@ -5,7 +5,6 @@
 use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::rc::Rc;
-use std::time::UNIX_EPOCH;
 
 use crate::util::clock;
 
@@ -55,20 +54,13 @@ impl Cookies {
 
 impl Cookie {
     fn parse(header: &str, request_path: &str) -> Option<Cookie> {
-        let (pair, attributes) = header.split_once(';').unwrap_or((header, ""));
-        let (name, value) = pair.split_once('=')?;
-        let attribute = |wanted: &str| {
-            let mut pairs = attributes.rsplit(';').filter_map(|it| it.split_once('='));
-            pairs.find(|(key, _)| key.trim().eq_ignore_ascii_case(wanted)).map(|(_, value)| value.trim())
-        };
+        let cookie = cookie::Cookie::parse(header).ok()?;
         let folder = request_path.rsplit_once('/').map(|(folder, _)| folder).filter(|folder| !folder.is_empty());
-        let path = attribute("path").filter(|path| path.starts_with('/')).or(folder).unwrap_or("/");
-        let by_age =
-            attribute("max-age").and_then(|age| Some(clock::unix_seconds().saturating_add_signed(age.parse().ok()?)));
-        let date = attribute("expires").and_then(|date| httpdate::parse_http_date(&date.replace('-', " ")).ok());
-        let by_date = date.map(|date| date.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+        let path = cookie.path().filter(|path| path.starts_with('/')).or(folder).unwrap_or("/").to_owned();
+        let by_age = cookie.max_age().map(|age| clock::unix_seconds().saturating_add_signed(age.whole_seconds()));
+        let by_date = cookie.expires_datetime().map(|date| u64::try_from(date.unix_timestamp()).unwrap_or(0));
         let expires = by_age.or(by_date).unwrap_or(u64::MAX);
-        Some(Cookie { name: name.trim().to_owned(), value: value.trim().to_owned(), path: path.to_owned(), expires })
+        Some(Cookie { name: cookie.name().to_owned(), value: cookie.value().to_owned(), path, expires })
     }
 
     fn applies_to(&self, path: &str) -> bool {

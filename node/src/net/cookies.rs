@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use cookie::Cookie;
 use http::{HeaderMap, HeaderValue, Request, header};
 
 /// The `name=value` pairs of a request.
@@ -14,18 +15,12 @@ pub(crate) fn after<'a, T>(request: &'a Request<T>, response: &'a HeaderMap, now
     let mut pairs: Vec<&[u8]> = sent(request).collect();
     for line in response.get_all(header::SET_COOKIE) {
         let pair = set_by(line);
-        let attribute = |wanted: &str| {
-            let attributes = parts(line.as_bytes()).skip(1).filter_map(|it| str::from_utf8(it).ok()?.split_once('='));
-            attributes.filter(|(name, _)| name.trim().eq_ignore_ascii_case(wanted)).last().map(|(_, it)| it.trim())
-        };
-        if attribute("path").is_some_and(|scope| !is_within(request.uri().path(), scope)) {
+        let Ok(cookie) = Cookie::parse(String::from_utf8_lossy(line.as_bytes())) else { continue };
+        if cookie.path().is_some_and(|scope| !is_within(request.uri().path(), scope)) {
             continue;
         }
-        let max_age = attribute("max-age").and_then(|seconds| seconds.parse::<i64>().ok());
-        // Some servers write a date as `01-Jan-1970`.
-        let expires = attribute("expires").and_then(|date| httpdate::parse_http_date(&date.replace('-', " ")).ok());
         pairs.retain(|other| name(other) != name(pair));
-        if max_age.map_or(expires.is_none_or(|at| now < at), |seconds| seconds > 0) {
+        if cookie.max_age().map_or(cookie.expires_datetime().is_none_or(|at| now < at), |age| age.is_positive()) {
             pairs.push(pair);
         }
     }

@@ -3,6 +3,8 @@
 //! Every line keeps its number, so that a finding can point at the original file.
 
 use super::File;
+use proc_macro2::{Span, TokenStream, TokenTree, token_stream::IntoIter};
+use std::iter::Peekable;
 
 const TEST_ONLY: [&str; 2] = ["#[cfg(test)]", "#[cfg(all(test,"];
 
@@ -11,14 +13,11 @@ pub(super) fn of(files: &[File]) -> Vec<File> {
     let mut test_modules = Vec::new();
     let mut sources = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs") && !file.path.contains("/tests/")) {
-        let mut code = without_text(&file.text);
-        while let Some(start) = TEST_ONLY.iter().filter_map(|attribute| code.find(attribute)).min() {
-            let item = start..start + item_length(&code[start..]);
-            test_modules.extend(declared_module(&code[item.clone()]).map(|name| child(&file.path, name)));
-            let lines = "\n".repeat(code[item.clone()].matches('\n').count());
-            code.replace_range(item, &lines);
-        }
-        sources.push(File { path: file.path.clone(), text: code });
+        let blank = file.text.bytes().map(|byte| if byte == b'\n' { byte } else { b' ' }).collect();
+        let mut reduced = Reduced { file, code: blank, test_modules: &mut test_modules };
+        // The step `fmt` reports a file that is no Rust.
+        reduced.copy(file.text.parse().unwrap_or_default());
+        sources.push(File { path: file.path.clone(), text: String::from_utf8_lossy(&reduced.code).into_owned() });
     }
     sources.retain(|file| !test_modules.iter().any(|module| within(&file.path, module)));
     sources
@@ -29,87 +28,66 @@ pub(super) fn within(path: &str, module: &str) -> bool {
     path.strip_prefix(module).is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
 }
 
-/// The name in `mod name;`.
-fn declared_module(item: &str) -> Option<&str> {
-    let mut words = item.strip_suffix(';')?.split_whitespace().rev();
-    words.next().filter(|_| words.next() == Some("mod"))
-}
-
 /// The path, without `.rs`, of a module that `parent` declares.
 fn child(parent: &str, name: &str) -> String {
     let folder = ["/lib.rs", "/main.rs", "/mod.rs", ".rs"].iter().find_map(|end| parent.strip_suffix(end));
     format!("{}/{name}", folder.unwrap_or(parent))
 }
 
-/// Removes comments, and replaces the contents of string and character literals with `_`.
-fn without_text(source: &str) -> String {
-    let (mut code, mut rest) = (String::with_capacity(source.len()), source);
-    while let Some(first) = rest.chars().next() {
-        let (length, filler) = match (comment_length(rest), literal_length(rest)) {
-            (Some(length), _) => (length, ' '),
-            (None, Some(length)) => (length, '_'),
-            (None, None) => (first.len_utf8(), first),
-        };
-        code.extend(rest[..length].chars().map(|c| if c == '\n' { c } else { filler }));
-        rest = &rest[length..];
-    }
-    code
+/// A blank copy of a file, into which its production code is written.
+struct Reduced<'a> {
+    file: &'a File,
+    code: Vec<u8>,
+    test_modules: &'a mut Vec<String>,
 }
 
-/// The length of the comment that `text` starts with. Block comments nest.
-fn comment_length(text: &str) -> Option<usize> {
-    if text.starts_with("//") {
-        return Some(text.find('\n').unwrap_or(text.len()));
-    }
-    let mut rest = text.strip_prefix("/*")?;
-    while !rest.starts_with("*/") {
-        rest = &rest
-            [comment_length(rest).filter(|_| rest.starts_with("/*")).or(rest.chars().next().map(char::len_utf8))?..];
-    }
-    Some(text.len() - rest.len() + 2)
-}
-
-/// The length of the string or character literal that `text` starts with. A lifetime is not one.
-fn literal_length(text: &str) -> Option<usize> {
-    if let Some(raw) = text.strip_prefix('r') {
-        let hashes = &raw[..raw.len() - raw.trim_start_matches('#').len()];
-        let inside = raw[hashes.len()..].strip_prefix('"')?;
-        return Some(inside.find(&format!("\"{hashes}"))? + 3 + 2 * hashes.len());
-    }
-    let mut chars = text.char_indices();
-    let (_, quote) = chars.next().filter(|(_, c)| matches!(c, '"' | '\''))?;
-    if quote == '\'' && !text[1..].starts_with('\\') && text.chars().nth(2) != Some('\'') {
-        return None;
-    }
-    loop {
-        match chars.next()? {
-            (_, '\\') => drop(chars.next()),
-            (at, c) if c == quote => return Some(at + 1),
-            _ => {}
-        }
-    }
-}
-
-/// The length of the item, field, variant, match arm or statement that `code` starts with, including its attributes.
-fn item_length(code: &str) -> usize {
-    const KEYWORDS: [&str; 9] = ["fn", "impl", "struct", "enum", "trait", "type", "const", "static", "let"];
-    let mut depth = 0_usize;
-    for (at, c) in code.char_indices() {
-        match c {
-            '(' | '[' | '{' => depth += 1,
-            ')' | ']' | '}' if depth == 0 => return at,
-            '}' if depth == 1 => return at + 1 + usize::from(code[at + 1..].starts_with([';', ','])),
-            ')' | ']' | '}' => depth -= 1,
-            ';' if depth == 0 => return at + 1,
-            // A comma outside brackets ends a field, variant or match arm. After a keyword such as `fn`, it only
-            // separates generic parameters.
-            ',' if depth == 0 && !code[..at].split([' ', '\n', '<']).any(|word| KEYWORDS.contains(&word)) => {
-                return at + 1;
+impl Reduced<'_> {
+    fn copy(&mut self, tokens: TokenStream) {
+        let mut tokens = tokens.into_iter().peekable();
+        while let Some(token) = tokens.next() {
+            let rest = &self.file.text[token.span().byte_range().start..];
+            match token {
+                // A doc comment arrives as an attribute.
+                _ if rest.starts_with("//") || rest.starts_with("/*") => {}
+                _ if TEST_ONLY.iter().any(|attribute| rest.starts_with(attribute)) => self.skip_item(&mut tokens),
+                TokenTree::Group(group) => {
+                    self.keep(group.span_open());
+                    self.copy(group.stream());
+                    self.keep(group.span_close());
+                }
+                TokenTree::Literal(literal) => {
+                    let bytes = self.code[literal.span().byte_range()].iter_mut();
+                    bytes.filter(|byte| **byte != b'\n').for_each(|byte| *byte = b'_');
+                }
+                TokenTree::Ident(_) | TokenTree::Punct(_) => self.keep(token.span()),
             }
-            _ => {}
         }
     }
-    code.len()
+
+    fn keep(&mut self, span: Span) {
+        self.code[span.byte_range()].copy_from_slice(&self.file.text.as_bytes()[span.byte_range()]);
+    }
+
+    /// Skips an item, field, variant, match arm or statement.
+    fn skip_item(&mut self, tokens: &mut Peekable<IntoIter>) {
+        const KEYWORDS: [&str; 9] = ["fn", "impl", "struct", "enum", "trait", "type", "const", "static", "let"];
+        let mut words: Vec<String> = Vec::new();
+        while let Some(word) = tokens.next().map(|token| token.to_string()) {
+            if word.starts_with('{') {
+                return drop(tokens.next_if(|next| [";", ","].contains(&&*next.to_string())));
+            }
+            // After a keyword such as `fn`, a comma only separates generic parameters.
+            if word == ";" || (word == "," && !words.iter().any(|word| KEYWORDS.contains(&word.as_str()))) {
+                break;
+            }
+            words.push(word);
+        }
+        if let [.., keyword, name] = &words[..]
+            && keyword == "mod"
+        {
+            self.test_modules.push(child(&self.file.path, name));
+        }
+    }
 }
 
 #[cfg(test)]
@@ -143,7 +121,7 @@ mod tests {
 
     #[test]
     fn comments_and_literals_are_not_code() {
-        assert_eq!(code("a // #[cfg(test)]\nb /* c /* d */ e */ f"), "a b f");
+        assert_eq!(code("a // #[cfg(test)]\n/// é\nb /* c /* d */ e */ f"), "a b f");
         assert_eq!(code(r##"f("//\"", r#"a"b"#, '"', '\'', g::<'a>())"##), "f(______, ________, ___, ____, g::<'a>())");
     }
 
