@@ -48,7 +48,7 @@ use crate::{
 
 /// A packet for clients, with what their recovery tokens record of it.
 #[derive(Clone, Copy)]
-pub(super) struct Message<'a> {
+pub(crate) struct Message<'a> {
     pub(super) frames: &'a Bytes,
     pub(super) volatile: bool,
     /// Its place in a room's history.
