@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::wait_until;
 use crate::http;
-use crate::round_state::Door;
+use crate::round_state::Endpoint;
 
 /// The interval and the timeout of readiness probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -83,8 +83,8 @@ impl Balancer {
     }
 
     /// The endpoint to which clients connect.
-    pub(crate) fn endpoint(&self) -> Door {
-        Door { name: "balancer".to_owned(), address: self.address, trust: None }
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        Endpoint { name: "balancer".to_owned(), address: self.address, trust: None }
     }
 
     /// Waits until every backend has passed a readiness probe.

@@ -19,8 +19,10 @@ use tokio::sync::mpsc;
 
 use crate::load::Load;
 use crate::operations::StoredHistory;
+use crate::pause::percentile;
+use crate::reconnects::{disconnected_since, outages, peak_per_second, reconnect_times};
 use crate::round::{Fault, Round, Rounds};
-use crate::round_state::{Door, Manner};
+use crate::round_state::{Backoff, Endpoint};
 use crate::tls::Trust;
 
 /// The target number of subscribers per room.
@@ -59,7 +61,7 @@ pub(crate) struct ClientsArgs {
 
 /// A client port: of a node, or of a load balancer.
 #[derive(Deserialize)]
-struct Endpoint {
+struct Port {
     name: String,
     address: SocketAddr,
     /// The only certificate that clients trust, if the port uses TLS.
@@ -76,11 +78,11 @@ enum Request {
     /// Reads all of that history and compares it with what was acknowledged.
     Read,
     /// Begins a round. The endpoint named `isolated` will be partitioned, and publishes to every second room.
-    Begin { endpoints: Vec<Endpoint>, isolated: Option<String> },
+    Begin { endpoints: Vec<Port>, isolated: Option<String> },
     /// Makes every second subscriber leave.
     Leave,
     /// Ends the round and checks it, reading its messages through each of `nodes`.
-    End { fault: String, nodes: Vec<Endpoint>, healed_ms: u64 },
+    End { fault: String, nodes: Vec<Port>, healed_ms: u64 },
 }
 
 struct Clients {
@@ -98,7 +100,7 @@ pub(crate) async fn run(args: ClientsArgs) -> Result<bool> {
     let key = std::fs::read_to_string(&args.key_file).with_context(|| format!("cannot read {:?}", args.key_file))?;
     let mut clients = Clients {
         subscribers_per_room: args.clients / rooms,
-        rounds: Rounds::new(load, Manner::Official, args.pause_max, &args.record)?,
+        rounds: Rounds::new(load, Backoff::Official, args.pause_max, &args.record)?,
         round: None,
         history: StoredHistory::new(args.api, key.trim(), usize::try_from(args.history.as_u64())?),
     };
@@ -120,44 +122,43 @@ impl Clients {
                 let (messages, findings) = self.history.read().await?;
                 return Ok(json!({ "messages": messages, "findings": findings }));
             }
-            Request::Begin { endpoints, isolated } => self.begin(doors(endpoints)?, isolated).await?,
-            Request::Leave => self.round.as_ref().context("no round has begun")?.0.farewell(),
+            Request::Begin { endpoints, isolated } => self.begin(resolve(endpoints)?, isolated).await?,
+            Request::Leave => self.round.as_ref().context("no round has begun")?.0.state.leave_signal.cancel(),
             Request::End { fault, nodes, healed_ms } => {
-                return self.end(fault, &doors(nodes)?, Duration::from_millis(healed_ms)).await;
+                return self.end(fault, &resolve(nodes)?, Duration::from_millis(healed_ms)).await;
             }
         }
         Ok(json!({}))
     }
 
-    async fn begin(&mut self, endpoints: Vec<Door>, isolated: Option<String>) -> Result<()> {
+    async fn begin(&mut self, endpoints: Vec<Endpoint>, isolated: Option<String>) -> Result<()> {
         let rooms = self.rounds.rooms();
         let minority = endpoints.iter().position(|endpoint| Some(&endpoint.name) == isolated.as_ref());
         let split: BTreeSet<String> = rooms.iter().step_by(2).filter(|_| minority.is_some()).cloned().collect();
         self.rounds.set_crowd((self.subscribers_per_room / endpoints.len().max(1)).max(1));
         let publishes = |endpoint, room: &str| Some(endpoint) != minority || split.contains(room);
         let round = self.rounds.begin(endpoints, publishes).await?;
-        self.round = Some((round, Fault { split, apart: isolated, ..Fault::now(&rooms) }));
+        self.round = Some((round, Fault { split, apart: isolated, ..Fault::now("", &rooms) }));
         Ok(())
     }
 
-    async fn end(&mut self, what: String, nodes: &[Door], healed: Duration) -> Result<Value> {
+    async fn end(&mut self, what: String, nodes: &[Endpoint], healed: Duration) -> Result<Value> {
         let (round, fault) = self.round.take().context("no round has begun")?;
         let (began, not_clean) = (fault.at, self.rounds.not_clean());
-        let evidence = self.rounds.end(round, Fault { what, ..fault }, nodes, healed).await?;
-        let reconnects = evidence.returns();
+        let entries = self.rounds.end(round, Fault { what, ..fault }, nodes, healed).await?;
         Ok(json!({
             "clean": self.rounds.not_clean() < not_clean,
-            "disconnected": evidence.cut_off(began),
-            "peak": reconnects.fullest_second,
-            "outage": reconnects.outage_p99,
+            "disconnected": disconnected_since(&entries, began),
+            "peak": peak_per_second(&reconnect_times(&entries)),
+            "outage": percentile(&outages(&entries), 99),
         }))
     }
 }
 
-fn doors(endpoints: Vec<Endpoint>) -> Result<Vec<Door>> {
-    let door = |Endpoint { name, address, certificate }| {
+fn resolve(ports: Vec<Port>) -> Result<Vec<Endpoint>> {
+    let endpoint = |Port { name, address, certificate }| {
         let trust = certificate.map(|file| Trust::read(&file, SERVER_NAME)).transpose()?;
-        Ok(Door { name, address, trust })
+        Ok(Endpoint { name, address, trust })
     };
-    endpoints.into_iter().map(door).collect()
+    ports.into_iter().map(endpoint).collect()
 }

@@ -11,7 +11,7 @@ use tokio::time::{error::Elapsed, sleep, timeout};
 pub(crate) const SECOND_NS: u64 = 1_000_000_000;
 
 /// Nanoseconds since the machine's monotonic origin.
-pub fn now_ns() -> u64 {
+pub(crate) fn now_ns() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     u64::try_from(time.tv_sec).unwrap_or(0) * SECOND_NS + u64::try_from(time.tv_nsec).unwrap_or(0)
 }

@@ -20,7 +20,7 @@ use crate::balancer::Backend;
 use crate::http;
 use crate::network::Network;
 use crate::ports::free_port;
-use crate::round_state::Door;
+use crate::round_state::Endpoint;
 use crate::status::{Report, Status};
 
 /// How long a node may take to exit after SIGTERM.
@@ -179,12 +179,12 @@ impl Cluster {
     }
 
     /// The client endpoints of the running nodes.
-    pub(crate) fn endpoints(&self) -> Vec<Door> {
+    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
         self.running().into_iter().map(|index| self.endpoint(index)).collect()
     }
 
-    pub(crate) fn endpoint(&self, index: usize) -> Door {
-        Door { name: self.name(index).to_owned(), address: self.nodes[index].client, trust: None }
+    pub(crate) fn endpoint(&self, index: usize) -> Endpoint {
+        Endpoint { name: self.name(index).to_owned(), address: self.nodes[index].client, trust: None }
     }
 
     /// The virtual network, if the nodes run in one.

@@ -15,7 +15,7 @@ use tokio_tungstenite::tungstenite::{self, Message, protocol::WebSocketConfig};
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 use tokio_util::either::Either;
 
-use crate::round_state::Door;
+use crate::round_state::Endpoint;
 
 /// The read buffer of a connection. The library's default of 128 KiB is too much for thousands of clients.
 const READ_BYTES: usize = 4096;
@@ -48,11 +48,11 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Opens a WebSocket to the endpoint and connects to namespace `/`.
-    pub(crate) async fn connect(endpoint: &Door) -> Result<Connection, ConnectionError> {
+    pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Connection, ConnectionError> {
         timeout(CONNECT_TIMEOUT, Connection::handshake(endpoint)).await.unwrap_or(Err(ConnectionError::TimedOut))
     }
 
-    async fn handshake(endpoint: &Door) -> Result<Connection, ConnectionError> {
+    async fn handshake(endpoint: &Endpoint) -> Result<Connection, ConnectionError> {
         let tcp = TcpStream::connect(endpoint.address).await?;
         tcp.set_nodelay(true)?;
         let stream = match &endpoint.trust {
@@ -112,12 +112,5 @@ impl Connection {
             self.queued.pop_front().map_or(Ok(()), |packet| self.socket.start_send_unpin(packet))?;
         }
         self.socket.flush().await
-    }
-}
-
-impl Door {
-    /// Whether a new client can connect to this endpoint.
-    pub async fn lets_in(&self) -> bool {
-        Connection::connect(self).await.is_ok()
     }
 }

@@ -13,7 +13,7 @@ use crate::http;
 use crate::packet::{Refusal, publish};
 use crate::publisher::{self, Publisher};
 use crate::record::{Event, Position};
-use crate::round_state::{Door, Phase, RoundState};
+use crate::round_state::{Endpoint, Phase, RoundState};
 
 /// A node without peers holds requests for 10 s, and then waits 5 s for a room's owner.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,7 +23,7 @@ const PACE: Duration = Duration::from_millis(100);
 
 /// Starts one client of the HTTP API at `admin`, and one Socket.IO client at `endpoint`. They are named after
 /// the node, which must start only once in a round.
-pub(crate) fn start(round: &Rc<RoundState>, rooms: &[String], admin: SocketAddr, endpoint: Door) {
+pub(crate) fn start(round: &Rc<RoundState>, rooms: &[String], admin: SocketAddr, endpoint: Endpoint) {
     let name = format!("early-{}", endpoint.name);
     round.tasks.spawn_local(publish_to_each(round.clone(), format!("{name}-api"), rooms.to_vec(), admin));
     let client = Publisher { name, home: 0, starting: Some(endpoint), rooms: rooms.to_vec(), pace: PACE };

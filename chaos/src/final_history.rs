@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use crate::connection::Connection;
 use crate::packet::{Packet, Reply, request};
 use crate::record::{Event, Item, Position, Recorder};
-use crate::round_state::Door;
+use crate::round_state::Endpoint;
 
 const PAGE: u32 = 1000;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ const ATTEMPTS: u32 = 20;
 const RETRY: Duration = Duration::from_millis(250);
 
 /// Records the history of each room as each node returns it.
-pub(crate) async fn read(recorder: &Recorder, endpoints: &[Door], rooms: &[String]) -> Result<()> {
+pub(crate) async fn read(recorder: &Recorder, endpoints: &[Endpoint], rooms: &[String]) -> Result<()> {
     for endpoint in endpoints {
         let mut connection =
             Connection::connect(endpoint).await.with_context(|| format!("cannot connect to {}", endpoint.name))?;

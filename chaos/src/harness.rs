@@ -16,7 +16,7 @@ use crate::load::Load;
 use crate::network::Network;
 use crate::record::Entry;
 use crate::round::{Fault, Round, Rounds};
-use crate::round_state::{Door, Manner};
+use crate::round_state::{Backoff, Endpoint};
 
 /// How long the cluster may take to become healthy, at the start and after a fault.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ pub(crate) struct Options {
     pub(crate) drain: String,
     /// The reconnect policy of the clients.
     #[arg(skip)]
-    pub(crate) manner: Manner,
+    pub(crate) backoff: Backoff,
 }
 
 impl Options {
@@ -73,7 +73,7 @@ pub(crate) struct Harness {
     /// How often live nodes have been declared down so far.
     false_suspicions: usize,
     /// If set, the only endpoint that clients use, such as a load balancer.
-    endpoint: Option<Door>,
+    endpoint: Option<Endpoint>,
     /// The number of nodes that were started during a round.
     starts: usize,
 }
@@ -99,7 +99,7 @@ impl Harness {
             );
         }
         let (rooms, rng) = (options.load.names(), Rng::with_seed(options.seed));
-        let rounds = Rounds::new(options.load, options.manner, options.pause_max, &record)?;
+        let rounds = Rounds::new(options.load, options.backoff, options.pause_max, &record)?;
         let test = Harness { cluster, rng, rooms, rounds, false_suspicions: 0, endpoint: None, starts: 0 };
         Ok((test, formed))
     }
@@ -114,11 +114,11 @@ impl Harness {
     }
 
     /// Makes clients connect only to this endpoint.
-    pub(crate) fn set_endpoint(&mut self, endpoint: Door) {
+    pub(crate) fn set_endpoint(&mut self, endpoint: Endpoint) {
         self.endpoint = Some(endpoint);
     }
 
-    fn endpoints(&self) -> Vec<Door> {
+    fn endpoints(&self) -> Vec<Endpoint> {
         self.endpoint.as_ref().map_or_else(|| self.cluster.endpoints(), |endpoint| vec![endpoint.clone()])
     }
 
@@ -143,19 +143,19 @@ impl Harness {
 
     /// Waits until the cluster is healthy, then ends and checks the round. Returns the recorded entries.
     pub(crate) async fn end(&mut self, round: Round, fault: Fault) -> Result<Vec<Entry>> {
-        round.set_doors(self.endpoints());
+        round.state.set_endpoints(self.endpoints());
         let healed = self.cluster.wait_healthy(HEALTH_TIMEOUT).await?;
-        let seen = self.rounds.end(round, fault, &self.cluster.endpoints(), healed).await?;
+        let entries = self.rounds.end(round, fault, &self.cluster.endpoints(), healed).await?;
         let before = std::mem::replace(&mut self.false_suspicions, self.cluster.false_suspicions());
         if self.false_suspicions > before {
             println!("  live nodes were declared down {} times in this round", self.false_suspicions - before);
         }
-        Ok(seen.entries)
+        Ok(entries)
     }
 
     /// Records the result of an additional check.
     pub(crate) fn check(&mut self, what: &str, held: bool) {
-        self.rounds.demand(what, held);
+        self.rounds.add_check(what, held);
     }
 
     /// Stops the nodes and prints the totals. Returns true if every round was clean.

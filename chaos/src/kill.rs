@@ -1,19 +1,19 @@
-//! `chaos kill`: SIGKILL to a node during a burst of acked publishes.
+//! `chaos kill` and `chaos stop`: SIGKILL, or SIGSTOP and later SIGCONT, to a node during a burst of acked publishes.
 //!
-//! Invariant: the owner, the replica and the witness of a random room are killed in turn; the cluster is healthy again
-//! before each kill.
+//! Invariants: the owner, the replica and the witness of a random room are hit in turn; the cluster is healthy again
+//! before each fault; the checks are the same for both, so stale state of a resumed node must never reach a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::clock;
 use crate::cluster::ReplicaSet;
 use crate::harness::{Harness, Options};
-use crate::round::Fault;
+use crate::round::{Fault, Round};
 
 /// Options of `chaos kill`.
 #[derive(Clone, Debug, Args)]
@@ -25,49 +25,65 @@ pub(crate) struct KillArgs {
     options: Options,
 }
 
-/// The role of the node to kill. Successive rounds cycle through this list.
-pub(crate) const ROLES: [&str; 3] = ["owner", "replica", "witness"];
+/// Options of `chaos stop`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct StopArgs {
+    /// Rounds of a burst and a suspension.
+    #[arg(long, default_value_t = 9)]
+    rounds: u32,
+    /// Durations of the suspensions in milliseconds, used in turn.
+    #[arg(long, value_delimiter = ',', default_values_t = [1_000, 2_500, 5_000, 9_000, 15_000])]
+    lengths: Vec<u64>,
+    #[command(flatten)]
+    options: Options,
+}
 
 /// Runs `chaos kill`. Returns true if every round passed its checks.
 pub(crate) async fn run(args: KillArgs) -> Result<bool> {
     let (mut harness, formed) = Harness::start(args.options, 3, 3, None).await?;
     println!("three nodes formed a cluster in {:.1} s", formed.as_secs_f64());
     for turn in 0..args.rounds {
-        let round = harness.begin(|_, _| true).await?;
-        let replica_sets = harness.replica_sets().await?;
-        let role = ROLES[turn as usize % ROLES.len()];
-        let (victim, what) = choose(&mut harness, &replica_sets, role)?;
-        sleep(Duration::from_millis(harness.rng.u64(200..2000))).await;
-        // Wait first: delivery is guaranteed only if the cluster is healthy when it loses a node.
-        harness.wait_healthy().await?;
-        let at = clock::now_ns();
-        round.state.mark(&format!("kill -9 {what}"));
+        let (round, victim, fault) = begin(&mut harness, turn).await?;
+        round.state.mark(&format!("kill -9 {}", fault.what));
         harness.cluster.kill(victim).await?;
         let dead = harness.rng.u64(2000..4000);
         sleep(Duration::from_millis(dead)).await;
         harness.start_node(victim, &round)?;
-        let what = format!("killed {what}, down for {dead} ms");
-        let fault = Fault { what, at, affected: affected_rooms(&replica_sets, victim), ..Fault::default() };
-        harness.end(round, fault).await?;
+        harness.end(round, Fault { what: format!("killed {}, down for {dead} ms", fault.what), ..fault }).await?;
     }
     harness.finish().await
 }
 
-/// Returns the node that has this role for a random room, and a description of it.
-pub(crate) fn choose(
-    harness: &mut Harness,
-    replica_sets: &BTreeMap<String, ReplicaSet>,
-    role: &str,
-) -> Result<(usize, String)> {
+/// Runs `chaos stop`. Returns true if every round passed its checks.
+pub(crate) async fn stop(args: StopArgs) -> Result<bool> {
+    let (mut harness, _) = Harness::start(args.options, 3, 3, None).await?;
+    for (turn, &length) in (0..args.rounds).zip(args.lengths.iter().cycle()) {
+        let (round, victim, fault) = begin(&mut harness, turn).await?;
+        round.state.mark(&format!("SIGSTOP {}", fault.what));
+        harness.cluster.signal(victim, Signal::STOP)?;
+        sleep(Duration::from_millis(length)).await;
+        round.state.mark("SIGCONT");
+        harness.cluster.signal(victim, Signal::CONT)?;
+        // Give the node time to detect that it was suspended.
+        sleep(Duration::from_secs(1)).await;
+        harness.end(round, Fault { what: format!("suspended {} for {length} ms", fault.what), ..fault }).await?;
+    }
+    harness.finish().await
+}
+
+/// Begins a round and returns at the moment for its fault, with the node to hit and a fault that describes that node.
+async fn begin(harness: &mut Harness, turn: u32) -> Result<(Round, usize, Fault)> {
+    let round = harness.begin(|_, _| true).await?;
+    let replica_sets = harness.replica_sets().await?;
     let room = harness.rng.choice(&harness.rooms).cloned().context("there are no rooms")?;
     let ReplicaSet { owner, replica, witness } = replica_sets[&room];
-    let victim = match role {
-        "owner" => owner,
-        "replica" => replica,
-        _ => witness,
-    };
+    let (role, victim) = [("owner", owner), ("replica", replica), ("witness", witness)][turn as usize % 3];
     let victim = victim.with_context(|| format!("{room} has no {role}"))?;
-    Ok((victim, format!("{} ({role} of {room})", harness.cluster.name(victim))))
+    sleep(Duration::from_millis(harness.rng.u64(200..2000))).await;
+    // Wait first: delivery is guaranteed only if the cluster is healthy when it loses a node.
+    harness.wait_healthy().await?;
+    let what = format!("{} ({role} of {room})", harness.cluster.name(victim));
+    Ok((round, victim, Fault::now(&what, &affected_rooms(&replica_sets, victim))))
 }
 
 /// The rooms for which a node is the owner or the replica.

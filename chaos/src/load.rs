@@ -15,29 +15,29 @@ use crate::subscriber::{self, Subscriber};
 
 /// The numbers of clients, rooms and messages.
 #[derive(Clone, Debug, Args)]
-pub struct Load {
+pub(crate) struct Load {
     /// Number of rooms.
     #[arg(long, default_value_t = 30)]
-    pub rooms: usize,
+    pub(crate) rooms: usize,
     /// Messages per second, over all publishers.
     #[arg(long, default_value_t = 300)]
-    pub rate: u64,
+    pub(crate) rate: u64,
     /// Publishers on each node.
     #[arg(long, default_value_t = 2)]
-    pub publishers: usize,
+    pub(crate) publishers: usize,
     /// Subscribers to each group of rooms, on each node.
     #[arg(long, default_value_t = 1)]
-    pub crowd: usize,
+    pub(crate) crowd: usize,
     /// Rooms that each subscriber joins.
     #[arg(long, default_value_t = 5)]
-    pub rooms_per_subscriber: usize,
+    pub(crate) rooms_per_subscriber: usize,
     /// Processes of the official JavaScript client, each in three rooms (needs STARLING_E2E: the folder with
     /// node_modules).
     #[arg(long, default_value_t = 2)]
-    pub official: usize,
+    pub(crate) official: usize,
     /// Processes of python-socketio, each in three rooms (needs STARLING_PYTHON: an interpreter that has the package).
     #[arg(skip)]
-    pub python: usize,
+    pub(crate) python: usize,
 }
 
 /// The number of rooms that an official client joins.
@@ -90,17 +90,15 @@ impl Load {
             }
             for (number, some) in rooms.chunks(self.rooms_per_subscriber.max(1)).enumerate() {
                 for copy in 0..self.crowd {
-                    let name = format!("s{home}-{number}-{copy}");
-                    let (is_guest, newcomer) = ((number + copy) % 2 == 1, Some(state.joining_guard()));
                     turn += REFRESH_PACE;
                     let config = Subscriber {
-                        name,
+                        name: format!("s{home}-{number}-{copy}"),
                         home,
                         rooms: some.to_vec(),
                         refresh,
                         first_refresh: turn,
-                        leaves_early: is_guest,
-                        joining: newcomer,
+                        leaves_early: (number + copy) % 2 == 1,
+                        joining: Some(state.joining_guard()),
                     };
                     state.tasks.spawn_local(subscriber::run(config, state.clone()));
                 }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::record::Entry;
-use crate::round_state::{Door, Manner, RoundState};
+use crate::round_state::{Backoff, Endpoint, RoundState};
 
 /// A running client process. Dropping it kills the process.
 pub(crate) struct OfficialClient {
@@ -77,7 +77,7 @@ pub(crate) fn start(
     };
     let setup = serde_json::json!({
         "name": name, "nodes": state.endpoints_from(number), "rooms": rooms, "prefix": state.prefix,
-        "official": state.manner == Manner::Official
+        "official": state.backoff == Backoff::Official
     });
     run(state, command, &setup, rooms.len())
 }
@@ -88,7 +88,7 @@ pub(crate) fn start_recovering(
     state: &Rc<RoundState>,
     number: usize,
     clients: usize,
-    endpoint: &Door,
+    endpoint: &Endpoint,
     rooms: &[String],
 ) -> Result<OfficialClient> {
     let name = format!("back{number}");

@@ -51,14 +51,13 @@ pub(crate) async fn run(args: PartitionArgs) -> Result<bool> {
         let round = harness.begin(|node, room| node != isolated || split.contains(room)).await?;
         sleep(Duration::from_secs(1)).await;
         harness.wait_healthy().await?;
-        let fault = Fault::now(&harness.rooms);
+        let fault = Fault::now(&format!("{name} isolated for {} s", args.seconds), &harness.rooms);
         round.state.mark(&format!("isolate {name}"));
         network_of(&harness)?.isolate(isolated)?;
         sleep(Duration::from_secs(args.seconds)).await;
         network_of(&harness)?.restore()?;
         round.state.mark("network restored");
-        let what = format!("{name} isolated for {} s", args.seconds);
-        harness.end(round, Fault { what, split, apart: Some(name), ..fault }).await?;
+        harness.end(round, Fault { split, apart: Some(name), ..fault }).await?;
     }
     harness.finish().await
 }
@@ -68,7 +67,7 @@ pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
     let network = Network::create(3)?;
     let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;
     let round = harness.begin(|_, _| true).await?;
-    let fault = Fault::now(&harness.rooms);
+    let fault = Fault::now(&format!("{} % of packets lost for {} s", args.percent, args.seconds), &harness.rooms);
     round.state.mark(&format!("{} % loss", args.percent));
     network_of(&harness)?.drop_packets(args.percent)?;
     let (begin, mut deaths) = (Instant::now(), BTreeSet::new());
@@ -83,8 +82,7 @@ pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
     }
     network_of(&harness)?.restore()?;
     round.state.mark("network restored");
-    let what = format!("{} % of packets lost for {} s", args.percent, args.seconds);
-    harness.end(round, Fault { what, ..fault }).await?;
+    harness.end(round, fault).await?;
     harness.check(&format!("no node was declared down: {deaths:?}"), deaths.is_empty());
     harness.finish().await
 }

@@ -16,7 +16,7 @@ use crate::connection::{Connection, ConnectionError};
 use crate::http;
 use crate::packet::{Packet, Refusal, Reply, publish, request};
 use crate::record::Event;
-use crate::round_state::{Door, Phase, RoundState};
+use crate::round_state::{Endpoint, Phase, RoundState};
 
 /// The reply timeout. It exceeds the 5 s for which a node waits for a room's owner.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -29,7 +29,7 @@ pub(crate) struct Publisher {
     /// The index of the endpoint that is tried first.
     pub(crate) home: usize,
     /// A starting node to which the publisher connects first, as soon as it listens.
-    pub(crate) starting: Option<Door>,
+    pub(crate) starting: Option<Endpoint>,
     pub(crate) rooms: Vec<String>,
     /// The interval between two messages, provided that some room has none in flight.
     pub(crate) pace: Duration,
@@ -88,7 +88,7 @@ pub(crate) async fn run(config: Publisher, round: Rc<RoundState>) {
         state.handle_disconnect(&error.to_string());
         attempt += 1;
         failed = if state.connected { 0 } else { failed + 1 };
-        sleep(state.round.manner.reconnect_delay(RETRY, failed, &mut rng)).await;
+        sleep(state.round.backoff.reconnect_delay(RETRY, failed, &mut rng)).await;
     }
 }
 
@@ -123,7 +123,7 @@ impl State {
     }
 
     /// Connects and publishes until the connection fails.
-    async fn serve(&mut self, endpoint: &Door) -> Result<std::convert::Infallible, ConnectionError> {
+    async fn serve(&mut self, endpoint: &Endpoint) -> Result<std::convert::Infallible, ConnectionError> {
         self.connected = false;
         let mut connection = Connection::connect(endpoint).await?;
         self.connected = true;

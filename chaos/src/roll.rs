@@ -16,7 +16,7 @@ use crate::pause::{percentile, summary};
 use crate::reconnects::{outages, peak_per_second, reconnect_times};
 use crate::record::{Entry, Event};
 use crate::round::Fault;
-use crate::round_state::Manner;
+use crate::round_state::Backoff;
 use crate::sessions;
 
 /// How long after a node's exit its last client may still reconnect.
@@ -69,7 +69,7 @@ struct Stop {
 pub(crate) async fn run(args: RollArgs) -> Result<bool> {
     let mut options = args.options.clone();
     options.drain = format!("delay = \"{}ms\"\nwindow = \"{}ms\"", args.delay, args.window);
-    options.manner = Manner::Official;
+    options.backoff = Backoff::Official;
     let (mut harness, _) = Harness::start(options, 3, 3, None).await?;
     let balancer = Balancer::start(harness.cluster.backends()).await?;
     harness.set_endpoint(balancer.endpoint());
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: RollArgs) -> Result<bool> {
         balancer.all_ready().await?;
         let mut round = harness.begin(|_, _| true).await?;
         sessions::start(&mut round, args.sessions, &balancer, &harness.rooms).await?;
-        let fault = Fault::now(&harness.rooms);
+        let fault = Fault::now("all nodes restarted, one after the other", &harness.rooms);
         let mut stops = Vec::new();
         for index in [2, 1, 0] {
             stops.push(stop(&mut harness, index, Duration::from_millis(args.window + args.delay)).await?);
@@ -86,8 +86,7 @@ pub(crate) async fn run(args: RollArgs) -> Result<bool> {
             balancer.all_ready().await?;
             sleep(Duration::from_secs(1)).await;
         }
-        let what = "all nodes restarted, one after the other".to_owned();
-        let entries = harness.end(round, Fault { what, ..fault }).await?;
+        let entries = harness.end(round, fault).await?;
         check_stops(&mut harness, &stops, &entries, &args);
         if args.sessions > 0 {
             check_recovery(&mut harness, &entries);

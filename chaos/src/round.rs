@@ -4,7 +4,6 @@
 //! acked in one round must be in the history of every later round.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,10 +14,10 @@ use tokio::time::{sleep, timeout};
 use crate::check::{Anomaly, Counts, Expectations, Verdict, check};
 use crate::load::Load;
 use crate::official::OfficialClient;
-use crate::pause::{self, Pauses, percentile};
+use crate::pause::{self, Pauses};
 use crate::record::{Entry, Event, Recorder};
-use crate::round_state::{Door, Manner, Phase, RoundState};
-use crate::{clock, final_history, reconnects};
+use crate::round_state::{Backoff, Endpoint, Phase, RoundState};
+use crate::{clock, final_history};
 
 /// How long the clients may take to join. It is generous because join time is not under test.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,9 +34,9 @@ const QUIET: Duration = Duration::from_millis(500);
 const FINDINGS_PRINTED: usize = 12;
 
 /// A series of rounds on one cluster, and their totals.
-pub struct Rounds {
+pub(crate) struct Rounds {
     load: Load,
-    manner: Manner,
+    backoff: Backoff,
     /// The maximum p99 delivery pause of the rooms that a fault affects, in milliseconds.
     pause_max: u64,
     recorder: Rc<Recorder>,
@@ -50,87 +49,33 @@ pub struct Rounds {
 }
 
 /// Describes an injected fault.
-#[derive(Default)]
-pub struct Fault {
+pub(crate) struct Fault {
     /// A description for the report.
-    pub what: String,
-    /// When the fault began, as returned by [`crate::now_ns`].
-    pub at: u64,
+    pub(crate) what: String,
+    /// When the fault began, as returned by [`clock::now_ns`].
+    pub(crate) at: u64,
     /// The rooms whose delivery may pause.
-    pub affected: BTreeSet<String>,
+    pub(crate) affected: BTreeSet<String>,
     /// The rooms written on both sides of a partition.
-    pub split: BTreeSet<String>,
-    /// The name of the node that was partitioned from the others, as in [`Door::name`].
-    pub apart: Option<String>,
+    pub(crate) split: BTreeSet<String>,
+    /// The name of the node that was partitioned from the others, as in [`Endpoint::name`].
+    pub(crate) apart: Option<String>,
 }
 
 impl Fault {
     /// A fault that begins now and may affect these rooms.
-    pub fn now(affected: &[String]) -> Fault {
-        Fault { at: clock::now_ns(), affected: affected.iter().cloned().collect(), ..Fault::default() }
+    pub(crate) fn now<'a>(what: &str, affected: impl IntoIterator<Item = &'a String>) -> Fault {
+        let affected = affected.into_iter().cloned().collect();
+        Fault { what: what.to_owned(), at: clock::now_ns(), affected, split: BTreeSet::new(), apart: None }
     }
 }
 
 /// A round in progress: the running clients, while the caller injects one fault.
-pub struct Round {
+pub(crate) struct Round {
     pub(crate) state: Rc<RoundState>,
     pub(crate) official: Vec<OfficialClient>,
     /// How long publishing continues after the cluster has recovered.
     after: Duration,
-}
-
-impl Round {
-    /// Replaces the endpoints to which clients reconnect, after nodes were added or removed.
-    pub fn set_doors(&self, doors: Vec<Door>) {
-        self.state.set_endpoints(doors);
-    }
-
-    /// Makes every second subscriber leave permanently.
-    pub fn farewell(&self) {
-        self.state.leave_signal.cancel();
-    }
-}
-
-/// The client observations of a round.
-pub struct Evidence {
-    pub(crate) entries: Vec<Entry>,
-}
-
-/// Statistics on the reconnects of clients that lost their node.
-#[derive(Clone, Copy, Debug)]
-pub struct Returns {
-    /// The number of reconnects.
-    pub count: usize,
-    /// The most reconnects in any one second.
-    pub fullest_second: usize,
-    /// The median outage of a member, in milliseconds.
-    pub outage_p50: u64,
-    /// The p99 outage of a member, in milliseconds.
-    pub outage_p99: u64,
-}
-
-impl Evidence {
-    /// Computes the reconnect statistics.
-    pub fn returns(&self) -> Returns {
-        let (reconnects, outages) = (reconnects::reconnect_times(&self.entries), reconnects::outages(&self.entries));
-        Returns {
-            count: reconnects.len(),
-            fullest_second: reconnects::peak_per_second(&reconnects),
-            outage_p50: percentile(&outages, 50),
-            outage_p99: percentile(&outages, 99),
-        }
-    }
-
-    /// The number of clients that lost their connection since this time of [`crate::now_ns`].
-    pub fn cut_off(&self, since: u64) -> usize {
-        reconnects::disconnected_since(&self.entries, since)
-    }
-
-    /// The most reconnects in any one second of this span of [`crate::now_ns`].
-    pub fn fullest_second(&self, span: &Range<u64>) -> usize {
-        let reconnects = reconnects::reconnect_times(&self.entries);
-        reconnects::peak_per_second(&reconnects.into_iter().filter(|at| span.contains(at)).collect::<Vec<_>>())
-    }
 }
 
 impl Rounds {
@@ -138,10 +83,10 @@ impl Rounds {
     ///
     /// # Errors
     /// The file cannot be created.
-    pub fn new(load: Load, manner: Manner, pause_max: u64, record: &Path) -> Result<Rounds> {
+    pub(crate) fn new(load: Load, backoff: Backoff, pause_max: u64, record: &Path) -> Result<Rounds> {
         Ok(Rounds {
             load,
-            manner,
+            backoff,
             pause_max,
             recorder: Rc::new(Recorder::create(record).with_context(|| format!("cannot create {}", record.display()))?),
             earlier: HashSet::new(),
@@ -154,7 +99,7 @@ impl Rounds {
     }
 
     /// Names of the rooms.
-    pub fn rooms(&self) -> Vec<String> {
+    pub(crate) fn rooms(&self) -> Vec<String> {
         self.load.names()
     }
 
@@ -173,23 +118,33 @@ impl Rounds {
     ///
     /// # Errors
     /// The clients do not join in time.
-    pub async fn begin(&mut self, doors: Vec<Door>, publishes: impl Fn(usize, &str) -> bool) -> Result<Round> {
+    pub(crate) async fn begin(
+        &mut self,
+        endpoints: Vec<Endpoint>,
+        publishes: impl Fn(usize, &str) -> bool,
+    ) -> Result<Round> {
         self.begun += 1;
-        let endpoints = doors.len();
-        let state = RoundState::new(self.recorder.clone(), format!("{}", self.begun), doors, self.manner);
-        let official = self.load.start(&state, endpoints, publishes)?;
+        let count = endpoints.len();
+        let state = RoundState::new(self.recorder.clone(), format!("{}", self.begun), endpoints, self.backoff);
+        let official = self.load.start(&state, count, publishes)?;
         let waited = clock::wait_until(JOIN_TIMEOUT, Duration::from_millis(20), || state.joining() == 0).await;
         waited.with_context(|| format!("{} clients did not join in time", state.joining()))?;
         sleep(Duration::from_millis(300)).await;
-        Ok(Round { state, official, after: MIN_LOAD_AFTER_RECOVERY.max(self.load.cycle_time(endpoints) * MIN_CYCLES) })
+        Ok(Round { state, official, after: MIN_LOAD_AFTER_RECOVERY.max(self.load.cycle_time(count) * MIN_CYCLES) })
     }
 
     /// Ends the round after the cluster has recovered, which took `healed`: waits for pending operations, reads the
-    /// histories through each of `nodes`, and checks the record.
+    /// histories through each of `nodes`, and checks the record. Returns the recorded entries.
     ///
     /// # Errors
     /// A client does not stop, or a node does not return its history.
-    pub async fn end(&mut self, round: Round, fault: Fault, nodes: &[Door], healed: Duration) -> Result<Evidence> {
+    pub(crate) async fn end(
+        &mut self,
+        round: Round,
+        fault: Fault,
+        nodes: &[Endpoint],
+        healed: Duration,
+    ) -> Result<Vec<Entry>> {
         let Round { state, official, after } = round;
         let (from, to) = (fault.at, clock::now_ns());
         state.mark("healed");
@@ -222,7 +177,7 @@ impl Rounds {
             }
         }
         self.report(&verdict, &pauses, &fault.what, healed);
-        Ok(Evidence { entries })
+        Ok(entries)
     }
 
     /// Adds a round to the totals and prints its result.
@@ -261,14 +216,14 @@ impl Rounds {
     }
 
     /// Prints the result of an additional check and counts it as a round.
-    pub fn demand(&mut self, what: &str, held: bool) {
+    pub(crate) fn add_check(&mut self, what: &str, held: bool) {
         println!("{}: {what}", if held { "held" } else { "BROKEN" });
         self.begun += 1;
         self.clean += u32::from(held);
     }
 
     /// Prints the totals. Returns true if every round passed its checks.
-    pub fn finish(self) -> bool {
+    pub(crate) fn finish(self) -> bool {
         let totals: Vec<String> = self.anomalies.iter().map(|(anomaly, count)| format!("{count} {anomaly}")).collect();
         println!("all rounds: {}", self.counts);
         println!("  {}", totals.join(", "));

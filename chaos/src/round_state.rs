@@ -29,7 +29,7 @@ pub(crate) enum Phase {
 
 /// How long clients wait before they reconnect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Manner {
+pub(crate) enum Backoff {
     /// A short fixed delay, so that clients observe as much of the fault as possible.
     #[default]
     Quick,
@@ -37,12 +37,12 @@ pub enum Manner {
     Official,
 }
 
-impl Manner {
-    /// The delay after `failed` consecutive failed attempts. `quick` is the delay of [`Manner::Quick`].
+impl Backoff {
+    /// The delay after `failed` consecutive failed attempts. `quick` is the delay of [`Backoff::Quick`].
     pub(crate) fn reconnect_delay(self, quick: Duration, failed: u32, rng: &mut Rng) -> Duration {
         match self {
-            Manner::Quick => quick,
-            Manner::Official => {
+            Backoff::Quick => quick,
+            Backoff::Official => {
                 let base = (1_000 << failed.min(3)).min(5_000);
                 Duration::from_millis(rng.u64(base / 2..base * 3 / 2).min(5_000))
             }
@@ -52,16 +52,16 @@ impl Manner {
 
 /// An endpoint to which clients connect: a node or a load balancer.
 #[derive(Clone, Debug)]
-pub struct Door {
+pub(crate) struct Endpoint {
     /// The endpoint's name in the record.
-    pub name: String,
+    pub(crate) name: String,
     /// The address of the client port.
-    pub address: SocketAddr,
+    pub(crate) address: SocketAddr,
     /// The certificate that clients trust; `None` if the endpoint does not use TLS.
-    pub trust: Option<Trust>,
+    pub(crate) trust: Option<Trust>,
 }
 
-impl Door {
+impl Endpoint {
     /// The URL for official clients.
     pub(crate) fn url(&self) -> String {
         let scheme = if self.trust.is_some() { "https" } else { "http" };
@@ -76,19 +76,24 @@ pub(crate) struct RoundState {
     /// The prefix of every message id in this round.
     pub(crate) prefix: String,
     /// The reconnect policy of the clients.
-    pub(crate) manner: Manner,
+    pub(crate) backoff: Backoff,
     /// Cancelled when the subscribers marked with `leaves_early` must leave.
     pub(crate) leave_signal: CancellationToken,
     /// Counts the clients that are still joining: each holds a clone until it has joined all of its rooms.
     joining: Rc<()>,
-    endpoints: RefCell<Vec<Door>>,
+    endpoints: RefCell<Vec<Endpoint>>,
     phase: watch::Sender<Phase>,
     pending: RefCell<Vec<Rc<Cell<usize>>>>,
 }
 
 impl RoundState {
     /// Creates the state of a round in phase [`Phase::Burst`].
-    pub(crate) fn new(recorder: Rc<Recorder>, prefix: String, endpoints: Vec<Door>, manner: Manner) -> Rc<RoundState> {
+    pub(crate) fn new(
+        recorder: Rc<Recorder>,
+        prefix: String,
+        endpoints: Vec<Endpoint>,
+        backoff: Backoff,
+    ) -> Rc<RoundState> {
         let (phase, _) = watch::channel(Phase::Burst);
         let (endpoints, pending) = (RefCell::new(endpoints), RefCell::default());
         let (leave_signal, joining) = (CancellationToken::new(), Rc::default());
@@ -96,7 +101,7 @@ impl RoundState {
             recorder,
             tasks: TaskTracker::new(),
             prefix,
-            manner,
+            backoff,
             leave_signal,
             joining,
             endpoints,
@@ -116,7 +121,7 @@ impl RoundState {
     }
 
     /// The endpoint for a client's connection attempt. Attempts cycle through the endpoints, starting at `home`.
-    pub(crate) fn endpoint(&self, home: usize, attempt: usize) -> Option<Door> {
+    pub(crate) fn endpoint(&self, home: usize, attempt: usize) -> Option<Endpoint> {
         let endpoints = self.endpoints.borrow();
         endpoints.get((home + attempt) % endpoints.len().max(1)).cloned()
     }
@@ -124,12 +129,12 @@ impl RoundState {
     /// All endpoints as `(name, URL)`, starting at `home`.
     pub(crate) fn endpoints_from(&self, home: usize) -> Vec<(String, String)> {
         let endpoints = self.endpoints.borrow();
-        let named = |endpoint: &Door| (endpoint.name.clone(), endpoint.url());
+        let named = |endpoint: &Endpoint| (endpoint.name.clone(), endpoint.url());
         endpoints.iter().cycle().skip(home % endpoints.len().max(1)).take(endpoints.len()).map(named).collect()
     }
 
     /// Replaces the endpoints after nodes were added or removed.
-    pub(crate) fn set_endpoints(&self, endpoints: Vec<Door>) {
+    pub(crate) fn set_endpoints(&self, endpoints: Vec<Endpoint>) {
         *self.endpoints.borrow_mut() = endpoints;
     }
 

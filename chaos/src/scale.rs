@@ -35,9 +35,9 @@ pub(crate) async fn form(args: FormArgs) -> Result<bool> {
         let formed = formed.as_millis();
         harness.check(&format!("{nodes} nodes formed a cluster in {formed} ms, at most {max}"), formed <= max.into());
         let round = harness.begin(|_, _| true).await?;
-        let fault = Fault::now(&[]);
+        let fault = Fault::now("no fault", &[]);
         sleep(Duration::from_secs(2)).await;
-        harness.end(round, Fault { what: "no fault".to_owned(), ..fault }).await?;
+        harness.end(round, fault).await?;
         held &= harness.finish().await?;
     }
     Ok(held)
@@ -47,7 +47,7 @@ pub(crate) async fn form(args: FormArgs) -> Result<bool> {
 pub(crate) async fn run(options: Options) -> Result<bool> {
     let (mut harness, _) = Harness::start(options, 3, 5, None).await?;
     let round = harness.begin(|_, _| true).await?;
-    let fault = Fault::now(&harness.rooms);
+    let fault = Fault::now("3 nodes, 5, 2", &harness.rooms);
     for more in [3, 4] {
         round.state.mark(&format!("start gw-{more}"));
         harness.start_node(more, &round)?;
@@ -65,7 +65,7 @@ pub(crate) async fn run(options: Options) -> Result<bool> {
         harness.wait_healthy().await?;
         sleep(Duration::from_secs(1)).await;
     }
-    harness.end(round, Fault { what: "3 nodes, 5, 2".to_owned(), ..fault }).await?;
+    harness.end(round, fault).await?;
     harness.finish().await
 }
 

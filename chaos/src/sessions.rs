@@ -13,7 +13,6 @@ use clap::Args;
 use tokio::time::sleep;
 
 use crate::balancer::Balancer;
-use crate::clock;
 use crate::harness::{Harness, Options};
 use crate::kill::affected_rooms;
 use crate::official::{self, OfficialClient};
@@ -67,15 +66,15 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
         // Wait first: delivery is guaranteed only if the cluster is healthy when it loses a node.
         harness.wait_healthy().await?;
         balancer.prefer(None);
-        let at = clock::now_ns();
         let what = format!("killed {} with {} sessions", harness.cluster.name(victim), args.clients);
+        let fault = Fault::now(&what, &affected_rooms(&replica_sets, victim));
         round.state.mark(&what);
         harness.cluster.kill(victim).await?;
         // Give every client time to notice the disconnect.
         sleep(Duration::from_millis(200)).await;
         wait_joined(&round.official).await.context("the clients did not reconnect in time")?;
         harness.start_node(victim, &round)?;
-        let fault = Fault { what, at, affected: affected_rooms(&replica_sets, victim), ..Fault::default() };
+        let at = fault.at;
         let back = RecoveryTimes::of(&harness.end(round, fault).await?, at);
         println!("  {back}");
         all.add(back);

@@ -14,7 +14,7 @@ use tokio::time::{Instant, interval_at, sleep, sleep_until};
 use crate::connection::{Connection, ConnectionError};
 use crate::packet::{Packet, Refusal, Reply, request};
 use crate::record::{Event, Position};
-use crate::round_state::{Door, Phase, RoundState};
+use crate::round_state::{Endpoint, Phase, RoundState};
 
 /// The timeout of a join.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -92,7 +92,7 @@ pub(crate) async fn run(config: Subscriber, round: Rc<RoundState>) {
         state.record(Event::Disconnected { why: error.to_string() });
         attempt += 1;
         failed = if state.connected { 0 } else { failed + 1 };
-        sleep(state.round.manner.reconnect_delay(RETRY, failed, &mut rng)).await;
+        sleep(state.round.backoff.reconnect_delay(RETRY, failed, &mut rng)).await;
     }
 }
 
@@ -114,7 +114,7 @@ impl State {
     }
 
     /// Connects and receives until the connection fails.
-    async fn serve(&mut self, endpoint: &Door) -> Result<std::convert::Infallible, ConnectionError> {
+    async fn serve(&mut self, endpoint: &Endpoint) -> Result<std::convert::Infallible, ConnectionError> {
         self.connected = false;
         let mut connection = Connection::connect(endpoint).await?;
         self.connected = true;

@@ -17,7 +17,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// A TLS client configuration that trusts one certificate.
 #[derive(Clone, Debug)]
-pub struct Trust {
+pub(crate) struct Trust {
     file: PathBuf,
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
@@ -28,7 +28,7 @@ impl Trust {
     ///
     /// # Errors
     /// The file contains no certificate, or `name` is not a valid server name.
-    pub fn read(file: &Path, name: &str) -> Result<Trust> {
+    pub(crate) fn read(file: &Path, name: &str) -> Result<Trust> {
         let mut roots = RootCertStore::empty();
         let certificate = CertificateDer::from_pem_file(file);
         roots.add(certificate.with_context(|| format!("there is no certificate in {}", file.display()))?)?;
