@@ -77,7 +77,7 @@ mod terms;
 mod tests;
 mod tick;
 
-pub use api::{Answer, Change, Config, Effect, Member, Output, Publish, Roster};
+pub use api::{Answer, Change, Config, Member, Output, Publish, Roster};
 use cold_start::ColdStart;
 pub use cold_start::StoredSlot;
 use context::{Context, Due};
@@ -155,8 +155,7 @@ impl Slots {
     /// Attaches a durable store; call it before any other input. `stored` lists this shard's slots, and is `None` if
     /// the store cannot be read yet.
     ///
-    /// The driver must then use [`Slots::poll_effect`], and its store must answer [`Output::Scan`] in
-    /// order of offsets, with the offset as its cursor.
+    /// The store must answer [`Output::Scan`] in order of offsets, with the offset as its cursor.
     pub fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>) {
         self.cold_start.restore(stored, &mut self.cx);
     }
@@ -196,24 +195,12 @@ impl Slots {
         !self.cx.outputs.is_empty() || self.cx.outputs.has_due() || self.cx.stores.has_acks_to_release()
     }
 
-    /// Returns the next effect that the driver must perform.
-    pub fn poll_effect(&mut self) -> Option<Effect> {
+    /// Returns the next action that the driver must perform.
+    pub fn poll_output(&mut self) -> Option<Output> {
         if self.cx.outputs.is_empty() && (self.cx.outputs.has_due() || self.cx.stores.has_acks_to_release()) {
             self.flush_due();
         }
         self.cx.outputs.pop()
-    }
-
-    /// Returns the next output, for a driver without a durable store (one that has not called [`Slots::restore`]).
-    /// [`Effect::Mark`] is dropped, and every write counts as durable at once.
-    pub fn poll_output(&mut self) -> Option<Output> {
-        loop {
-            match self.poll_effect()? {
-                Effect::Output(output) => return Some(output),
-                Effect::Mark { .. } => {}
-                Effect::Confirm { slot, id } => self.handle_confirmed(slot, id, true),
-            }
-        }
     }
 
     /// Sends the messages batched since the last flush: acks to owners, commit offsets to replicas, and subscriber
@@ -240,7 +227,7 @@ impl Slots {
         }
     }
 
-    /// The state of each slot that a cluster node stores at a graceful shutdown, for [`StoredSlot::saved`]. All effects
+    /// The state of each slot that a cluster node stores at a graceful shutdown, for [`StoredSlot::saved`]. All outputs
     /// must have been performed, and the slots must get no further input.
     pub fn save(&self, now_ms: u64) -> BTreeMap<u16, Bytes> {
         self.cold_start.save(&self.terms, &self.slots, now_ms, &self.cx)

@@ -93,7 +93,7 @@ pub enum Answer {
     Presence(Roster),
 }
 
-/// An action that the driver must perform.
+/// An action that the driver must perform. The store must apply writes in the order of these actions.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Deliver the frame to the room's members on one shard of this node.
@@ -204,13 +204,6 @@ pub enum Output {
         /// The encoded reply.
         body: Bytes,
     },
-}
-
-/// One step for a driver with a durable store. The store must apply writes in the order of these steps.
-#[derive(Clone, Debug)]
-pub enum Effect {
-    /// An action that every driver performs, with or without a durable store.
-    Output(Output),
     /// Store `marker` for the slot until it is replaced or the slot is forgotten, and return it in
     /// [`StoredSlot::marker`](super::StoredSlot::marker) at the next start.
     Mark {

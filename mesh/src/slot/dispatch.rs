@@ -372,7 +372,7 @@ impl Slots {
         }
     }
 
-    /// Handles the store's reply to [`Effect::Confirm`](super::Effect::Confirm).
+    /// Handles the store's reply to [`Output::Confirm`](super::Output::Confirm).
     pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
         self.release_replies(id, durable);
         self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);

@@ -366,6 +366,9 @@ impl World {
                     let (requester, read) = self.requests.remove(&request).unwrap();
                     self.nodes[usize::from(requester)].slots.handle_fetched(read, Some(body), self.now_ms);
                 }
+                // Every write is durable at once, and no node restarts from its markers.
+                Output::Confirm { slot, id } => at.slots.handle_confirmed(slot, id, true),
+                Output::Mark { .. } => {}
                 output @ (Output::Deliver { .. }
                 | Output::Gap { .. }
                 | Output::Presence { .. }
@@ -509,7 +512,12 @@ impl Node {
                 let frames = by_n.into_values().cloned().collect();
                 self.slots.handle_scanned(scan, Some(Scanned { frames, next: 0 }), now, now_ms);
             }
-            Output::Send { .. } | Output::Toss { .. } | Output::Fetch { .. } | Output::Respond { .. } => {
+            Output::Send { .. }
+            | Output::Toss { .. }
+            | Output::Fetch { .. }
+            | Output::Respond { .. }
+            | Output::Mark { .. }
+            | Output::Confirm { .. } => {
                 unreachable!("handled by the world")
             }
         }

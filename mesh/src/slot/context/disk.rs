@@ -15,7 +15,7 @@ use super::{edits::Edits, outputs::Outputs, removals::Removals};
 use crate::{
     SLOTS,
     slot::{
-        api::{Effect, Output},
+        api::Output,
         log::{Skipped, SlotLog, TermStarts},
     },
     wire::{
@@ -280,7 +280,7 @@ impl Disk {
     fn write_marker(&self, slot: u16, outputs: &mut Outputs) {
         if let Content::Log { epoch, hole } = self.entry(slot).content {
             let unsorted: &[u8] = if self.is_sorted(slot) { &[] } else { &[1] };
-            outputs.push(Effect::Mark { slot, marker: [&encode(epoch, hole), unsorted].concat().into() });
+            outputs.push_back(Output::Mark { slot, marker: [&encode(epoch, hole), unsorted].concat().into() });
         }
     }
 

@@ -10,7 +10,7 @@ use super::outputs::Outputs;
 use crate::{
     NodeId,
     slot::{
-        api::Effect,
+        api::Output,
         log::{Position, Waiter},
     },
 };
@@ -29,7 +29,7 @@ type Replies = BTreeMap<(u16, Option<NodeId>, u8, u64), HeldReply>;
 /// The waiting replies of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct DurableReplies {
-    /// The id of the pending [`Effect::Confirm`], and the replies that it covers.
+    /// The id of the pending [`Output::Confirm`], and the replies that it covers.
     pending: Option<(u64, Replies)>,
     /// The replies that need the next confirmation.
     later: Replies,
@@ -46,7 +46,7 @@ impl DurableReplies {
         self.request(outputs);
     }
 
-    /// Returns the replies that waited for the [`Effect::Confirm`] with this id.
+    /// Returns the replies that waited for the [`Output::Confirm`] with this id.
     pub(crate) fn take(&mut self, id: u64, outputs: &mut Outputs) -> impl Iterator<Item = HeldReply> + use<> {
         let (_, covered) = self.pending.take_if(|(pending, _)| *pending == id).unwrap_or_default();
         self.request(outputs);
@@ -56,7 +56,7 @@ impl DurableReplies {
     fn request(&mut self, outputs: &mut Outputs) {
         if let (None, Some(first)) = (&self.pending, self.later.values().next()) {
             let id = outputs.next_id();
-            outputs.push(Effect::Confirm { slot: first.slot, id });
+            outputs.push_back(Output::Confirm { slot: first.slot, id });
             self.pending = Some((id, std::mem::take(&mut self.later)));
         }
     }
@@ -74,7 +74,7 @@ mod tests {
             replies.hold(HeldReply { slot, to, position: Position { lineage: 1, n: 1 } }, &mut outputs);
         }
         for expected in [&[1][..], &[2, 3]] {
-            let (Some(Effect::Confirm { id, .. }), None) = (outputs.pop(), outputs.pop()) else {
+            let (Some(Output::Confirm { id, .. }), None) = (outputs.pop(), outputs.pop()) else {
                 panic!("expected one confirmation")
             };
             assert_eq!(replies.take(id + 9, &mut outputs).count(), 0);

@@ -18,7 +18,7 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        api::{Answer, Effect, Output},
+        api::{Answer, Output},
         log::{Position, RequestId, Shards, SlotLog},
     },
     wire::message::Frame,
@@ -42,8 +42,8 @@ pub(crate) enum Due {
 /// Everything that a shard's slots have produced and the driver has not polled yet.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
-    /// The effects to perform, oldest first.
-    queue: VecDeque<Effect>,
+    /// The actions to perform, oldest first.
+    queue: VecDeque<Output>,
     /// For each kind of [`Due`] message, the slots that have to send one.
     due: [BTreeSet<u16>; 3],
     /// Gap notices that are held back: the shards to notify, and the position at which the room continues.
@@ -54,18 +54,14 @@ pub(crate) struct Outputs {
 
 impl Outputs {
     pub(crate) fn push_back(&mut self, output: Output) {
-        self.push(Effect::Output(output));
+        self.queue.push_back(output);
     }
 
     pub(crate) fn extend(&mut self, outputs: impl Iterator<Item = Output>) {
-        self.queue.extend(outputs.map(Effect::Output));
+        self.queue.extend(outputs);
     }
 
-    pub(crate) fn push(&mut self, effect: Effect) {
-        self.queue.push_back(effect);
-    }
-
-    pub(crate) fn pop(&mut self) -> Option<Effect> {
+    pub(crate) fn pop(&mut self) -> Option<Output> {
         self.queue.pop_front()
     }
 
@@ -77,9 +73,8 @@ impl Outputs {
     /// Removes the first request to a peer and returns its id.
     #[cfg(test)]
     pub(crate) fn remove_fetch(&mut self) -> Option<u64> {
-        let id =
-            |effect: &Effect| if let Effect::Output(Output::Fetch { read, .. }) = effect { Some(*read) } else { None };
-        let at = self.queue.iter().position(|effect| id(effect).is_some())?;
+        let id = |output: &Output| if let Output::Fetch { read, .. } = output { Some(*read) } else { None };
+        let at = self.queue.iter().position(|output| id(output).is_some())?;
         id(&self.queue.remove(at)?)
     }
 

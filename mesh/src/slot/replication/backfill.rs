@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::{
     NodeId,
     slot::{
-        api::Effect,
+        api::Output,
         context::{Context, Due},
         log::{Scanned, SlotLog},
         terms::{BackfillStep, Durability, ReplicaState, Role, Source, TermState, Terms},
@@ -126,7 +126,7 @@ impl Backfill {
         } else if copy.step == BackfillStep::Done && copy.durability == Durability::Unknown {
             let id = cx.outputs.next_id();
             copy.durability = Durability::Requested(id);
-            cx.outputs.push(Effect::Confirm { slot: number, id });
+            cx.outputs.push_back(Output::Confirm { slot: number, id });
         }
     }
 
@@ -262,7 +262,7 @@ impl Backfill {
         self.continue_backfill(number, terms, cx);
     }
 
-    /// Records the store's reply to [`Effect::Confirm`]. A confirmed replica reports that it is in sync.
+    /// Records the store's reply to [`Output::Confirm`]. A confirmed replica reports that it is in sync.
     pub(crate) fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool, terms: &mut Terms, cx: &mut Context) {
         let copy = terms.as_replica_mut(slot);
         if let Some(copy) = copy.filter(|copy| copy.durability == Durability::Requested(id)) {

@@ -1,7 +1,7 @@
 //! Drives the `Slots` state machine of this shard, and routes requests to the shard that runs a room's slot.
 //!
 //! Invariants:
-//! - The slots' effects are performed in order.
+//! - The slots' outputs are performed in order.
 //! - A request for a slot of this shard is a plain call, and one for another shard is sent at the end of the turn.
 //! - On a cluster node the slots have a view before any other input. Without one they would serve as a standalone node.
 
@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use mesh::{
     LANES, NodeId, Responder, View,
     room::RoomKey,
-    slot::{Effect, Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
+    slot::{Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
     wire::request::TermReport,
 };
 use persistence::Query;
@@ -279,15 +279,11 @@ impl SlotDriver {
 
     /// Performs the slots' effects up to the next event for this shard's sockets, and returns that event.
     pub(super) fn poll_event(&mut self, outgoing: &mut Outgoing, tally: &mut Tally) -> Option<SlotEvent> {
-        while let Some(effect) = self.slots.poll_effect() {
-            match effect {
-                Effect::Output(output) => match self.perform(output, outgoing, tally) {
-                    Some((shard, event)) if shard == self.shard => return Some(event),
-                    Some((shard, event)) => outgoing.send_to_shard(shard, Message::SlotEvent(event)),
-                    None => {}
-                },
-                Effect::Mark { slot, marker } => self.store.put_marker(slot, marker, tally),
-                Effect::Confirm { slot, id } => self.store.confirm(slot, id, tally),
+        while let Some(output) = self.slots.poll_output() {
+            match self.perform(output, outgoing, tally) {
+                Some((shard, event)) if shard == self.shard => return Some(event),
+                Some((shard, event)) => outgoing.send_to_shard(shard, Message::SlotEvent(event)),
+                None => {}
             }
         }
         None
@@ -322,6 +318,8 @@ impl SlotDriver {
                 }
             }
             Output::Forget { slot } => self.store.forget_slot(slot, tally),
+            Output::Mark { slot, marker } => self.store.put_marker(slot, marker, tally),
+            Output::Confirm { slot, id } => self.store.confirm(slot, id, tally),
             Output::Fetch { read, from, request } => outgoing.spawn(Task::Fetch { read, from, request }),
             Output::Respond { request, body } => {
                 if let Some(responder) = usize::try_from(request).ok().and_then(|id| self.peer_requests.try_remove(id))

@@ -23,8 +23,8 @@ use super::{
 use crate::{
     LANES, NodeId, View,
     slot::{
-        Answer, Config, Effect, Found, HandoverWatch, History, Output, Position, Publish, RequestId, Resume, Scanned,
-        Slots, Want,
+        Answer, Config, Found, HandoverWatch, History, Output, Position, Publish, RequestId, Resume, Scanned, Slots,
+        Want,
     },
     wire::message::{LaneMessage, Refusal},
 };
@@ -217,7 +217,7 @@ impl Simulation {
         }
     }
 
-    /// Replies to `Effect::Confirm` if the store's first `writes` writes are durable or its disk is full, and
+    /// Replies to `Output::Confirm` if the store's first `writes` writes are durable or its disk is full, and
     /// otherwise checks again later.
     pub(super) fn confirm(&mut self, at: usize, incarnation: u64, (slot, id): (u16, u64), writes: u64) {
         let node = &mut self.nodes[at];
@@ -304,21 +304,13 @@ impl Simulation {
         }
     }
 
-    /// Performs the node's pending effects. Like the real driver, it reports full lanes only after all effects were
+    /// Performs the node's pending outputs. Like the real driver, it reports full lanes only after all outputs were
     /// polled.
     pub(super) fn perform(&mut self, at: usize) {
         loop {
             let mut refused = Vec::new();
-            while let Some(effect) = self.nodes[at].slots.as_mut().and_then(Slots::poll_effect) {
-                let node = &mut self.nodes[at];
-                match effect {
-                    Effect::Output(output) => self.perform_one(at, output, &mut refused),
-                    Effect::Mark { slot, marker } => node.store.write(Write::Marker(slot, marker), self.now),
-                    Effect::Confirm { slot, id } => {
-                        let (incarnation, writes) = (node.generation, node.store.accepted());
-                        self.schedule(TICK, Event::Confirm { at, generation: incarnation, slot, id, writes });
-                    }
-                }
+            while let Some(output) = self.nodes[at].slots.as_mut().and_then(Slots::poll_output) {
+                self.perform_one(at, output, &mut refused);
             }
             let (now, now_ms) = (self.instant(), self.wall(at));
             let Node { slots: Some(slots), full, .. } = &mut self.nodes[at] else { break };
@@ -389,6 +381,11 @@ impl Simulation {
                 self.nodes[at].holds.remove(&slot);
                 self.forget_holder(at, slot);
                 self.nodes[at].store.write(Write::Forget(slot), now);
+            }
+            Output::Mark { slot, marker } => self.nodes[at].store.write(Write::Marker(slot, marker), now),
+            Output::Confirm { slot, id } => {
+                let writes = self.nodes[at].store.accepted();
+                self.schedule(TICK, Event::Confirm { at, generation, slot, id, writes });
             }
             Output::Read { read, room, after, upto, count, newest, .. } => {
                 let found = Some(self.nodes[at].store.read(&room, after, upto, count, newest));
