@@ -45,12 +45,12 @@ impl World {
             b'g' => self.open_polls += usize::from(session.handle_get(now).is_ok()),
             b'a' => {
                 self.drain();
-                self.session.handle_get_aborted(now);
+                self.session.handle_get_aborted();
                 self.open_polls = 0;
             }
             b'P' => drop(session.handle_post_started()),
             b'p' => drop(session.handle_post(Bytes::copy_from_slice(rest.as_bytes()), now)),
-            b'x' => session.handle_post_aborted(now),
+            b'x' => session.handle_post_aborted(),
             b'w' => drop(session.handle_websocket_opened(now)),
             b't' => session.handle_websocket_packet(Message::Text(rest.into()), now),
             b'b' => session.handle_websocket_packet(Message::Binary(Bytes::copy_from_slice(rest.as_bytes())), now),

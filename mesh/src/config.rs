@@ -28,6 +28,15 @@ pub struct Config {
     pub advertise: Option<SocketAddr>,
     /// `HOST:PORT` of the nodes to contact first. Host names are resolved periodically.
     pub seeds: Vec<String>,
+    /// The node's failure zone; empty for none, and only 63 bytes count. While all members have a zone, each slot is
+    /// spread over as many zones as possible.
+    pub zone: String,
+    /// Whether to remove a member from the view some seconds after it has left, or is down and the seeds no longer
+    /// list it. This suits nodes that get a new ordinal at each start.
+    pub forgets_unlisted: bool,
+    /// Whether to refuse a new link if the peer has this setting too, the two share no seed, the seeds of each list that
+    /// node itself, and the seeds of one do not list the other node. It has no effect with more than 200 seeds.
+    pub refuses_other_services: bool,
     /// Timer settings.
     pub timings: Timings,
     /// Whether to use UDP generic segmentation offload (GSO). Disable it for network cards with faulty support.
@@ -51,6 +60,9 @@ impl Config {
             listen,
             advertise: None,
             seeds: Vec::new(),
+            zone: String::new(),
+            forgets_unlisted: false,
+            refuses_other_services: false,
             timings: Timings::default(),
             segmentation_offload: true,
         }

@@ -57,12 +57,6 @@ pub struct Driver {
 
 /// Binds the socket and prepares everything; must be called in the runtime that will run the driver.
 pub fn bind(config: Config) -> Result<Driver, BindError> {
-    bind_in_zone(config, "")
-}
-
-/// Like [`bind`], for a node in a failure zone; an empty name means none, and only 63 bytes count. While all members
-/// have a zone, each slot is spread over as many zones as possible.
-pub fn bind_in_zone(config: Config, zone: &str) -> Result<Driver, BindError> {
     let bound = endpoint::bind(&config)?;
     let mut rng = SplitMix::new(random_seed());
     let me = Identity {
@@ -73,7 +67,8 @@ pub fn bind_in_zone(config: Config, zone: &str) -> Result<Driver, BindError> {
         addr: config.advertise.unwrap_or_else(|| reachable(bound.address)),
         name: config.name.as_str().into(),
     };
-    let membership = Membership::new(me.clone(), zone, &config.timings, rng.next(), clock::now());
+    let membership = Membership::new(me.clone(), &config.zone, &config.timings, rng.next(), clock::now());
+    let service = if config.refuses_other_services { Service::new(&config.seeds) } else { None };
     let shared = Shared {
         me: ArcSwap::from_pointee(me),
         links: ArcSwap::from_pointee(BTreeMap::new()),
@@ -83,8 +78,8 @@ pub fn bind_in_zone(config: Config, zone: &str) -> Result<Driver, BindError> {
         buffers: (bound.receive_buffer, bound.send_buffer),
         seeds: None.into(),
         seeking: false.into(),
-        forgets: false.into(),
-        service: None.into(),
+        forgets: config.forgets_unlisted,
+        service: service.map(Arc::new).into(),
         counters: Arc::default(),
         reception: bound.reception.clone(),
     };
@@ -111,12 +106,6 @@ impl Driver {
     /// A handle for other threads.
     pub fn handle(&self) -> Mesh {
         self.mesh.clone()
-    }
-
-    /// Refuses a new link if the peer has made this call too, the two share no seed, the seeds of each list that node
-    /// itself, and the seeds of one do not list the other node. It has no effect with more than 200 seeds.
-    pub fn refuse_other_services(&self) {
-        self.mesh.shared.service.store(Service::new(&self.config.seeds).map(Arc::new));
     }
 
     /// Runs the mesh until `stop` is cancelled. Its runtime must be single-threaded, to preserve the order of events.

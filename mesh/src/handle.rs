@@ -156,12 +156,6 @@ impl Mesh {
         self.shared.seeking.store(seeking, Relaxed);
     }
 
-    /// From now on, removes a member from the view some seconds after it has left, or is down and the seeds no longer
-    /// list it. This suits nodes that get a new ordinal at each start.
-    pub fn forget_unlisted_members(&self) {
-        self.shared.forgets.store(true, Relaxed);
-    }
-
     /// Bytes received in a lane from a node since its link came up; 0 without a link. The count also grows while a
     /// large frame is incomplete, which shows that the node is alive although the frames behind that one are delayed.
     pub fn received_bytes(&self, from: NodeId, lane: u8) -> u64 {

@@ -57,7 +57,7 @@ mod view;
 mod windows;
 
 pub use config::{Config, Timings};
-pub use driver::{Driver, bind, bind_in_zone};
+pub use driver::{Driver, bind};
 pub use error::{BatchError, BindError, KeyError, RequestError, RotateError, RunError, SendError};
 pub use event::{Event, Handler, Responder};
 pub use handle::{LaneInfo, LinkInfo, LinkState, Mesh};

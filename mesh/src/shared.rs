@@ -26,7 +26,7 @@ pub(crate) struct Shared {
     /// Whether the application misses peers, so that the seeds are retried quickly.
     pub(crate) seeking: AtomicBool,
     /// Whether dead members are removed once the seeds no longer list them.
-    pub(crate) forgets: AtomicBool,
+    pub(crate) forgets: bool,
     /// Present if this node refuses the nodes of other services.
     pub(crate) service: ArcSwapOption<Service>,
     pub(crate) counters: Arc<Counters>,

@@ -90,7 +90,6 @@ impl Streams {
 /// An error has the kind [`io::ErrorKind::NotConnected`] if the link was lost, and [`io::ErrorKind::ConnectionReset`]
 /// if the peer has dropped the stream.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Stream {
     send: SendStream,
     recv: RecvStream,

@@ -34,17 +34,14 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
 pub(crate) use by::{By, ByThread, ByTwo, Highest};
+pub(crate) use histogram::{BOUNDS_MS, Counts, Durations, Sizes, Times};
 pub(crate) use label::{
-    ApiResult, BridgeDrop, CloseReason, Credential, Direction, DropReason, Evicted, ForwardKind, ForwardResult,
-    HandshakeError, Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path,
-    Purpose, Queue, RecoveryResult, RejectReason, ReloadResult, Replay, ReplayResult, Sent, SlotRole, Source,
-    StatusResult, TokenResult, Transport, UpgradeResult, UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerGap,
-    WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport, WorkerWait,
+    ApiResult, BridgeDrop, CauseClass, CloseReason, Credential, Direction, DropReason, Evicted, ForwardKind,
+    ForwardResult, HandshakeError, Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal,
+    PacketType, Path, Purpose, Queue, RecoveryResult, RejectReason, RelayCause, ReloadResult, Replay, ReplayResult,
+    Sent, SlotRole, Source, StatusResult, TokenResult, Transport, UpgradeResult, UpstreamResult, Webhook,
+    WebhookResult, WorkerDrop, WorkerGap, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerTransport, WorkerWait,
 };
-
-pub(crate) use histogram::Durations;
-pub(crate) use histogram::{BOUNDS_MS, Counts, Sizes, Times};
-pub(crate) use label::{CauseClass, RelayCause};
 
 /// A gauge of seconds.
 pub(crate) type SecondsGauge = Gauge<f64, AtomicU64>;
@@ -79,27 +76,6 @@ fn is_measured(name: &str) -> bool {
     name != "mesh_udp_drops" || crate::platform::COUNTS_UDP_DROPS
 }
 
-/// The results of the upgrades that have reached this node for a session of another.
-#[derive(Default)]
-pub(crate) struct SessionMoves {
-    pub(crate) moved: Counter,
-    pub(crate) relayed: By<RelayCause, Counter>,
-    pub(crate) open_relays: By<RelayCause, Gauge>,
-}
-
-impl SessionMoves {
-    fn register(registry: &mut Registry) -> SessionMoves {
-        let metrics = SessionMoves::default();
-        let help = "Sessions that moved to this node, because it received their WebSocket";
-        registry.register("sessions_moved", help, metrics.moved.clone());
-        let help = "WebSockets relayed to another node, by why their session did not move";
-        registry.register("upgrades_relayed", help, metrics.relayed.clone());
-        let help = "Open WebSockets that are relayed to another node, by why their session did not move";
-        registry.register("relayed_websockets", help, metrics.open_relays.clone());
-        metrics
-    }
-}
-
 macro_rules! metrics {
     ($($field:ident: $kind:ty = $help:literal;)*) => {
         /// Handles to all metrics. Each gauge is updated by the component that it measures; counters only increase.
@@ -114,11 +90,6 @@ macro_rules! metrics {
             pub(crate) history_replication_lag_seconds: Highest,
             pub(crate) events: Arc<events::EventNames>,
             pub(crate) recent: recent::Recent,
-            pub(crate) disconnects: By<CauseClass, Counter>,
-            pub(crate) session_moves: SessionMoves,
-            /// Filled before each scrape, so that it has only the linked workers.
-            pub(crate) worker_blocked_seconds: ByWorker,
-            pub(crate) worker_wait_seconds: ByWorkerAndEvent,
             /// The blocked time of all workers, including former ones. It is not exported.
             pub(crate) blocked_ms: Counter,
         }
@@ -148,23 +119,10 @@ macro_rules! metrics {
                 let history_replication_lag_seconds = Highest::new(threads.len());
                 let help = "How long the oldest unreplicated message has waited for its replica";
                 starling.register("history_replication_lag_seconds", help, history_replication_lag_seconds.clone());
-                let worker_blocked_seconds = ByWorker::default();
-                let help = "How long each linked worker's event loop has been blocked";
-                starling.register("worker_blocked_seconds", help, worker_blocked_seconds.clone());
-                let worker_wait_seconds = ByWorkerAndEvent::default();
-                let help = "How long a client's packet waits for each worker";
-                starling.register("worker_wait_seconds", help, worker_wait_seconds.clone());
-                let disconnects = By::<CauseClass, Counter>::default();
-                starling.register("disconnects", "Connections closed, by the cause in the trace", disconnects.clone());
-                let session_moves = SessionMoves::register(starling);
                 Metrics {
                     registry,
-                    session_moves,
-                    disconnects,
                     events,
                     recent: recent::Recent::default(),
-                    worker_blocked_seconds,
-                    worker_wait_seconds,
                     blocked_ms: Counter::default(),
                     $($field,)*
                     event_loop_lag_seconds,
@@ -183,6 +141,7 @@ metrics! {
     ping_seconds: Times = "Time from a ping to its pong, over WebSockets";
     old_connections: Gauge = "Open connections of Socket.IO 1 and 2 clients";
     connections_closed: By<CloseReason, Counter> = "Connections closed";
+    disconnects: By<CauseClass, Counter> = "Connections closed, by the cause in the trace";
     worker_crashes: Counter = "Workers that crashed, hung or became unreachable";
     handshake_errors: By<HandshakeError, Counter> = "Requests refused at the handshake, by Engine.IO code";
     handshake_duration_seconds: Times = "Time from a connection's first request until its client is connected to a namespace";
@@ -199,6 +158,9 @@ metrics! {
     forwarded_requests: ByTwo<ForwardKind, ForwardResult, Counter> = "Requests forwarded to the node that holds their session, by result";
     forwarded_upgrades: Gauge = "Open WebSockets here whose session is on another node";
     forwarded_bytes: By<Direction, Counter> = "Bytes of requests and WebSockets forwarded between nodes";
+    sessions_moved: Counter = "Sessions that moved to this node, because it received their WebSocket";
+    upgrades_relayed: By<RelayCause, Counter> = "WebSockets relayed to another node, by why their session did not move";
+    relayed_websockets: By<RelayCause, Gauge> = "Open WebSockets that are relayed to another node, by why their session did not move";
     sockets: Gauge = "Sockets: one per connection and namespace";
     packets_received: By<PacketType, Counter> = "Socket.IO packets received";
     packets_sent: By<Sent, Counter> = "Socket.IO packets sent";
@@ -232,6 +194,9 @@ metrics! {
     webhook_waiting_bytes: Gauge = "Bytes of webhook events that await delivery";
     workers: Gauge = "Workers linked to this node";
     worker_links: By<WorkerTransport, Gauge> = "Workers linked to this node, by how their links travel";
+    // These two are filled before each scrape, so that they have only the linked workers.
+    worker_blocked_seconds: ByWorker = "How long each linked worker's event loop has been blocked";
+    worker_wait_seconds: ByWorkerAndEvent = "How long a client's packet waits for each worker";
     worker_carried_links_broken: Counter = "Links of this node's own workers over QUIC that broke, stalled or overflowed";
     worker_carried_volatile_dropped: Counter = "Volatile events of this node's own workers that were dropped for a slow node";
     worker_links_ended: By<WorkerLinkEnd, Counter> = "Worker links that ended, by reason";

@@ -184,7 +184,6 @@ pub struct Opened {
 
 /// The state of one slot when the store was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SlotInventory {
     /// The highest `n` of a live record; 0 if there is none.
     pub last: u64,

@@ -18,7 +18,6 @@ use crate::{
 
 /// A record whose body does not match its checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Damage {
     /// The room key, as in [`Record::room`].
     pub room: Bytes,

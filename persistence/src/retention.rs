@@ -30,7 +30,6 @@ pub trait Retention: Send + Sync {
 
 /// The newest records of a room, up to a count and an age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Window {
     size: usize,
     ttl: Duration,

@@ -105,7 +105,7 @@ impl Dialler {
 
     /// Removes the dead members that the seeds no longer list, if the application has requested that.
     pub(super) fn forget_unlisted(&mut self, membership: &mut Membership, links: &Links<impl Handler>, now: Instant) {
-        if self.shared.forgets.load(Relaxed) {
+        if self.shared.forgets {
             let forgotten = membership.forget(|addr| self.seeds.may_list(addr), |node| links.get(node).is_some(), now);
             forgotten.into_iter().for_each(|node| self.peers.forget(node));
         }

@@ -7,7 +7,6 @@ pub(crate) type Resolution = (String, Result<Vec<SocketAddr>, String>);
 
 /// The result of the last resolution of the seeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SeedStatus {
     /// The seeds that did not resolve, each with the reason.
     pub unresolved: Vec<(String, String)>,

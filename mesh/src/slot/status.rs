@@ -45,7 +45,6 @@ pub struct Census {
 
 /// What a draining node still has to hand over, for one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Handover {
     /// Slots in which the cluster still relies on this node's copy.
     pub held: u32,

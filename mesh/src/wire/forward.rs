@@ -70,7 +70,6 @@ impl<'a> CompressedUpgrade<'a> {
 /// The head of a pipe for a WebSocket whose request has neither `User-Agent` nor `Sec-WebSocket-Extensions`. It takes
 /// the place of an [`Errand`] with [`What::Upgrade`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BareUpgrade<'a> {
     /// The client's Engine.IO session id, which is a secret.
     pub sid: &'a str,
@@ -80,11 +79,6 @@ impl<'a> BareUpgrade<'a> {
     /// The first byte of the head. No [`What`] may be encoded as it.
     const TAG: u8 = 0x50;
 
-    /// The head for this session.
-    pub fn new(sid: &'a str) -> BareUpgrade<'a> {
-        BareUpgrade { sid }
-    }
-
     /// Encodes the head.
     pub fn encode(&self) -> Bytes {
         encode_tagged(Self::TAG, self.sid)
@@ -92,14 +86,13 @@ impl<'a> BareUpgrade<'a> {
 
     /// Decodes a head. Returns `None` if it is of another kind, or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<BareUpgrade<'a>> {
-        decode_tagged(Self::TAG, bytes).map(BareUpgrade::new)
+        decode_tagged(Self::TAG, bytes).map(|sid| BareUpgrade { sid })
     }
 }
 
 /// The head of a pipe on which the node that has received an upgrade requests the session itself. The application
 /// defines what follows.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MoveRequest<'a> {
     /// The client's Engine.IO session id, which is a secret.
     pub sid: &'a str,
@@ -109,11 +102,6 @@ impl<'a> MoveRequest<'a> {
     /// The first byte of the head. No [`What`] may be encoded as it.
     const TAG: u8 = 0x41;
 
-    /// The request for the session with this id.
-    pub fn new(sid: &'a str) -> MoveRequest<'a> {
-        MoveRequest { sid }
-    }
-
     /// Encodes the head.
     pub fn encode(&self) -> Bytes {
         encode_tagged(Self::TAG, self.sid)
@@ -121,7 +109,7 @@ impl<'a> MoveRequest<'a> {
 
     /// Decodes a head. Returns `None` if it is of another kind, or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<MoveRequest<'a>> {
-        decode_tagged(Self::TAG, bytes).map(MoveRequest::new)
+        decode_tagged(Self::TAG, bytes).map(|sid| MoveRequest { sid })
     }
 }
 
@@ -228,7 +216,7 @@ mod tests {
 
     #[test]
     fn the_encoding_of_a_bare_upgrade_is_stable_and_is_no_other_head() {
-        let (head, bytes) = (BareUpgrade::new("abc"), b"\x50\x03abc");
+        let (head, bytes) = (BareUpgrade { sid: "abc" }, b"\x50\x03abc");
         assert_eq!(head.encode()[..], bytes[..]);
         assert!(BareUpgrade::decode(bytes) == Some(head) && BareUpgrade::decode(b"\x02\x03abc").is_none());
         assert!(Errand::decode(bytes).is_err() && CompressedUpgrade::decode(bytes).is_none());
@@ -236,7 +224,7 @@ mod tests {
 
     #[test]
     fn the_encoding_of_a_move_request_is_stable_and_is_no_other_head() {
-        let (head, bytes) = (MoveRequest::new("abc"), b"\x41\x03abc");
+        let (head, bytes) = (MoveRequest { sid: "abc" }, b"\x41\x03abc");
         assert_eq!(head.encode()[..], bytes[..]);
         assert!(MoveRequest::decode(bytes) == Some(head));
         assert!(Errand::decode(bytes).is_err() && CompressedUpgrade::decode(bytes).is_none());

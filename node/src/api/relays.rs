@@ -41,7 +41,7 @@ impl RelayReport {
     }
 
     fn of_node(node: &NodeState) -> RelayReport {
-        let open = |cause: &RelayCause| node.metrics.session_moves.open_relays.of(*cause).get().unsigned_abs();
+        let open = |cause: &RelayCause| node.metrics.relayed_websockets.of(*cause).get().unsigned_abs();
         let counts = RelayCause::ALL.iter().map(|cause| (cause.as_str().to_owned(), open(cause)));
         RelayReport {
             websockets: node.metrics.connections.of(Transport::WebSocket).get().unsigned_abs(),

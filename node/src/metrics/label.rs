@@ -242,7 +242,6 @@ label! {
 
 label! {
     /// What a client must have in common with the client of the session that it requests.
-    #[non_exhaustive]
     Credential as "credential" {
         User = "user", "The user that the node has authenticated.";
         Auth = "auth", "The `auth` object.";

@@ -68,7 +68,7 @@ pub(super) async fn take(shard: &Rc<Shard>, sid: Sid) -> Result<Sid, RelayCause>
     if sid.revision() != Revision::V4 {
         return Err(RelayCause::Client);
     }
-    let head = MoveRequest::new(&sid.to_string()).encode();
+    let head = MoveRequest { sid: &sid.to_string() }.encode();
     let pipe = edge::open_pipe(context, sid, PipeUse::Brief, head).await.map_err(|_| RelayCause::Unavailable)?;
     context.move_policy.note_crossing();
     let received = timeout(MOVE_TIMEOUT, receive(&pipe)).await.map_err(|_| RelayCause::Unavailable)?;
@@ -82,7 +82,7 @@ pub(super) async fn take(shard: &Rc<Shard>, sid: Sid) -> Result<Sid, RelayCause>
     let opened = opened?;
     match timeout(PATIENCE, receive(&pipe)).await {
         Ok(Some(Step::Moved)) => {
-            context.metrics.session_moves.moved.inc();
+            context.metrics.sessions_moved.inc();
             Ok(opened)
         }
         Ok(Some(Step::Stays(cause))) => {

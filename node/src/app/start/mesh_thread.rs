@@ -59,11 +59,13 @@ pub(super) fn bind(
     let mut settings = mesh::Config::new(node, &cluster.node, generation, keys.clone(), listen);
     settings.advertise = advertised(config);
     settings.seeds.clone_from(&cluster.seeds);
+    settings.zone.clone_from(&cluster.zone);
+    settings.refuses_other_services = config.has_cluster_variable();
     if config.is_instance() {
+        settings.forgets_unlisted = true;
         settings.timings.seed_retry = INSTANCE_SEED_INTERVAL;
         settings.timings.seed_refresh = INSTANCE_SEED_INTERVAL;
     }
-    let zone = config.cluster.zone.clone();
     let (bound, binding) = mpsc::channel();
     let (context, contexts) = mpsc::channel();
     let end = end.clone();
@@ -72,7 +74,7 @@ pub(super) fn bind(
         let _ended = ended;
         let runtime = runtime::single_threaded()?;
         LocalSet::new().block_on(&runtime, async move {
-            let driver = mesh::bind_in_zone(settings, &zone)?;
+            let driver = mesh::bind(settings)?;
             // The send fails only if the thread that starts the node has aborted startup.
             let _ = bound.send(driver.handle());
             match contexts.recv() {
@@ -102,12 +104,6 @@ fn advertised(config: &NodeConfig) -> Option<SocketAddr> {
 
 async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: CancellationToken) -> anyhow::Result<()> {
     context.threads.register(context.threads.mesh());
-    if context.settings().config.is_instance() {
-        driver.handle().forget_unlisted_members();
-    }
-    if context.settings().config.has_cluster_variable() {
-        driver.refuse_other_services();
-    }
     let heartbeats = async {
         loop {
             context.health.beat(context.threads.mesh(), clock::now());

@@ -4,7 +4,6 @@ use super::Label;
 
 label! {
     /// What a node has evicted to stay within its memory budget.
-    #[non_exhaustive]
     Evicted as "kind" {
         Journal = "journal", "Operations that a disconnected session may need.";
         Cache = "cache", "Copies of stored messages, which are then read from the store.";

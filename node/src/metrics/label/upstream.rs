@@ -4,7 +4,6 @@ use super::Label;
 
 label! {
     /// The result of a request for the upstream.
-    #[non_exhaustive]
     UpstreamResult as "result" {
         Answered = "answered", "The application responded, with any status.";
         Failed = "failed", "The application was unreachable or sent no valid response: 502.";

@@ -27,7 +27,6 @@ label! {
 
 label! {
     /// Why a worker's client may have missed events, so that its connection was closed.
-    #[non_exhaustive]
     WorkerGap as "cause" {
         Room = "room", "The node may have missed events of the HTTP API or the Redis bridge for one of the client's rooms.";
         NodeLink = "node_link", "An event for the client's socket id was sent while the link between two nodes was broken or full.";
@@ -56,7 +55,6 @@ label! {
 
 label! {
     /// How the move of a connection to another worker ended. Unless it was resumed, the node closed its transport.
-    #[non_exhaustive]
     WorkerMove as "result" {
         Resumed = "resumed", "Another worker resumed the connection.";
         Refused = "refused", "The new worker's middleware refused the connection.";
@@ -67,7 +65,6 @@ label! {
 
 label! {
     /// How an `online` or `offline` event ended. Unless it was handled, the node sends the user's status again.
-    #[non_exhaustive]
     StatusResult as "result" {
         Handled = "handled", "The worker's handlers succeeded.";
         Failed = "failed", "A handler failed.";
@@ -78,7 +75,6 @@ label! {
 
 label! {
     /// How a worker's link reaches this node.
-    #[non_exhaustive]
     WorkerTransport as "transport" {
         Local = "local", "The worker is a process of this instance.";
         Quic = "quic", "The worker's own node carries the link over the mesh.";
@@ -88,7 +84,6 @@ label! {
 
 label! {
     /// How the replay for one join ended. The socket receives the room's live events in every case.
-    #[non_exhaustive]
     ReplayResult as "result" {
         Sent = "sent", "The socket received the room's old events, if it had any.";
         Returning = "returning", "The client had reconnected, and needed none.";

@@ -171,7 +171,7 @@ pub(crate) async fn upgrade(
         }
         let id = &sid.to_string();
         let compressed = window.map(|window| CompressedUpgrade { window_bits: window.bits(), sid: id }.encode());
-        if let Some(head) = compressed.or_else(|| is_bare.then(|| BareUpgrade::new(id).encode())) {
+        if let Some(head) = compressed.or_else(|| is_bare.then(|| BareUpgrade { sid: id }.encode())) {
             match finish(open_pipe(context, sid, PipeUse::Lasting, head).await?, window.is_some()).await {
                 // That node does not compress.
                 Err(ForwardError::Lost) => {}
@@ -202,13 +202,13 @@ pub(crate) async fn relay_websocket(
         fn drop(&mut self) {
             self.0.with(|gateway| gateway.remove_relay(self.1));
             self.0.context().metrics.forwarded_upgrades.dec();
-            self.0.context().metrics.session_moves.open_relays.of(self.2).dec();
+            self.0.context().metrics.relayed_websockets.of(self.2).dec();
         }
     }
     let metrics = &shard.context().metrics;
     metrics.forwarded_upgrades.inc();
-    metrics.session_moves.relayed.of(cause).inc();
-    metrics.session_moves.open_relays.of(cause).inc();
+    metrics.upgrades_relayed.of(cause).inc();
+    metrics.relayed_websockets.of(cause).inc();
     let _carrying = shard.context().shutdown.carried().websocket();
     let _open = Open(&shard, shard.with(|gateway| gateway.add_relay(sid)), cause);
     relay::run(&pipe, client).await;

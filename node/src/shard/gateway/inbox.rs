@@ -54,7 +54,7 @@ impl Gateway {
                     return;
                 }
                 self.with_session(&sid, now, |session| {
-                    session.handle_get_aborted(now);
+                    session.handle_get_aborted();
                     if lost {
                         session.close(CloseReason::TransportError, now);
                     }
@@ -79,7 +79,7 @@ impl Gateway {
                 if let Some((key, why)) = self.clients.find_session(&sid).zip(why) {
                     self.explain_close(key, why);
                 }
-                self.with_session(&sid, now, |session| session.handle_post_aborted(now));
+                self.with_session(&sid, now, |session| session.handle_post_aborted());
             }
             HttpMessage::Find { sid, arrival, reply } => {
                 let exists = self.clients.find_session(&sid).is_some();

@@ -162,7 +162,7 @@ impl Session {
     }
 
     /// Handles a POST whose body was incomplete or too large. The session stays open.
-    pub fn handle_post_aborted(&mut self, _now: Instant) {
+    pub fn handle_post_aborted(&mut self) {
         self.polling.end_post();
     }
 

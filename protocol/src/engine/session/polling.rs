@@ -45,7 +45,7 @@ impl Session {
 
     /// Handles a poll that the client aborted. Its response may be lost, so the session is closed. After
     /// [`Session::tolerate_violations`] it stays open, and the driver must close it if a response has been lost.
-    pub fn handle_get_aborted(&mut self, _now: Instant) {
+    pub fn handle_get_aborted(&mut self) {
         if std::mem::take(&mut self.polling.get_open) && !self.is_tolerant {
             self.finish(CloseReason::TransportError);
         }

@@ -124,7 +124,7 @@ fn a_closing_session_ends_with_the_reason_it_was_closed_for() {
     rig.session.close(CloseReason::Draining, rig.now);
     rig.poll();
     rig.get();
-    rig.session.handle_get_aborted(rig.now);
+    rig.session.handle_get_aborted();
     assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::Draining)));
 }
 

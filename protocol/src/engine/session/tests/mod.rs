@@ -134,7 +134,7 @@ impl Rig {
         self.session.close(CloseReason::ServerClose, self.now);
         self.ws("4too late");
         self.session.handle_websocket_closed(true, self.now);
-        self.session.handle_get_aborted(self.now);
+        self.session.handle_get_aborted();
         self.session.handle_timeout(self.now);
         assert_eq!(self.outputs(), [], "nothing follows the end");
     }

@@ -122,7 +122,7 @@ fn a_get_and_a_post_may_be_open_together() {
 fn an_aborted_poll_closes_the_session() {
     let mut rig = Rig::polling();
     rig.get();
-    rig.session.handle_get_aborted(rig.now);
+    rig.session.handle_get_aborted();
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::TransportError)]);
     rig.assert_closed();
 }
@@ -130,7 +130,7 @@ fn an_aborted_poll_closes_the_session() {
 #[test]
 fn aborting_a_completed_poll_has_no_effect() {
     let mut rig = Rig::polling();
-    rig.session.handle_get_aborted(rig.now);
+    rig.session.handle_get_aborted();
     assert_eq!(rig.outputs(), []);
     assert!(!rig.session.is_closed());
 }
@@ -139,7 +139,7 @@ fn aborting_a_completed_poll_has_no_effect() {
 fn an_aborted_or_oversized_post_leaves_the_session_alone() {
     let mut rig = Rig::polling();
     rig.session.handle_post_started().unwrap();
-    rig.session.handle_post_aborted(rig.now);
+    rig.session.handle_post_aborted();
     assert_eq!(rig.post("4a"), Ok(()));
     rig.get();
     rig.session.send(text("b"));

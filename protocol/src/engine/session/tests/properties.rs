@@ -64,7 +64,7 @@ impl Model {
             Step::Get => self.open_polls += usize::from(self.rig.session.handle_get(now).is_ok()),
             Step::AbortGet => {
                 self.drain();
-                self.rig.session.handle_get_aborted(now);
+                self.rig.session.handle_get_aborted();
                 self.open_polls = 0;
             }
             Step::ReleaseGet => self.rig.session.handle_get_released(),
@@ -76,7 +76,7 @@ impl Model {
             }
             Step::PostText(text) => drop(self.rig.post(text)),
             Step::StartPost => drop(self.rig.session.handle_post_started()),
-            Step::AbortPost => self.rig.session.handle_post_aborted(now),
+            Step::AbortPost => self.rig.session.handle_post_aborted(),
             Step::OpenWebSocket => drop(self.rig.session.handle_websocket_opened(now)),
             Step::WebSocket("4") => {
                 self.rig.ws(&format!("4{}", self.posted));

@@ -26,7 +26,7 @@ fn a_poll_takes_the_place_of_a_pending_one() {
 fn the_packets_after_an_aborted_poll_wait_for_the_next() {
     let mut rig = tolerant(Rig::polling());
     rig.get();
-    rig.session.handle_get_aborted(rig.now);
+    rig.session.handle_get_aborted();
     rig.session.send(text("a"));
     assert_eq!(rig.outputs(), []);
     assert_eq!(rig.poll(), [body("4a")]);
