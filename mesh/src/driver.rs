@@ -75,7 +75,7 @@ pub fn bind(config: Config) -> Result<Driver, BindError> {
         view: ArcSwap::new(membership.view()),
         keys: ArcSwap::from_pointee(config.keys.clone()),
         address: bound.address,
-        buffers: (bound.receive_buffer, bound.send_buffer),
+        receive_buffer: bound.receive_buffer,
         seeds: None.into(),
         seeking: false.into(),
         forgets: config.forgets_unlisted,

@@ -80,24 +80,14 @@ pub struct LinkInfo {
     pub lanes: [LaneInfo; LANES as usize],
     /// UDP datagrams of all kinds sent for this link.
     pub sent_packets: u64,
-    /// UDP datagrams received for this link.
-    pub received_packets: u64,
     /// QUIC packets counted as lost.
     pub lost_packets: u64,
-}
-
-impl LinkInfo {
-    /// The sum of one counter over all lanes.
-    pub fn sum(&self, counter: impl Fn(&LaneInfo) -> u64) -> u64 {
-        self.lanes.iter().map(counter).sum()
-    }
 }
 
 impl Mesh {
     /// Queues a frame for a lane of a node; on an error nothing was queued.
     pub fn send(&self, to: NodeId, lane: u8, frame: Bytes) -> Result<(), SendError> {
-        let links = self.shared.links.load();
-        self.count_if_full(links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send(lane, frame)))
+        self.shared.links.load().get(&to).ok_or(SendError::NoLink).and_then(|link| link.send(lane, frame))
     }
 
     /// Queues several frames in order, loading the table of links only once. Frames for the same lane are sent
@@ -106,8 +96,7 @@ impl Mesh {
         let links = self.shared.links.load();
         let mut failures = Vec::new();
         for (index, (to, lane, frame)) in batch.into_iter().enumerate() {
-            let sent = links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send(lane, frame));
-            if let Err(error) = self.count_if_full(sent) {
+            if let Err(error) = links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send(lane, frame)) {
                 failures.push((index, error));
             }
         }
@@ -119,8 +108,7 @@ impl Mesh {
     pub fn send_spare(&self, batch: Vec<(NodeId, u8, Bytes)>) -> usize {
         let links = self.shared.links.load();
         let lost = |(to, lane, frame): (NodeId, u8, Bytes)| {
-            let sent = links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send_spare(lane, frame));
-            self.count_if_full(sent).is_err()
+            links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send_spare(lane, frame)).is_err()
         };
         batch.into_iter().map(lost).filter(|lost| *lost).count()
     }
@@ -272,17 +260,7 @@ impl Mesh {
 
     /// Counters for metrics.
     pub fn stats(&self) -> Stats {
-        let bytes = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
-        let (receive, send) = self.shared.buffers;
-        let (receive_buffer, send_buffer) = (bytes(receive), bytes(send));
-        Stats { receive_buffer, send_buffer, ..self.shared.counters.read() }
-    }
-
-    fn count_if_full(&self, sent: Result<(), SendError>) -> Result<(), SendError> {
-        if sent == Err(SendError::Full) {
-            count(&self.shared.counters.frames_refused);
-        }
-        sent
+        Stats { receive_buffer: self.shared.receive_buffer as u64, ..self.shared.counters.read() }
     }
 }
 
@@ -294,7 +272,6 @@ fn missing(node: NodeId, addr: SocketAddr) -> LinkInfo {
         rtt: Duration::ZERO,
         lanes: Default::default(),
         sent_packets: 0,
-        received_packets: 0,
         lost_packets: 0,
     }
 }
@@ -305,7 +282,6 @@ fn info(link: &Link) -> LinkInfo {
         state: LinkState::Up,
         rtt: stats.path.rtt,
         sent_packets: stats.udp_tx.datagrams,
-        received_packets: stats.udp_rx.datagrams,
         lost_packets: stats.path.lost_packets,
         ..missing(link.node(), link.remote())
     };

@@ -148,11 +148,6 @@ impl Membership {
         self.left
     }
 
-    /// The most recent lag of the local timers, while failure detection is paused because of it.
-    pub(crate) fn lag(&self, now: Instant) -> Option<Duration> {
-        self.timers.lag(now)
-    }
-
     /// The number of times a member failed both the direct and the indirect probe.
     pub(crate) fn probes_failed(&self) -> u64 {
         self.probes_failed

@@ -21,7 +21,7 @@ pub(crate) struct Shared {
     pub(crate) view: ArcSwap<View>,
     pub(crate) keys: ArcSwap<ClusterKeys>,
     pub(crate) address: SocketAddr,
-    pub(crate) buffers: (usize, usize),
+    pub(crate) receive_buffer: usize,
     pub(crate) seeds: ArcSwapOption<SeedStatus>,
     /// Whether the application misses peers, so that the seeds are retried quickly.
     pub(crate) seeking: AtomicBool,

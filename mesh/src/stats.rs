@@ -7,8 +7,6 @@ use crate::refusals::{RefusalReason, Refusals};
 /// Counters of the whole mesh since start, for metrics.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Stats {
-    /// Links that came up.
-    pub links_up: u64,
     /// Links that broke or were replaced.
     pub links_down: u64,
     /// Outbound connection attempts.
@@ -17,28 +15,12 @@ pub struct Stats {
     pub dials_failed: u64,
     /// Inbound connections whose handshake failed.
     pub accepts_failed: u64,
-    /// Inbound connections refused because too many handshakes were pending.
-    pub accepts_refused: u64,
-    /// Gossip packets sent.
-    pub gossip_sent: u64,
-    /// Gossip packets received.
-    pub gossip_received: u64,
-    /// Gossip packets dropped because there was no link to their destination.
-    pub gossip_unsent: u64,
     /// Gossip packets or rosters that could not be decoded.
     pub gossip_malformed: u64,
-    /// Rosters exchanged.
-    pub rosters: u64,
-    /// Views published.
-    pub views: u64,
     /// Times this node rejoined after the cluster had declared it down.
     pub renewals: u64,
     /// Times a member failed both the direct and the indirect probe.
     pub probes_failed: u64,
-    /// The timer lag, in milliseconds, that paused failure detection; zero while it is not paused.
-    pub lag_ms: u64,
-    /// Frames refused because a lane was full.
-    pub frames_refused: u64,
     /// Frames of an unknown kind or version that the sender marked as skippable.
     pub frames_skipped: u64,
     /// Bytes sent through pipes.
@@ -49,8 +31,6 @@ pub struct Stats {
     pub refused: [u64; RefusalReason::ALL.len()],
     /// Receive buffer the kernel granted, in bytes.
     pub receive_buffer: u64,
-    /// Send buffer the kernel granted, in bytes.
-    pub send_buffer: u64,
 }
 
 macro_rules! counters {
@@ -71,22 +51,13 @@ macro_rules! counters {
 }
 
 counters!(
-    links_up,
     links_down,
     dials,
     dials_failed,
     accepts_failed,
-    accepts_refused,
-    gossip_sent,
-    gossip_received,
-    gossip_unsent,
     gossip_malformed,
-    rosters,
-    views,
     renewals,
     probes_failed,
-    lag_ms,
-    frames_refused,
     frames_skipped,
     pipe_bytes_sent,
     pipe_bytes_received
@@ -107,11 +78,4 @@ pub(crate) fn add(counter: &AtomicU64, number: usize) {
 /// Increments a counter.
 pub(crate) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Relaxed);
-}
-
-impl Stats {
-    /// The number of refusals with this reason.
-    pub fn refused_for(&self, reason: RefusalReason) -> u64 {
-        self.refused[reason as usize]
-    }
 }

@@ -276,10 +276,9 @@ impl Queue {
         }
         let confirmed = state.confirmations.partition_point(|(accepted, _)| *accepted <= durable);
         let confirmed: Vec<_> = state.confirmations.drain(..confirmed).collect();
-        let messages = || done.iter().filter_map(|(write, _)| write.message());
+        let messages = done.iter().filter_map(|(write, _)| write.message());
         let counters = &self.counters;
-        counters.appended_records.fetch_add(messages().count() as u64, Ordering::Relaxed);
-        counters.appended_bytes.fetch_add(messages().map(|record| record.body.len() as u64).sum(), Ordering::Relaxed);
+        counters.appended_records.fetch_add(messages.count() as u64, Ordering::Relaxed);
         counters.queue_bytes.fetch_sub(done.iter().map(|(_, cost)| cost).sum(), Ordering::Relaxed);
         drop(state);
         confirmed.into_iter().for_each(|(_, reply)| reply(true));

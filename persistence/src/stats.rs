@@ -15,8 +15,6 @@ pub const COMMIT_BOUNDS_MS: [u64; 12] = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 
 pub struct Stats {
     /// Records that became durable.
     pub appended_records: u64,
-    /// Body bytes that became durable.
-    pub appended_bytes: u64,
     /// Gauge: bytes accepted and not yet durable, with bookkeeping.
     pub queue_bytes: u64,
     /// Gauge: bytes that live records take in the files, with their keys and checksums.
@@ -29,8 +27,6 @@ pub struct Stats {
     pub commits: [u64; COMMIT_BOUNDS_MS.len() + 1],
     /// Time spent in commits, in microseconds.
     pub commit_micros: u64,
-    /// The longest commit so far, in microseconds.
-    pub commit_max_micros: u64,
     /// Errors of the disk, each followed by attempts to open it again.
     pub errors: u64,
     /// Times the store was opened again after an error.
@@ -51,14 +47,12 @@ pub struct Stats {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) appended_records: AtomicU64,
-    pub(crate) appended_bytes: AtomicU64,
     pub(crate) queue_bytes: AtomicUsize,
     pub(crate) live_bytes: AtomicU64,
     pub(crate) disk_bytes: AtomicU64,
     pub(crate) free_bytes: AtomicU64,
     commits: [AtomicU64; COMMIT_BOUNDS_MS.len() + 1],
     commit_micros: AtomicU64,
-    commit_max_micros: AtomicU64,
     pub(crate) errors: AtomicU64,
     pub(crate) reopens: AtomicU64,
     pub(crate) damaged: AtomicU64,
@@ -78,7 +72,6 @@ impl Counters {
         let bucket = COMMIT_BOUNDS_MS.iter().position(|bound| micros <= bound * 1000).unwrap_or(COMMIT_BOUNDS_MS.len());
         self.commits[bucket].fetch_add(1, Relaxed);
         self.commit_micros.fetch_add(micros, Relaxed);
-        self.commit_max_micros.fetch_max(micros, Relaxed);
     }
 
     pub(crate) fn open_took(&self, time: Duration) {
@@ -88,14 +81,12 @@ impl Counters {
     pub(crate) fn snapshot(&self) -> Stats {
         Stats {
             appended_records: self.appended_records.load(Relaxed),
-            appended_bytes: self.appended_bytes.load(Relaxed),
             queue_bytes: u64::try_from(self.queue_bytes.load(Relaxed)).unwrap_or(u64::MAX),
             live_bytes: self.live_bytes.load(Relaxed),
             disk_bytes: self.disk_bytes.load(Relaxed),
             free_bytes: self.free_bytes.load(Relaxed),
             commits: std::array::from_fn(|bucket| self.commits[bucket].load(Relaxed)),
             commit_micros: self.commit_micros.load(Relaxed),
-            commit_max_micros: self.commit_max_micros.load(Relaxed),
             errors: self.errors.load(Relaxed),
             reopens: self.reopens.load(Relaxed),
             damaged: self.damaged.load(Relaxed),
@@ -117,6 +108,6 @@ mod tests {
         [1, 1000, 1001, 900_000, 5_000_000].into_iter().for_each(|us| counters.commit_took(Duration::from_micros(us)));
         let stats = counters.snapshot();
         assert_eq!(stats.commits, [2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1]);
-        assert_eq!((stats.commit_max_micros, stats.commit_micros), (5_000_000, 5_902_002));
+        assert_eq!(stats.commit_micros, 5_902_002);
     }
 }

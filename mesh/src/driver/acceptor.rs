@@ -11,7 +11,6 @@ use crate::{
     endpoint::HALF_OPEN,
     handshake::{self, Direction},
     input::Input,
-    stats::count,
 };
 
 /// Accepts inbound connections and runs their handshakes, until the endpoint closes. Above [`HALF_OPEN`] pending
@@ -21,7 +20,6 @@ pub(super) async fn run<H: Handler>(context: Context<H>, endpoint: Endpoint, tim
     while let Some(incoming) = endpoint.accept().await {
         let crowded = permits.available_permits() < HALF_OPEN;
         let Ok(permit) = permits.clone().try_acquire_owned() else {
-            count(&context.shared.counters.accepts_refused);
             context.shared.counters.refusals.count(RefusalReason::Crowded);
             incoming.refuse();
             continue;

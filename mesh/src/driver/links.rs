@@ -50,7 +50,6 @@ impl<H: Handler> Links<H> {
             self.notify_down(&old, "replaced by a new connection");
         }
         self.publish();
-        count(&self.context.shared.counters.links_up);
         tracing::info!(node = %peer.node, generation = peer.generation, name = %peer.name, "link up");
         self.context.handler.handle(Event::LinkUp { node: peer.node, generation: peer.generation });
     }

@@ -84,9 +84,7 @@ impl<H: Handler> State<H> {
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         self.membership.handle_timeout(now);
-        let (lag, counters) = (self.membership.lag(now).unwrap_or_default().as_millis(), &self.context.shared.counters);
-        counters.lag_ms.store(u64::try_from(lag).unwrap_or(u64::MAX), Relaxed);
-        counters.probes_failed.store(self.membership.probes_failed(), Relaxed);
+        self.context.shared.counters.probes_failed.store(self.membership.probes_failed(), Relaxed);
         match &mut self.leaving {
             Some(leaving) => {
                 if leaving.close_at.is_some_and(|at| at <= now) {
@@ -107,7 +105,6 @@ impl<H: Handler> State<H> {
             Input::Failed { failure, direction } => return self.handle_failed(failure, direction, now),
             Input::Closed { link, error } => return self.handle_ended(&link, error, now),
             Input::Packet(packet) => {
-                count(&self.context.shared.counters.gossip_received);
                 if let Err(error) = self.membership.handle_packet(&packet, now) {
                     self.refuse_gossip(&error);
                 }
@@ -142,7 +139,6 @@ impl<H: Handler> State<H> {
             Output::PushPull { with } => self.push_pull(with),
             Output::Changed => self.handle_members(now),
             Output::View(view) => {
-                count(&self.context.shared.counters.views);
                 tracing::info!(version = view.version, members = ?owners(&view.members), "cluster view");
                 self.context.shared.view.store(view.clone());
                 self.context.handler.handle(Event::View(view));
@@ -174,17 +170,14 @@ impl<H: Handler> State<H> {
 
     fn gossip(&mut self, to: &Identity, packet: Bytes, now: Instant) {
         if let Some(link) = self.links.get(to.node) {
-            count(&self.context.shared.counters.gossip_sent);
             link.gossip(packet, &self.context.tracker);
             return;
         }
-        count(&self.context.shared.counters.gossip_unsent);
         self.dialler.handle_wanted(to.node, now);
     }
 
     fn push_pull(&self, with: NodeId) {
         let Some(link) = self.links.get(with) else { return };
-        count(&self.context.shared.counters.rosters);
         let (inputs, limit) = (self.context.inputs.clone(), self.config.timings.dial_timeout);
         self.context.tracker.spawn(link_tasks::push_pull(inputs, link.clone(), self.membership.roster(), limit));
     }

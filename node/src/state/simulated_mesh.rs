@@ -95,8 +95,8 @@ impl Mesh {
     /// The open links, all of which are fast.
     pub(crate) fn links(&self) -> Vec<LinkInfo> {
         let (state, addr, rtt) = (LinkState::Up, ([0; 4], 0).into(), Duration::from_millis(1));
-        let (lanes, sent_packets, received_packets, lost_packets) = Default::default();
-        let info = |&node| LinkInfo { node, state, addr, rtt, lanes, sent_packets, received_packets, lost_packets };
+        let (lanes, sent_packets, lost_packets) = Default::default();
+        let info = |&node| LinkInfo { node, state, addr, rtt, lanes, sent_packets, lost_packets };
         self.0.links.lock().unwrap().keys().map(info).collect()
     }
 

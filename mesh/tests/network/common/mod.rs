@@ -188,7 +188,7 @@ impl Node {
     }
 
     pub(crate) fn refused(&self, reason: RefusalReason) -> u64 {
-        self.mesh.stats().refused_for(reason)
+        self.mesh.stats().refused[reason as usize]
     }
 
     /// Sends the frame until the lane stays full, and returns how often it was accepted.
