@@ -34,7 +34,6 @@ use std::{
 use anyhow::Context as _;
 use futures_util::future::OptionFuture;
 use mesh::RunError;
-use persistence::AppendError;
 use tokio::{
     net::TcpListener,
     signal::unix::{Signal, SignalKind, signal},
@@ -80,9 +79,6 @@ pub(crate) use supervisor::{ApplicationExit, place_store};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long shutdown waits for the remaining webhooks to be delivered.
 const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause between retries while the store's queue is full at shutdown. `SAVE_ATTEMPTS` limits the retries.
-const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(20);
-const SAVE_ATTEMPTS: u32 = 250;
 
 /// Runs a node until SIGTERM or SIGINT. On SIGHUP, it reads the configuration's sources again.
 ///
@@ -212,7 +208,7 @@ async fn stop_waiting(context: &Context, node: Node) -> anyhow::Result<()> {
 /// Cleans up when the mesh stopped before any client was served, for example because another process already runs with
 /// this node's identity.
 async fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
-    let saved = save_slots(context, node.saved_slots()).await;
+    let saved = save_slots(context, node.saved_slots());
     let closed = saved.and(context.store.close().context("the store was not closed cleanly"));
     let ended = node.mesh.map_or(Ok(()), join_mesh);
     let later = ended.as_ref().err().and_then(|error| error.downcast_ref::<RunError>()?.later_generation());
@@ -321,7 +317,7 @@ async fn stop(
     let left = mesh.map_or(Ok(()), join_mesh);
     // Flush acknowledged messages even if an earlier step failed.
     let stored = match saved {
-        Ok(saved) => save_slots(context, saved).await,
+        Ok(saved) => save_slots(context, saved),
         Err(error) => Err(error),
     };
     drain::flush_store(context).await;
@@ -358,17 +354,7 @@ fn panic_message(panic: &dyn Any) -> &str {
     formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
-/// Saves the state of every slot. Retries while the store's queue is full, which may last for a commit or two.
-async fn save_slots(context: &Context, saved: SavedSlots) -> anyhow::Result<()> {
-    for (slot, value) in saved {
-        let mut attempts = 0;
-        while let Err(error) = context.store.put_meta(slot, value.clone()) {
-            attempts += 1;
-            if error != AppendError::QueueFull || attempts > SAVE_ATTEMPTS {
-                return Err(error).context("the state of a slot was not kept: writing it to the store failed");
-            }
-            sleep(SAVE_RETRY_PAUSE).await;
-        }
-    }
-    Ok(())
+fn save_slots(context: &Context, saved: SavedSlots) -> anyhow::Result<()> {
+    let written = saved.into_iter().try_for_each(|(slot, value)| context.store.put_meta(slot, value));
+    written.context("the state of a slot was not kept: writing it to the store failed")
 }

@@ -39,17 +39,13 @@ pub enum OpenError {
 }
 
 /// Why a write such as [`crate::Store::append`] or [`crate::Store::put_meta`] was refused. No part of it was accepted.
-/// The arguments are dropped, so keep a clone to retry; bodies are reference-counted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The disk is too slow or unavailable. Retry later, or continue without storing the records.
-    #[error("the store's queue is full")]
-    QueueFull,
-    /// A room key exceeds [`crate::ROOM_BYTES_MAX`], a record is larger than the whole queue, or a marker exceeds
-    /// [`crate::MARKER_BYTES_MAX`]. Do not retry.
+    /// A room key exceeds [`crate::ROOM_BYTES_MAX`], a body exceeds 1 GiB, or a marker exceeds
+    /// [`crate::MARKER_BYTES_MAX`].
     #[error("a record is larger than the store accepts")]
     TooLarge,
-    /// A room key is empty. Do not retry.
+    /// A room key is empty.
     #[error("a record has no room")]
     Unnamed,
     /// The store was closed.

@@ -104,9 +104,6 @@ pub struct Config {
     pub max_bytes: u64,
     /// How long an accepted record may wait for its group commit.
     pub commit_interval: Duration,
-    /// The limit on bytes that are accepted but not yet durable. Beyond it, appends fail with
-    /// [`AppendError::QueueFull`].
-    pub queue_bytes: usize,
     /// How long sled may take to open a small database on a disk that responds, before that database counts as damaged;
     /// at least ten seconds. Loading the history has no time limit.
     pub open_timeout: Duration,
@@ -122,7 +119,6 @@ impl Config {
             retention: Duration::from_secs(600),
             max_bytes: 512 * 1024 * 1024,
             commit_interval: Duration::from_millis(50),
-            queue_bytes: 8 * 1024 * 1024,
             open_timeout: Duration::from_secs(20),
             cache_bytes: 32 * 1024 * 1024,
         }
@@ -140,8 +136,6 @@ pub enum Kind {
         retention: Duration,
         /// The memory limit for history.
         max_bytes: u64,
-        /// The same as [`Config::queue_bytes`].
-        queue_bytes: usize,
     },
 }
 

@@ -136,16 +136,13 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Accepts all writes or none. With a `limit` it refuses them if more bytes than that would be queued.
-    pub(crate) fn push(&self, writes: Vec<Write>, limit: Option<usize>) -> Result<(), AppendError> {
+    /// Accepts all writes or none.
+    pub(crate) fn push(&self, writes: Vec<Write>) -> Result<(), AppendError> {
         let cost: usize = writes.iter().map(Write::cost).sum();
         let has_forget = writes.iter().any(Write::is_forget);
         let mut state = lock(&self.state);
         if state.stop.is_some() {
             return Err(AppendError::Closed);
-        }
-        if limit.is_some_and(|limit| self.counters.queue_bytes.load(Ordering::Relaxed) + cost > limit) {
-            return Err(AppendError::QueueFull);
         }
         self.counters.queue_bytes.fetch_add(cost, Ordering::Relaxed);
         state.writes.extend(writes.into_iter().map(|write| (write.cost(), write)).map(|(cost, write)| (write, cost)));

@@ -73,13 +73,12 @@ fn open_kind(kind: Kind, rooms: Option<Arc<dyn Retention>>, now_ms: u64) -> Resu
             crate::fsutil::create_private_dir(&dir)
                 .map_err(|source| OpenError::Directory { dir: dir.clone(), source })?;
             let budget = Budget::new(config.retention, config.max_bytes);
-            let settings =
-                Settings { budget, commit_interval: config.commit_interval, queue_bytes: config.queue_bytes, tick };
+            let settings = Settings { budget, commit_interval: config.commit_interval, tick };
             open_at(Box::new(Directory::new(config)), dir, settings, rooms, now_ms)
         }
-        Kind::Memory { retention, max_bytes, queue_bytes } => {
+        Kind::Memory { retention, max_bytes } => {
             let budget = Budget::new(retention, max_bytes);
-            let settings = Settings { budget, commit_interval: Duration::from_millis(1), queue_bytes, tick };
+            let settings = Settings { budget, commit_interval: Duration::from_millis(1), tick };
             open_at(Box::new(Memory::default()), PathBuf::new(), settings, rooms, now_ms)
         }
     }
@@ -112,10 +111,9 @@ pub(crate) fn open_at(
     queue.counters.quarantines.store(u64::from(quarantined.is_some()), Relaxed);
     queue.counters.errors.store(u64::from(was_rebuilt), Relaxed);
     queue.counters.open_took(clock::now().saturating_duration_since(start));
-    let (queue_bytes, inventory, stopped) = (settings.queue_bytes, found.inventory, Mutex::new(stopped));
+    let (inventory, stopped) = (found.inventory, Mutex::new(stopped));
     let store = Store(Arc::new(Handle {
         queue: Arc::clone(&queue),
-        queue_bytes,
         inventory,
         was_rebuilt,
         current: current.clone(),
@@ -136,7 +134,6 @@ pub struct Store(Arc<Handle>);
 
 struct Handle {
     queue: Arc<Queue>,
-    queue_bytes: usize,
     inventory: BTreeMap<u16, SlotInventory>,
     was_rebuilt: bool,
     current: CurrentSession,
@@ -161,24 +158,14 @@ impl Store {
     /// Accepts all of `records` or none. They are visible to reads at once and durable within the commit interval, as
     /// long as [`Store::status`] stays `Ok`; while it does not, they wait in the queue and are written later.
     ///
-    /// # Errors
-    /// See [`AppendError`]; refused records are dropped, not given back.
-    pub fn append(&self, records: Vec<Record>) -> Result<(), AppendError> {
-        let writes = to_writes(records)?;
-        if writes.iter().any(|write| write.cost() > self.0.queue_bytes) {
-            return Err(AppendError::TooLarge);
-        }
-        self.0.queue.push(writes, Some(self.0.queue_bytes))
-    }
-
-    /// Like [`Store::append`], but the queue has no limit: the caller applies backpressure from
-    /// [`Store::queued_bytes`]. A record that is larger than the whole store is evicted at once, with the earlier
-    /// records of its room.
+    /// The queue has no limit: the caller applies backpressure from [`Store::queued_bytes`]. A record that is larger
+    /// than the whole store is evicted at once, with the earlier records of its room.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or a record has an invalid room key or a body over 1 GiB.
-    pub fn append_unbounded(&self, records: Vec<Record>) -> Result<(), AppendError> {
-        self.0.queue.push(to_writes(records)?, None)
+    pub fn append(&self, records: Vec<Record>) -> Result<(), AppendError> {
+        records.iter().try_for_each(|record| check_room(&record.room).and(check_len(&record.body, BODY_BYTES_MAX)))?;
+        self.0.queue.push(records.into_iter().map(Write::Record).collect())
     }
 
     /// Requests records of a room. `reply` runs on a thread of the store and must not block. It is called exactly once
@@ -233,10 +220,10 @@ impl Store {
     /// See [`AppendError`].
     pub fn forget(&self, slot: u16, room: Bytes) -> Result<(), AppendError> {
         check_room(&room)?;
-        self.0.queue.push(vec![Write::Forget(slot, room)], Some(self.0.queue_bytes))
+        self.0.queue.push(vec![Write::Forget(slot, room)])
     }
 
-    /// Like [`Store::forget`], for the room's records at `offsets`. A full queue does not refuse it.
+    /// Like [`Store::forget`], for the room's records at `offsets`.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or the room key is invalid.
@@ -247,7 +234,7 @@ impl Store {
         offsets: &std::ops::RangeInclusive<u64>,
     ) -> Result<(), AppendError> {
         check_room(room)?;
-        self.0.queue.push(vec![Write::Forget(slot, crate::range_key::encode(room, offsets))], None)
+        self.0.queue.push(vec![Write::Forget(slot, crate::range_key::encode(room, offsets))])
     }
 
     /// Has the next sweep overwrite the bodies of the slot's records that later ones at the same offset have replaced.
@@ -259,32 +246,32 @@ impl Store {
         self.forget_range(slot, b"\xff", &(0..=0))
     }
 
-    /// Like [`Store::forget`], for all rooms of a slot and its marker. A full queue does not refuse it.
+    /// Like [`Store::forget`], for all rooms of a slot and its marker.
     ///
     /// # Errors
     /// [`AppendError::Closed`].
     pub fn forget_slot(&self, slot: u16) -> Result<(), AppendError> {
-        self.0.queue.push(vec![Write::Forget(slot, Bytes::new())], None)
+        self.0.queue.push(vec![Write::Forget(slot, Bytes::new())])
     }
 
-    /// Stores `value` for `slot`, replacing the one before, until the next [`open`] returns it in [`Opened::meta`]. A
-    /// full queue does not refuse it. In a full store it displaces the oldest history.
+    /// Stores `value` for `slot`, replacing the one before, until the next [`open`] returns it in [`Opened::meta`].
+    /// In a full store it displaces the oldest history.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or [`AppendError::TooLarge`] for more than 1 GiB.
     pub fn put_meta(&self, slot: u16, value: Bytes) -> Result<(), AppendError> {
         check_len(&value, BODY_BYTES_MAX)?;
-        self.0.queue.push(vec![Write::meta(slot, value)], None)
+        self.0.queue.push(vec![Write::meta(slot, value)])
     }
 
     /// Sets the marker of a slot. It survives restarts and crashes until it is replaced or [`Store::forget_slot`]
-    /// removes it, and it never survives a crash without the writes before it. A full queue does not refuse it.
+    /// removes it, and it never survives a crash without the writes before it.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or [`AppendError::TooLarge`] for more than [`MARKER_BYTES_MAX`] bytes.
     pub fn put_marker(&self, slot: u16, value: Bytes) -> Result<(), AppendError> {
         check_len(&value, MARKER_BYTES_MAX)?;
-        self.0.queue.push(vec![Write::Marker(slot, value)], None)
+        self.0.queue.push(vec![Write::Marker(slot, value)])
     }
 
     /// Calls `reply` exactly once: with `true` when everything accepted before is durable, or with `false` if the store
@@ -437,11 +424,6 @@ impl Store {
         }
         Err(CloseError::TimedOut)
     }
-}
-
-fn to_writes(records: Vec<Record>) -> Result<Vec<Write>, AppendError> {
-    records.iter().try_for_each(|record| check_room(&record.room).and(check_len(&record.body, BODY_BYTES_MAX)))?;
-    Ok(records.into_iter().map(Write::Record).collect())
 }
 
 /// Validates a room key. The empty key is reserved: it stands for a whole slot.

@@ -42,7 +42,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Settings {
     pub(crate) budget: Budget,
     pub(crate) commit_interval: Duration,
-    pub(crate) queue_bytes: usize,
     /// The interval of the watchdog.
     pub(crate) tick: Duration,
 }

@@ -139,7 +139,7 @@ impl Rig {
     /// A store whose watchdog never reports a stall.
     fn new() -> Rig {
         let (budget, commit_interval) = (Budget::new(NEVER, 16 * MIB), Duration::from_millis(1));
-        let settings = Settings { budget, commit_interval, queue_bytes: 64 * 1024, tick: NEVER };
+        let settings = Settings { budget, commit_interval, tick: NEVER };
         Rig { dir: tempfile::tempdir().unwrap(), faults: Arc::default(), settings }
     }
 

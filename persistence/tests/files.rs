@@ -161,7 +161,7 @@ fn eviction_is_reported_in_trimmed_through() {
 
 #[test]
 fn a_store_in_memory_forgets_everything() {
-    let kind = Kind::Memory { retention: Duration::from_secs(600), max_bytes: 1 << 20, queue_bytes: 1 << 20 };
+    let kind = Kind::Memory { retention: Duration::from_secs(600), max_bytes: 1 << 20 };
     let first = open(kind.clone(), 77).unwrap();
     first.store.append(vec![record(1, 1)]).unwrap();
     assert_eq!(read(&first.store, 1, 10).records, [record(1, 1)]);

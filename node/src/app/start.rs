@@ -46,11 +46,7 @@ use crate::{
         clock,
         mailbox::{self, mailbox},
     },
-    shard::{
-        context::{Context, STORE_QUEUE_BYTES},
-        export::Export,
-        handler::Handler,
-    },
+    shard::{context::Context, export::Export, handler::Handler},
     state::{memory, settings::Settings},
 };
 #[cfg(test)]
@@ -229,15 +225,10 @@ fn open_store(settings: &Settings) -> anyhow::Result<Opened> {
     let (config, policy) = (&settings.config, Box::new(settings.store_policy()));
     let (retention, max_bytes) = (policy.longest_ttl(), config.store.max_bytes.0);
     let kind = match config.store.kind {
-        StoreKind::Memory => {
-            Kind::Memory { retention, max_bytes: memory::history_limit(config), queue_bytes: STORE_QUEUE_BYTES }
+        StoreKind::Memory => Kind::Memory { retention, max_bytes: memory::history_limit(config) },
+        StoreKind::Sled => {
+            Kind::Sled(persistence::Config { retention, max_bytes, ..persistence::Config::new(&config.store.dir) })
         }
-        StoreKind::Sled => Kind::Sled(persistence::Config {
-            retention,
-            max_bytes,
-            queue_bytes: STORE_QUEUE_BYTES,
-            ..persistence::Config::new(&config.store.dir)
-        }),
     };
     let opened = persistence::open_with(kind, Arc::new(StoreRetention::Starting(policy)), clock::wall_ms())
         .with_context(|| format!("the store in {} could not be opened", config.store.dir.display()))?;

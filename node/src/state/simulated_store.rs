@@ -22,8 +22,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn append_unbounded(&self, records: Vec<Record>) -> Result<(), AppendError> {
-        let Some(mut model) = self.model() else { return self.real.append_unbounded(records) };
+    pub(crate) fn append(&self, records: Vec<Record>) -> Result<(), AppendError> {
+        let Some(mut model) = self.model() else { return self.real.append(records) };
         model.extend(records.into_iter().map(|record| ((record.slot, record.n, record.room.clone()), record)));
         Ok(())
     }
@@ -113,16 +113,12 @@ impl From<persistence::Store> for Store {
 
 #[test]
 fn the_model_reads_as_the_real_store_does() {
-    let kind = persistence::Kind::Memory {
-        retention: std::time::Duration::from_secs(3_600),
-        max_bytes: 64 << 20,
-        queue_bytes: 1 << 20,
-    };
+    let kind = persistence::Kind::Memory { retention: std::time::Duration::from_secs(3_600), max_bytes: 64 << 20 };
     let (real, rooms) = (persistence::open(kind, 1).unwrap().store, [Bytes::from("even"), Bytes::from("odd")]);
     let stores = [None, Some(Arc::default())].map(|model| Store { real: real.clone(), model });
     let record = |(n, room): (u64, &Bytes)| Record { slot: 1, room: room.clone(), n, time_ms: 1, body: room.clone() };
     for store in &stores {
-        store.append_unbounded((2..20).zip(rooms.iter().cycle()).map(record).collect()).unwrap();
+        store.append((2..20).zip(rooms.iter().cycle()).map(record).collect()).unwrap();
         store.forget_range(1, &rooms[0], &(9..=11)).unwrap();
     }
     for case in 0..32_usize {

@@ -84,7 +84,7 @@ impl Load<'_> {
                 }
                 let record = self.record(count, filling.slice(usize::try_from(count % 1000).unwrap()..).slice(..size));
                 let slot = record.slot;
-                store.append_unbounded(vec![record]).unwrap();
+                store.append(vec![record]).unwrap();
                 if count % 11 == 0 {
                     store.put_marker(slot, filling.slice(..24)).unwrap();
                 }

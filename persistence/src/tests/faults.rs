@@ -118,21 +118,17 @@ fn reads_see_queued_writes_without_a_sync_and_not_a_later_forget() {
 }
 
 #[test]
-fn a_full_queue_refuses_only_bounded_writes() {
-    let rig = Rig::with(|it| it.queue_bytes = 2 * Write::Record(record(1)).cost());
-    let store = rig.open().store;
+fn a_stuck_store_refuses_only_invalid_writes() {
+    let (rig, store) = Rig::started();
     let stuck = rig.block("write");
-    assert_eq!(store.append(vec![record(1), record(2), record(3)]), Err(AppendError::QueueFull));
     store.append(vec![record(1), record(2)]).unwrap();
-    assert_eq!(store.append(vec![record(3)]), Err(AppendError::QueueFull));
     let large = Record { body: vec![0; 5_000_000].into(), ..record(4) };
-    assert_eq!(store.append(vec![large.clone()]), Err(AppendError::TooLarge));
     store.forget_slot(1).unwrap();
-    store.append_unbounded(vec![large.clone()]).unwrap();
+    store.append(vec![large.clone()]).unwrap();
     store.put_marker(1, marker(4)).unwrap();
     store.put_meta(1, large.body.clone()).unwrap();
     assert_eq!(store.put_marker(1, vec![0; 65].into()), Err(AppendError::TooLarge));
-    assert_eq!(store.append_unbounded(vec![Record { room: Bytes::new(), ..record(5) }]), Err(AppendError::Unnamed));
+    assert_eq!(store.append(vec![Record { room: Bytes::new(), ..record(5) }]), Err(AppendError::Unnamed));
     assert_eq!(store.forget(1, vec![1; crate::ROOM_BYTES_MAX + 1].into()), Err(AppendError::TooLarge));
     drop(stuck);
     store.close().unwrap();
@@ -287,7 +283,7 @@ fn a_damaged_body_is_never_returned_and_stays_known_after_a_restart() {
 fn close_waits_longer_than_ten_seconds_while_the_disk_makes_progress() {
     let (rig, store) = Rig::started();
     let mut stuck = rig.block("write");
-    store.append_unbounded((1..=20).map(|n| Record { body: vec![0; 200_000].into(), ..record(n) }).collect()).unwrap();
+    store.append((1..=20).map(|n| Record { body: vec![0; 200_000].into(), ..record(n) }).collect()).unwrap();
     let closing = thread::spawn(move || store.close());
     for _ in 0..4 {
         until(|| rig.is_blocked());

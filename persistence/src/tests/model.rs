@@ -31,7 +31,7 @@ impl Model {
                 self.markers.remove(&slot);
             }
             1..=2 => {
-                until(|| store.forget(slot, room.clone()).is_ok());
+                store.forget(slot, room.clone()).unwrap();
                 self.records.retain(|key, _| key.0 != slot || key.2 != room);
             }
             3..=10 => {
@@ -49,7 +49,7 @@ impl Model {
     fn append(&mut self, store: &Store, slot: u16, room: &Bytes) {
         let (n, body) = (self.below(80) + 1, self.random.to_be_bytes().repeat(self.count(120)).into());
         let record = Record { slot, room: room.clone(), n, time_ms: NOW + self.below(5000), body };
-        store.append_unbounded(vec![record.clone()]).unwrap();
+        store.append(vec![record.clone()]).unwrap();
         self.records.insert((slot, n, room.clone()), record);
         self.heads.insert(slot, n.max(self.heads.get(&slot).copied().unwrap_or(0)));
     }
@@ -133,7 +133,7 @@ fn files_behave_like_a_sorted_map_across_stops_and_kills() {
 
 #[test]
 fn memory_behaves_like_a_sorted_map() {
-    let kind = Kind::Memory { retention: NEVER, max_bytes: MIB, queue_bytes: 1 << 20 };
+    let kind = Kind::Memory { retention: NEVER, max_bytes: MIB };
     let (store, mut model) = (crate::open(kind, NOW).unwrap().store, Model { random: 1, ..Model::default() });
     (0..800).for_each(|_| model.step(&store));
     assert!(confirm(&store) && store.stats().dropped_buckets > 0 && store.inventory().is_empty());

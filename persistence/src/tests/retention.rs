@@ -34,7 +34,7 @@ fn a_full_store_removes_unreadable_records_before_those_of_a_quiet_room() {
         store.set_retention(Arc::new(Rules));
         store.append((1..=5).map(|n| Record { time_ms: NOW - 1_800_000, ..record(n) }).collect()).unwrap();
         let large = Record { room: room.into(), time_ms: NOW - age_ms, body: vec![7; 20_000].into(), ..record(0) };
-        store.append_unbounded((6..=900).map(|n| Record { n, ..large.clone() }).collect()).unwrap();
+        store.append((6..=900).map(|n| Record { n, ..large.clone() }).collect()).unwrap();
         assert!(confirm(&store));
         assert_eq!(offsets(&store), [1, 2, 3, 4, 5], "{room}");
         let kept = read(&store, Query { room: room.into(), ..query() }).unwrap().records;
@@ -94,13 +94,13 @@ fn count(store: &Store, room: &'static str) -> usize {
 
 #[test]
 fn a_full_store_in_memory_shortens_its_largest_expendable_rooms_before_it_evicts_a_quiet_one() {
-    let kind = crate::Kind::Memory { retention: NEVER, max_bytes: 8 * MIB, queue_bytes: 1 << 20 };
+    let kind = crate::Kind::Memory { retention: NEVER, max_bytes: 8 * MIB };
     let store = crate::open_with(kind, Arc::new(Rules), NOW).unwrap().store;
     let picture = |room: &'static str, n| Record { room: room.into(), body: vec![7; 100_000].into(), ..record(n) };
     let quiet = (1..=5).map(record).chain((6..=8).map(|n| picture("archive", n))).chain([picture("board 0", 9)]);
-    store.append_unbounded(quiet.collect()).unwrap();
+    store.append(quiet.collect()).unwrap();
     for n in 10..300 {
-        store.append_unbounded(vec![picture(if n % 2 == 0 { "board 1" } else { "board 2" }, n)]).unwrap();
+        store.append(vec![picture(if n % 2 == 0 { "board 1" } else { "board 2" }, n)]).unwrap();
         assert!(confirm(&store));
     }
     assert_eq!((offsets(&store).len(), count(&store, "archive"), count(&store, "board 0")), (5, 3, 1));
@@ -112,11 +112,11 @@ fn a_full_store_in_memory_shortens_its_largest_expendable_rooms_before_it_evicts
 
 #[test]
 fn a_store_in_memory_counts_the_keys_of_its_rooms() {
-    let kind = crate::Kind::Memory { retention: NEVER, max_bytes: MIB, queue_bytes: 1 << 20 };
+    let kind = crate::Kind::Memory { retention: NEVER, max_bytes: MIB };
     let store = crate::open(kind, NOW).unwrap().store;
     for first in (0..30_000).step_by(100) {
         let batch = (first..first + 100).map(|n| Record { room: format!("/\0job:{n:034}").into(), ..record(n + 1) });
-        store.append_unbounded(batch.collect()).unwrap();
+        store.append(batch.collect()).unwrap();
         assert!(confirm(&store) && store.held_bytes() <= MIB + MIB / 16, "{}", store.held_bytes());
     }
     let rooms = everything(&store).len() as u64;
@@ -129,7 +129,7 @@ fn a_large_index_on_disk_loses_only_the_unreadable_records_of_expendable_rooms()
     let store = rig.open_on(EARLY).store;
     store.set_retention(Arc::new(Rules));
     let records = (1..=1_000).map(|n| Record { room: if n % 2 == 0 { "board" } else { "other" }.into(), ..record(n) });
-    store.append_unbounded(records.collect()).unwrap();
+    store.append(records.collect()).unwrap();
     assert!(confirm(&store) && store.indexes(1, b"board") && !store.indexes(1, b"unknown"));
     assert!(store.index_bytes() >= 1_000 * 16);
     store.limit_index_to(1);

@@ -20,7 +20,7 @@ fn large(slot: u16, n: u64, time_ms: u64) -> Record {
 }
 
 fn write(rig: &Rig, store: &Store, records: impl IntoIterator<Item = Record>) {
-    store.append_unbounded(records.into_iter().collect()).unwrap();
+    store.append(records.into_iter().collect()).unwrap();
     let durable = confirmation(store);
     until(|| {
         assert!(rig.file_bytes() <= MAX_BYTES);
@@ -142,7 +142,7 @@ fn a_record_of_128_mib_is_stored_if_it_fits_and_evicts_only_its_room_if_not() {
     for (max_bytes, expected) in [(256 * MIB, vec![1, 2, 3]), (MAX_BYTES, vec![3])] {
         let rig = Rig::with(|it| it.budget = Budget::new(NEVER, max_bytes));
         let store = rig.open().store;
-        store.append_unbounded(vec![record(1), large(2, 1, NOW), huge.clone(), record(3)]).unwrap();
+        store.append(vec![record(1), large(2, 1, NOW), huge.clone(), record(3)]).unwrap();
         store.close().unwrap();
         assert!(rig.file_bytes() <= max_bytes);
         assert_eq!(by_slot(&rig.open().store), BTreeMap::from([(1, expected), (2, vec![1])]));
@@ -167,7 +167,7 @@ fn a_quarantined_store_gives_way_to_history() {
 fn a_scan_reads_only_what_it_returns_and_an_open_reads_few_bodies() {
     let rig = Rig::with(|it| it.budget = Budget::new(NEVER, 512 * MIB));
     let store = rig.open().store;
-    store.append_unbounded((1..=3).flat_map(|n| (0..4096).map(move |slot| large(slot, n, NOW + n))).collect()).unwrap();
+    store.append((1..=3).flat_map(|n| (0..4096).map(move |slot| large(slot, n, NOW + n))).collect()).unwrap();
     store.close().unwrap();
     let store = rig.open().store;
     assert!(rig.faults.bytes_read.swap(0, SeqCst) < 34 * MIB);

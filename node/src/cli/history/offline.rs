@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use persistence::{AppendError, Config, Cursor, Kind, Record, ScanPage, Status, Store};
+use persistence::{Config, Cursor, Kind, Record, ScanPage, Status, Store};
 
 use super::refuse_if_in_use;
 use crate::{cli::print_error, runtime::clock, state::repair};
@@ -84,18 +84,24 @@ impl OfflineStore {
     }
 
     pub(super) fn append(&self, records: &[Record]) -> anyhow::Result<()> {
-        // Apply backpressure here and bypass the store's own queue limit, which would refuse any message larger than
-        // that limit.
-        retry_while_full(|| {
-            if self.store.queued_bytes() > QUEUED_BYTES_MAX {
-                return Err(AppendError::QueueFull);
-            }
-            self.store.append_unbounded(records.to_vec())
-        })
+        self.wait_for_space()?;
+        Ok(self.store.append(records.to_vec())?)
     }
 
     pub(super) fn forget(&self, slot: u16, room: &Bytes) -> anyhow::Result<()> {
-        retry_while_full(|| self.store.forget(slot, room.clone()))
+        self.wait_for_space()?;
+        Ok(self.store.forget(slot, room.clone())?)
+    }
+
+    /// Waits while the store's queue is full.
+    fn wait_for_space(&self) -> anyhow::Result<()> {
+        for _ in 0..RETRIES {
+            if self.store.queued_bytes() <= QUEUED_BYTES_MAX {
+                return Ok(());
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+        anyhow::bail!("timed out waiting for the disk to accept more writes")
     }
 
     /// Saves the resume states and closes the store.
@@ -105,18 +111,4 @@ impl OfflineStore {
         }
         self.store.close().context("the store was not closed cleanly: its rooms get new epochs")
     }
-}
-
-/// Retries `attempt` while the store's queue is full.
-fn retry_while_full(attempt: impl Fn() -> Result<(), AppendError>) -> anyhow::Result<()> {
-    for _ in 0..RETRIES {
-        match attempt() {
-            Ok(()) => return Ok(()),
-            Err(AppendError::QueueFull) => std::thread::sleep(RETRY_PAUSE),
-            Err(error @ (AppendError::TooLarge | AppendError::Unnamed | AppendError::Closed)) => {
-                return Err(error.into());
-            }
-        }
-    }
-    anyhow::bail!("timed out waiting for the disk to accept more writes")
 }

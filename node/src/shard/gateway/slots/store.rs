@@ -108,7 +108,7 @@ impl StoreClient {
         }
         let count = self.appends.len();
         tally.appends += count as u64;
-        if let Err(error) = self.context.store.append_unbounded(std::mem::take(&mut self.appends)) {
+        if let Err(error) = self.context.store.append(std::mem::take(&mut self.appends)) {
             // This fails only if the store's thread has died, because the store is closed after the shards have ended.
             tracing::error!(%error, lost = count, "the store did not accept history");
             tally.dropped.extend(std::iter::repeat_n(DropReason::Store, count));
