@@ -74,9 +74,7 @@ pub(crate) use cluster::{
     BoxFuture, ClusterInfo, ClusterReport, LinkReport, LinkState, LoadReport, MemberReport, MemberState, OpenReport,
     PlacementReport, SeatsReport,
 };
-use drain::DrainOrder;
-pub(crate) use drain::Stop;
-pub(crate) use operations::{BootstrapReport, ClusterStatus};
+pub(crate) use operations::BootstrapReport;
 pub(crate) use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
 use refusal::ApiError;
 pub(crate) use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
@@ -100,8 +98,6 @@ pub(crate) struct State {
     pub(crate) cluster: Arc<dyn ClusterInfo>,
     /// Moves connections between nodes.
     pub(crate) rebalance: Arc<dyn Rebalance>,
-    /// Starts and reports the graceful shutdown of this node.
-    pub(crate) stop: Arc<dyn Stop>,
     /// The API keys.
     pub(crate) keys: Arc<Keys>,
     /// Permits for concurrent taps (live streams of a room's events), [`TAPS_MAX`] in total.

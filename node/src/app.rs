@@ -38,11 +38,11 @@ use tokio::{
     net::TcpListener,
     signal::unix::{Signal, SignalKind, signal},
     sync::Semaphore,
-    time::{Instant, sleep},
+    time::Instant,
 };
 
 use crate::{
-    api::{self, DrainReport, DrainState, WorkerPort},
+    api::{self, WorkerPort},
     app::{
         reload::{ConfigReloader, Hangup, SetFilter},
         shard_thread::SavedSlots,
@@ -247,23 +247,6 @@ fn refresh(context: Arc<Context>) -> Arc<dyn Fn() + Send + Sync> {
     Arc::new(move || sampler.lock().unwrap_or_else(PoisonError::into_inner).sample(&context))
 }
 
-/// Implements the drain endpoints of the admin port.
-struct Stop(Arc<Context>);
-
-impl api::Stop for Stop {
-    fn drain(&self, now: bool) -> DrainReport {
-        self.0.shutdown.request(if now { Urgency::AtOnce } else { Urgency::Paced }, "the admin port");
-        self.draining()
-    }
-
-    fn draining(&self) -> DrainReport {
-        let report = self.0.shutdown.report();
-        // The drain may have been requested so recently that the report does not show it yet.
-        let begun = report.state == DrainState::Serving && self.0.shutdown.urgency() > Urgency::None;
-        if begun { DrainReport { state: DrainState::Announced, ..report } } else { report }
-    }
-}
-
 async fn serve_admin(context: &Arc<Context>, services: &Services, listener: TcpListener, workers: Option<WorkerPort>) {
     let state = api::State {
         health: context.health.clone(),
@@ -272,7 +255,6 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: TcpL
         context: context.clone(),
         cluster: Arc::new(Cluster::new(context.clone())),
         rebalance: Arc::new(Coordinator::new(context.clone(), services.rebalancer.clone())),
-        stop: Arc::new(Stop(context.clone())),
         rights: Arc::new(AuthAdmin(context.clone())),
         keys: services.api_keys.clone(),
         taps: Arc::new(Semaphore::new(api::TAPS_MAX)),

@@ -11,6 +11,7 @@ use std::pin::Pin;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::{relays::RelayReport, zones::ZoneReport};
 use crate::metrics;
 
 /// A boxed future, for methods of trait objects.
@@ -49,6 +50,10 @@ pub(crate) struct ClusterReport {
     pub(crate) partial: bool,
     /// The names of the nodes that did not reply.
     pub(crate) silent: Vec<String>,
+    #[serde(flatten)]
+    pub(crate) zones: ZoneReport,
+    #[serde(default)]
+    pub(crate) relays: RelayReport,
 }
 
 /// One node of the cluster.

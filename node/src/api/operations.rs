@@ -1,14 +1,11 @@
-//! Handlers of the operator endpoints: `cluster`, `bootstrap`, `drain` and `rebalance`.
+//! Handlers of the operator endpoints: `cluster`, `bootstrap` and `rebalance`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterReport, Condition, DrainOrder, DrainReport, RebalanceReport, RebalanceRequest,
-    access::Caller,
-    refusal::ApiError,
-    relays::RelayReport,
-    zones::{Survey, ZoneReport},
+    ClusterReport, Condition, RebalanceReport, RebalanceRequest, access::Caller, refusal::ApiError,
+    relays::RelayReport, zones::Survey,
 };
 
 /// No parameters.
@@ -16,24 +13,12 @@ use super::{
 #[serde(deny_unknown_fields)]
 pub(super) struct Nothing {}
 
-/// The cluster as one node sees it.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "ClusterReport")]
-pub(crate) struct ClusterStatus {
-    #[serde(flatten)]
-    pub(crate) report: ClusterReport,
-    #[serde(flatten)]
-    pub(crate) zones: ZoneReport,
-    #[serde(default)]
-    pub(crate) relays: RelayReport,
-}
-
 /// `GET /api/cluster`
-pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterStatus, ApiError> {
+pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterReport, ApiError> {
     let node = &caller.state.context;
     let (report, survey, relays) =
         tokio::join!(caller.state.cluster.cluster(), Survey::take(node), RelayReport::of_cluster(node));
-    Ok(ClusterStatus { zones: survey.report(&report), report, relays })
+    Ok(ClusterReport { zones: survey.report(&report), relays, ..report })
 }
 
 /// The response of `POST /api/cluster/bootstrap`.
@@ -52,16 +37,6 @@ pub(super) async fn bootstrap(caller: Caller, _: Nothing) -> Result<BootstrapRep
         health.set(Condition::Joined, true);
     }
     Ok(BootstrapReport { was_waiting })
-}
-
-/// `GET /api/drain`
-pub(super) async fn draining(caller: Caller, _: Nothing) -> Result<DrainReport, ApiError> {
-    Ok(caller.state.stop.draining())
-}
-
-/// `POST /api/drain`
-pub(super) async fn drain(caller: Caller, request: DrainOrder) -> Result<DrainReport, ApiError> {
-    Ok(caller.state.stop.drain(request.now))
 }
 
 /// `GET /api/rebalance`

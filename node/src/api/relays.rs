@@ -15,7 +15,7 @@ pub(crate) const KIND: &str = "relays";
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The WebSockets of the nodes that have replied.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct RelayReport {
     /// All open WebSockets.

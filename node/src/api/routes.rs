@@ -24,7 +24,7 @@ use super::{
     access::Caller,
     backup,
     body::BodyReader,
-    edits, operations, publish,
+    drain, edits, operations, publish,
     refusal::ApiError,
     reload,
     response::{ApiResponse, ResponseBody},
@@ -128,8 +128,8 @@ calls! {
     GET "/api/events" "events" Read usage::events::events: "Reports counts, bytes and times by event name.";
     GET "/api/activity" "activity" Read usage::activity::activity:
         "Reports connections, events and closes over the last hour.";
-    GET "/api/drain" "draining" Read operations::draining: "Reports the progress of this node's graceful shutdown.";
-    POST "/api/drain" "drain" Admin operations::drain: "Starts a graceful shutdown of this node, as SIGTERM does.";
+    GET "/api/drain" "draining" Read drain::draining: "Reports the progress of this node's graceful shutdown.";
+    POST "/api/drain" "drain" Admin drain::drain: "Starts a graceful shutdown of this node, as SIGTERM does.";
     GET "/api/reload" "reloading" Admin reload::reloading: "Reports the progress of a reload of the application.";
     POST "/api/reload" "reload" Admin reload::reload: "Replaces the processes of the application of `starling start`.";
     GET "/api/rebalance" "rebalancing" Read operations::rebalancing: "Reports the progress of connection rebalancing.";

@@ -72,23 +72,6 @@ impl Rights for FakeRights {
     }
 }
 
-/// A `Stop` fake that records its drain requests.
-#[derive(Default)]
-struct FakeStop(std::sync::Mutex<Vec<bool>>);
-
-impl Stop for FakeStop {
-    fn drain(&self, now: bool) -> DrainReport {
-        self.0.lock().unwrap().push(now);
-        self.draining()
-    }
-
-    fn draining(&self) -> DrainReport {
-        let asked = self.0.lock().unwrap().len();
-        let state = if asked > 0 { DrainState::Closing } else { DrainState::Serving };
-        DrainReport { state, total: 10, remaining: 4, rate: 2, eta_ms: 2_000, slots: Some(7) }
-    }
-}
-
 /// The instant that all times in these tests are relative to.
 fn start() -> Instant {
     static START: OnceLock<Instant> = OnceLock::new();
@@ -109,7 +92,6 @@ pub(super) fn state(loopback: bool) -> State {
         context,
         cluster: Arc::new(SingleNode),
         rebalance: Arc::new(FakeRebalance),
-        stop: Arc::new(FakeStop::default()),
         rights: Arc::new(FakeRights),
         keys: Arc::new(Keys::read(&[], &[]).unwrap()),
         taps: Arc::new(Semaphore::new(TAPS_MAX)),
@@ -279,9 +261,13 @@ async fn only_a_valid_post_starts_a_drain() {
     assert_eq!(post(&state, "/api/drain", None, "{\"soon\":true}").await.0, StatusCode::BAD_REQUEST);
     assert_eq!(get(&state, "/api/drain").await.1["state"], "serving", "none of these requests started a drain");
     let (status, report) = post(&state, "/api/drain", Some("http://127.0.0.1:3001"), "{\"now\":true}").await;
-    assert_eq!(status, StatusCode::OK);
+    assert_eq!((status, &report["state"]), (StatusCode::OK, &json!("announced")));
+    state.context.shutdown.update_report(|it| {
+        *it =
+            DrainReport { state: DrainState::Closing, total: 10, remaining: 4, rate: 2, eta_ms: 2_000, slots: Some(7) };
+    });
     let expected = json!({"state": "closing", "total": 10, "remaining": 4, "rate": 2, "eta_ms": 2000, "slots": 7});
-    assert_eq!(report, expected);
+    assert_eq!(get(&state, "/api/drain").await.1, expected);
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ pub(crate) const KIND: &str = "zone_unsafe";
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The zones of a cluster.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct ZoneReport {
     /// The names of the nodes that are not down, by zone.

@@ -8,13 +8,13 @@ use std::fmt::Write;
 
 use super::admin_client::{self, AdminArgs, AdminError};
 use super::{Exit, print_line, workers};
-use crate::api::{ClusterReport, ClusterStatus, LinkState, MemberReport, OpenReport, zones::ZoneReport};
+use crate::api::{ClusterReport, LinkState, MemberReport, OpenReport};
 
 /// Fetches the state of the cluster and of its workers, with the problems of both.
-pub(super) fn examine(node: &AdminArgs) -> Result<(ClusterStatus, Option<workers::Summary>, Vec<String>), AdminError> {
+pub(super) fn examine(node: &AdminArgs) -> Result<(ClusterReport, Option<workers::Summary>, Vec<String>), AdminError> {
     let (ready, status) = fetch(node)?;
     let workers = workers::fetch(node);
-    let mut complaints = problems(&ready, &status.report);
+    let mut complaints = problems(&ready, &status);
     complaints.extend(workers.iter().flat_map(workers::Summary::problems));
     Ok((status, workers, complaints))
 }
@@ -35,7 +35,7 @@ pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
         if let relays @ [_, ..] = &status.relays.lines()[..] {
             print_line(format_args!("{}\n", relays.join("\n")));
         }
-        print_line(table(&status.report, &status.zones, &complaints).trim_end());
+        print_line(table(&status, &complaints).trim_end());
     }
     Ok(if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy })
 }
@@ -57,7 +57,7 @@ impl Readiness {
 }
 
 /// Fetches the node's readiness and its view of the cluster.
-pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterStatus), AdminError> {
+pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterReport), AdminError> {
     let response = admin_client::get_without_key(node.address()?, "/readyz")?;
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let checks = body["checks"].as_array().into_iter().flatten();
@@ -95,7 +95,7 @@ fn verdict(problems: &[String]) -> String {
     if problems.is_empty() { "HEALTHY".to_owned() } else { format!("DEGRADED: {}", problems.join("; ")) }
 }
 
-fn table(report: &ClusterReport, zones: &ZoneReport, problems: &[String]) -> String {
+fn table(report: &ClusterReport, problems: &[String]) -> String {
     let mut out = String::new();
     let widest = |cell: fn(&MemberReport) -> usize| report.members.iter().map(cell).max().unwrap_or(0);
     let (name, place) = (widest(|m| m.node.len()).max(4), widest(|m| address(m).len()).max(7));
@@ -126,11 +126,12 @@ fn table(report: &ClusterReport, zones: &ZoneReport, problems: &[String]) -> Str
             open(|open| open.witness),
         );
     }
-    for (zone, nodes) in &zones.zones {
+    for (zone, nodes) in &report.zones.zones {
         let _ = writeln!(out, "zone {zone}: {}", nodes.join(", "));
     }
-    if !zones.zones.is_empty() {
-        let safe = zones.zone_unsafe_because.as_ref().map_or_else(|| "yes".to_owned(), |why| format!("no: {why}"));
+    if !report.zones.zones.is_empty() {
+        let safe =
+            report.zones.zone_unsafe_because.as_ref().map_or_else(|| "yes".to_owned(), |why| format!("no: {why}"));
         let _ = writeln!(out, "safe to lose a zone: {safe}");
     }
     let safe = match &report.unsafe_because {
@@ -175,7 +176,7 @@ mod tests {
     #[test]
     fn a_ready_node_with_healthy_members_and_links_is_healthy() {
         assert_eq!(problems(&Readiness::READY, &two()), Vec::<String>::new());
-        assert!(table(&two(), &ZoneReport::default(), &[]).ends_with("HEALTHY\n"));
+        assert!(table(&two(), &[]).ends_with("HEALTHY\n"));
     }
 
     #[test]
@@ -191,13 +192,12 @@ mod tests {
         report.members.iter_mut().for_each(|member| member.open = Some(OpenReport::default()));
         let safe = report.clone().summarize();
         assert_eq!(problems(&Readiness::READY, &safe), Vec::<String>::new());
-        assert!(table(&safe, &ZoneReport::default(), &[]).contains("safe to lose a node: yes\n"));
+        assert!(table(&safe, &[]).contains("safe to lose a node: yes\n"));
         report.members.truncate(2);
         let two = report.summarize();
         assert_eq!(problems(&Readiness::READY, &two), Vec::<String>::new());
         assert!(
-            table(&two, &ZoneReport::default(), &[])
-                .contains("safe to lose a node: no: that needs three live nodes, and the cluster has 2\n")
+            table(&two, &[]).contains("safe to lose a node: no: that needs three live nodes, and the cluster has 2\n")
         );
     }
 
@@ -207,7 +207,7 @@ mod tests {
         report.members.push(MemberReport { left: true, ..member("node-2", 2, MemberState::Down) });
         report.members.push(member("node-3", 3, MemberState::Down));
         assert_eq!(problems(&Readiness::READY, &report), ["node-3 is down"]);
-        assert!(table(&report, &ZoneReport::default(), &[]).contains("node-2  left  "));
+        assert!(table(&report, &[]).contains("node-2  left  "));
     }
 
     #[test]
@@ -237,7 +237,7 @@ mod tests {
         let expected =
             ["the asked node is not ready", "node-1 is suspect", "the link to node-1 is down", "node-1 did not answer"];
         assert_eq!(complaints, expected);
-        let table = table(&report, &ZoneReport::default(), &complaints);
+        let table = table(&report, &complaints);
         let row = "node-1  suspect   0.1.0    10.0.0.1:3002              1            ?   1365      ?        ?        ?        ?  down 210 us";
         assert!(table.contains(row), "{table}");
         assert!(table.contains("7   1365      3        2        1        4  -\n"), "{table}");

@@ -162,7 +162,7 @@ impl Controls {
 
 /// Fetches one sample from the node. Reuses the rooms of `last` while they are fresh.
 fn fetch_sample(arguments: &TopArgs, last: Option<&Sample>) -> Result<Sample, AdminError> {
-    let (ready, report) = status::fetch(&arguments.ask).map(|(ready, status)| (ready, status.report))?;
+    let (ready, report) = status::fetch(&arguments.ask)?;
     let at = clock::now();
     let is_fresh = |sample: &&Sample| at.saturating_duration_since(sample.rooms_at) < ROOMS_EVERY;
     let (rooms, rooms_at) = match last.filter(is_fresh) {

@@ -45,7 +45,7 @@ fn health(Description { port, admin, key, outline, .. }: &Description) -> Vec<Fi
                 let found = format!("the application serves as a stock server, because {reason}");
                 return vec![Finding::warn(INSTANCE, found, "see docs/reference/applications.md")];
             }
-            let size = status.report.members.iter().filter(|member| !member.left).count();
+            let size = status.members.iter().filter(|member| !member.left).count();
             let seeds = outline.as_ref().map(|it| it.seeds.join(", ")).filter(|seeds| !seeds.is_empty());
             let cluster = seeds.map(|seeds| format!(", in a cluster of {size} at {seeds}")).unwrap_or_default();
             vec![Finding::ok(INSTANCE, format!("on port {port}: healthy{cluster}"))]
