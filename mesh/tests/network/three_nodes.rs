@@ -211,7 +211,7 @@ fn requests_are_answered_refused_or_time_out() {
     let request = |to, body: &'static [u8]| nodes[0].request(to, body, Duration::from_secs(5));
     assert_eq!(request(1, b"echo 1"), Ok(Bytes::from_static(b"echo 1")));
     assert_eq!(request(2, b"echo 2"), Ok(Bytes::from_static(b"echo 2")));
-    assert_eq!(request(2, b"large").map(|reply| reply.len()), Ok(crate::common::LARGE_REPLY_BYTES));
+    assert_eq!(request(2, b"large").map(|reply| reply.len()), Ok(common::LARGE_REPLY_BYTES));
     assert_eq!(request(2, b"other"), Err(RequestError::Refused));
     assert_eq!(request(7, b"echo"), Err(RequestError::NoLink));
     assert_eq!(request(0, b"echo"), Err(RequestError::NoLink));

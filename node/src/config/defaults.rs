@@ -46,19 +46,7 @@ pub(super) fn defaults(sources: &Sources) -> NodeConfig {
             upstream_wait: Duration::from_secs(15),
             upstream_pool: true,
         },
-        socketio: SocketIo {
-            path: "/socket.io/".to_owned(),
-            ping_interval: Duration::from_secs(25),
-            ping_timeout: Duration::from_secs(20),
-            upgrade_timeout: Duration::from_secs(10),
-            connect_timeout: Duration::from_secs(45),
-            max_payload: Size(1_000_000),
-            transports: Transports { polling: true, websocket: true },
-            allow_eio3: false,
-            recovery_ignored_cookies: IGNORED_COOKIES.split_whitespace().map(str::to_owned).collect(),
-            builtin_prefix: "room:".to_owned(),
-            serve_client: true,
-        },
+        socketio: socketio(),
         admin: Admin::default(),
         cluster: Cluster {
             node: host.host_name.clone(),
@@ -102,6 +90,22 @@ pub(super) fn defaults(sources: &Sources) -> NodeConfig {
         warnings: Vec::new(),
         sources: sources.clone(),
         overrides: String::new(),
+    }
+}
+
+fn socketio() -> SocketIo {
+    SocketIo {
+        path: "/socket.io/".to_owned(),
+        ping_interval: Duration::from_secs(25),
+        ping_timeout: Duration::from_secs(20),
+        upgrade_timeout: Duration::from_secs(10),
+        connect_timeout: Duration::from_secs(45),
+        max_payload: Size(1_000_000),
+        transports: Transports { polling: true, websocket: true },
+        allow_eio3: false,
+        recovery_ignored_cookies: IGNORED_COOKIES.split_whitespace().map(str::to_owned).collect(),
+        builtin_prefix: "room:".to_owned(),
+        serve_client: true,
     }
 }
 

@@ -99,14 +99,14 @@ impl Claims {
         node: &NodeState,
         site: &Site,
         previous: Option<Arc<Grant>>,
-        request: Request,
+        request: &Request,
         has_workers: bool,
     ) -> Option<Arc<Grant>> {
-        let Request { claim, pages, .. } = request;
+        let Request { claim, pages, is_worker, .. } = *request;
         let is_python = has_workers && self.held().is_empty();
         drop(previous);
         let held = self.held();
-        if (is_python && !request.is_worker) || held.iter().any(|grant| grant.claim.excludes(claim)) {
+        if (is_python && !is_worker) || held.iter().any(|grant| grant.claim.excludes(claim)) {
             return None;
         }
         let pages = pages.map(|(address, token)| {

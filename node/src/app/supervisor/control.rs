@@ -162,7 +162,7 @@ impl Control {
         let members = self.execution(&request.token)?;
         let mut grant = None;
         loop {
-            grant = members.claims().replace(&self.context, members.site(), grant, request, !members.all().is_empty());
+            grant = members.claims().replace(&self.context, members.site(), grant, &request, !members.all().is_empty());
             let _ = writer.write_all(if grant.is_some() { b"granted\n" } else { b"taken\n" }).await;
             let Some(line) = lines.next().await else { return Ok(()) };
             request = serde_json::from_slice(&line).map_err(|_| "its claim is malformed")?;

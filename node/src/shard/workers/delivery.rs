@@ -112,7 +112,7 @@ impl<'a> Delivery<'a> {
             if let Some(id) = selector.rooms.find(room) {
                 let mut excluded = selector.excluded(target);
                 excluded.extend(skip);
-                self.append(id, message, excluded);
+                self.append(id, message, &excluded);
             }
         } else {
             let recipients = selector.select(target, sender).into_iter().filter(|key| !skip.contains(key));
@@ -207,7 +207,7 @@ impl<'a> Delivery<'a> {
     }
 
     /// The fast path: appends frames to a room's log, once for all members.
-    fn append(&mut self, id: RoomId, message: Message<'_>, excluded: Keys) {
+    fn append(&mut self, id: RoomId, message: Message<'_>, excluded: &Keys) {
         let Message { frames, volatile, stored, source } = message;
         if self.output.last_room.replace(id) != Some(id) {
             self.take_from_other_rooms(id);
