@@ -313,7 +313,7 @@ impl<'a> Coordinator<'a> {
         let settled: Vec<Box<ReceiveResult>> =
             self.gather(|event| if let WorkerEvent::Settled(settled) = event { Some(settled) } else { None }).await?;
         let after = self.servers.usage().ok().flatten();
-        let end_ns = settled.iter().filter_map(|one| one.end_ns).max().unwrap_or_else(clock::now_ns);
+        let end_ns = settled.iter().map(|one| one.end_ns).max().unwrap_or_else(clock::now_ns);
         Ok(Step::new(
             self.settings,
             Measured {

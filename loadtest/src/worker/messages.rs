@@ -12,11 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::send_times::SendTimes;
 use crate::client::{Dialect, Endpoint};
-use crate::scenario::SETTLE;
 use crate::scenario::behavior::{Content, Reconnect, Slow, Storm, TransportMix};
 use crate::scenario::journey::Source;
 use crate::scenario::plan::Pace;
-use crate::util::clock::seconds_to_ns;
 use crate::util::stats::Latency;
 
 /// A message from the coordinator to a worker.
@@ -141,15 +139,9 @@ pub(crate) struct Spec {
     /// How clients reconnect.
     pub(crate) reconnect: Reconnect,
     /// The journey that the members follow, if any.
-    #[serde(default)]
     pub(crate) journey: Option<Source>,
     /// How long the end of a measurement waits for an ack or a delivery that the server owes.
-    #[serde(default = "default_settle_ns")]
     pub(crate) settle_ns: u64,
-}
-
-fn default_settle_ns() -> u64 {
-    seconds_to_ns(SETTLE.as_secs_f64())
 }
 
 impl Spec {
@@ -272,7 +264,6 @@ pub(crate) struct PublisherTotals {
     pub(crate) sent: u32,
     /// Sequence numbers that were refused or never acked, ascending. Members are not expected to receive them.
     pub(crate) refused: Vec<u32>,
-    #[serde(default)]
     pub(crate) times: SendTimes,
 }
 
@@ -299,7 +290,6 @@ pub(crate) struct PublishResult {
     /// The totals of each of this worker's publishers.
     pub(crate) accounts: Vec<PublisherTotals>,
     /// The probes of a journey that are also owed to the users of other workers, by the rank of their sequence.
-    #[serde(default)]
     pub(crate) probes_for_all: BTreeMap<usize, PublisherTotals>,
     /// The load generator's send delay: from the intended to the actual send time.
     pub(crate) slip: Latency,
@@ -376,16 +366,12 @@ pub(crate) struct ReceiveResult {
     /// Messages that were sent during a member's session and never arrived, summed over the members.
     pub(crate) lost: u64,
     /// The missing deliveries, by the second of the measurement in which their messages were sent.
-    #[serde(default)]
     pub(crate) undelivered: BTreeMap<u64, Undelivered>,
     /// When the measurement ended, without a final wait in which nothing arrived.
-    #[serde(default)]
-    pub(crate) end_ns: Option<u64>,
+    pub(crate) end_ns: u64,
     /// The part of `lost` in whose place the member received `room:gap`.
-    #[serde(default)]
     pub(crate) lost_announced: u64,
     /// The `room:gap` notices that members received.
-    #[serde(default)]
     pub(crate) gaps: u64,
     /// Messages that a member had already received.
     pub(crate) duplicated: u64,
@@ -409,7 +395,6 @@ pub(crate) struct ReceiveResult {
     /// microseconds.
     pub(crate) slowest: BTreeMap<u64, Vec<u32>>,
     /// Empty without a journey.
-    #[serde(default)]
     pub(crate) journey: JourneyResult,
 }
 

@@ -78,7 +78,7 @@ impl Worker {
         let slow = self.slow.iter().filter(|index| self.peers[**index].wanted);
         let stayed = stayed.map(|peer| (peer.placement, &peer.tracker));
         let mut settled = std::mem::take(&mut self.receiving).settle(stayed, losses);
-        settled.end_ns = Some(end_ns);
+        settled.end_ns = end_ns;
         settled.journey = self.users.as_mut().map(Users::take_result).unwrap_or_default();
         settled.present = self.present;
         settled.away = u32::try_from(away.count()).unwrap_or(u32::MAX);
