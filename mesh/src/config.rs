@@ -39,8 +39,6 @@ pub struct Config {
     pub refuses_other_services: bool,
     /// Timer settings.
     pub timings: Timings,
-    /// Whether to use UDP generic segmentation offload (GSO). Disable it for network cards with faulty support.
-    pub segmentation_offload: bool,
 }
 
 impl Config {
@@ -64,7 +62,6 @@ impl Config {
             forgets_unlisted: false,
             refuses_other_services: false,
             timings: Timings::default(),
-            segmentation_offload: true,
         }
     }
 }

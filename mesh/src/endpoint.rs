@@ -46,7 +46,6 @@ pub(crate) struct Transport {
     trust: Trust,
     node: NodeId,
     timings: Timings,
-    segmentation_offload: bool,
 }
 
 /// A bound endpoint.
@@ -72,8 +71,7 @@ pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
     let endpoint =
         Endpoint::new_with_abstract_socket(EndpointConfig::default(), None, socket, inline).map_err(failed)?;
     let address = endpoint.local_addr().map_err(failed)?;
-    let (timings, segmentation_offload) = (config.timings.clone(), config.segmentation_offload);
-    let mut transport = Transport { endpoint, trust, node: config.node, timings, segmentation_offload };
+    let mut transport = Transport { endpoint, trust, node: config.node, timings: config.timings.clone() };
     transport.configure(server, client);
     Ok(Bound { transport, reception, address, receive_buffer, send_buffer })
 }
@@ -124,7 +122,6 @@ impl Transport {
             .send_fairness(true)
             .ack_frequency_config(Some(acks))
             .congestion_controller_factory(Arc::new(congestion::Factory))
-            .enable_segmentation_offload(self.segmentation_offload)
             // A timeout too large for a QUIC variable-length integer means no timeout.
             .max_idle_timeout(IdleTimeout::try_from(self.timings.idle).ok());
         transport

@@ -20,8 +20,8 @@ pub(super) struct Timers {
     pushed: u64,
     lag_limit: Duration,
     pause: Duration,
-    /// The end of the current pause in failure detection, and the lag that caused it.
-    paused: Option<(Instant, Duration)>,
+    /// The end of the current pause in failure detection.
+    paused_until: Option<Instant>,
 }
 
 /// Timers with the same due time run in foca's order, and then in insertion order.
@@ -34,7 +34,7 @@ struct Entry {
 
 impl Timers {
     pub(super) fn new(lag_limit: Duration, pause: Duration) -> Timers {
-        Timers { heap: BinaryHeap::new(), pushed: 0, lag_limit, pause, paused: None }
+        Timers { heap: BinaryHeap::new(), pushed: 0, lag_limit, pause, paused_until: None }
     }
 
     pub(super) fn push(&mut self, due: Instant, timer: Timer<Identity>) {
@@ -51,11 +51,11 @@ impl Timers {
             }
             let lag = now.saturating_duration_since(first.due);
             if lag > self.lag_limit {
-                self.paused = Some((now + self.pause, lag));
+                self.paused_until = Some(now + self.pause);
             }
             let Reverse(entry) = self.heap.pop()?;
-            match self.paused {
-                Some((until, _)) if until > now && detects_failures(&entry.timer) => self.push(until, entry.timer),
+            match self.paused_until {
+                Some(until) if until > now && detects_failures(&entry.timer) => self.push(until, entry.timer),
                 Some(_) | None => return Some(entry.timer),
             }
         }
@@ -63,11 +63,6 @@ impl Timers {
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.heap.peek().map(|Reverse(entry)| entry.due)
-    }
-
-    /// The lag that paused failure detection, while the pause lasts.
-    pub(super) fn lag(&self, now: Instant) -> Option<Duration> {
-        self.paused.and_then(|(until, lag)| (until > now).then_some(lag))
     }
 }
 
@@ -111,8 +106,6 @@ mod tests {
         timers.push(start, gossip());
         assert_eq!(timers.pop_due(late), Some(gossip()));
         assert_eq!(timers.pop_due(late), None);
-        assert_eq!(timers.lag(late), Some(LIMIT * 2));
         assert_eq!(timers.pop_due(late + PAUSE), Some(probe()));
-        assert_eq!(timers.lag(late + PAUSE), None);
     }
 }
