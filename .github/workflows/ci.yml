@@ -26,7 +26,7 @@ jobs:
     timeout-minutes: ${{ inputs.release-checks && 360 || 180 }}
     # The tests install Debian's packages and create namespaces, as root. They also need a process 1 that collects orphans.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v7

@@ -51,7 +51,7 @@ thread_local! {
 pub(crate) fn run_woken<T>(budget: Budget, work: impl FnOnce() -> T) -> T {
     let _scope = Scope::enter();
     let result = work();
-    let mut polled = SmallVec::<[_; SENDING.polls]>::new();
+    let mut polled = SmallVec::<_, { SENDING.polls }>::new();
     while let Some(task) = WOKEN.with_borrow_mut(|woken| woken.as_mut()?.pop_front()) {
         let poll = || task.future.try_lock().is_ok_and(|mut future| task.poll(&mut future).is_pending());
         let earlier_polls = polled.iter().filter(|earlier| **earlier == Arc::as_ptr(&task)).count();

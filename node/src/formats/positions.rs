@@ -29,7 +29,7 @@ pub(crate) fn room_hash(room: &RoomKey, lineage: u64) -> u64 {
 
 /// A session's last delivered offset in each room, sorted by room hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Positions(SmallVec<[(u64, u64); 2]>);
+pub(crate) struct Positions(SmallVec<(u64, u64), 2>);
 
 impl Positions {
     /// Records that everything up to offset `n` was sent in a room.
@@ -84,7 +84,7 @@ impl Positions {
 
     /// Encodes the positions as a token, which needs no JSON escapes.
     pub(crate) fn to_token(&self) -> String {
-        let mut bytes: SmallVec<[u8; 64]> = SmallVec::new();
+        let mut bytes: SmallVec<u8, 64> = SmallVec::new();
         bytes.push(VERSION);
         for (room_hash, n) in &self.0 {
             bytes.extend_from_slice(&room_hash.to_be_bytes());

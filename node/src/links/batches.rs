@@ -85,7 +85,7 @@ impl<'a> Batches<'a> {
     /// Adds a command for each shard that it may concern.
     pub(super) fn push_shared(&mut self, shared: &Shared) {
         let position = shared.numbered().map_or(0, |(position, _)| position);
-        let buckets: SmallVec<[u32; 4]> = shared.rooms().iter().map(|room| bucket(room)).collect();
+        let buckets: SmallVec<u32, 4> = shared.rooms().iter().map(|room| bucket(room)).collect();
         self.unapplied.forget_applied();
         let at_least = if shared.concerns_every_shard() { ShardSet::ALL } else { ShardSet::NONE };
         let at_least = buckets.iter().fold(at_least, |shards, bucket| shards | self.unapplied.shards_of(*bucket));

@@ -51,7 +51,7 @@ const COPY_BYTES_MAX: usize = 64 << 10;
 
 /// Commands for this node, each with the size of its frame.
 pub(super) type Commands = Vec<(Command, usize)>;
-type Outlets<'a> = SmallVec<[&'a Arc<Outlet>; 16]>;
+type Outlets<'a> = SmallVec<&'a Arc<Outlet>, 16>;
 
 /// The carried links of one worker.
 pub(super) struct Carrier {
@@ -178,7 +178,7 @@ impl Carrier {
             return;
         }
         let rooms = if let Command::Broadcast(broadcast) = command { &broadcast.target.rooms[..] } else { &[] };
-        let buckets: SmallVec<[u32; 4]> = rooms.iter().map(|room| bucket(room)).collect();
+        let buckets: SmallVec<u32, 4> = rooms.iter().map(|room| bucket(room)).collect();
         self.outlets.values().for_each(|outlet| outlet.with_outbox(|outbox| outbox.note_rooms(&buckets)));
     }
 

@@ -25,7 +25,7 @@ const COPIES_BYTES_MAX: usize = 64 * 1024 * 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct Audience {
     pub(crate) namespace: ByteString,
-    pub(crate) rooms: SmallVec<[ByteString; 1]>,
+    pub(crate) rooms: SmallVec<ByteString, 1>,
     pub(crate) except: Vec<ByteString>,
 }
 
@@ -45,7 +45,7 @@ impl Audience {
 
     /// The members of one room of a namespace.
     pub(crate) fn of_room(namespace: ByteString, room: ByteString) -> Audience {
-        Audience { rooms: smallvec::smallvec![room], ..Audience::new(namespace) }
+        Audience { rooms: SmallVec::from([room]), ..Audience::new(namespace) }
     }
 
     /// Checks that all room names are valid, and that there are not too many.

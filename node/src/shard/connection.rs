@@ -60,7 +60,7 @@ pub(crate) struct Socket {
     pub(crate) id: ByteString,
     /// The client's identity, or `None` if it is anonymous.
     pub(crate) identity: Option<Box<Identity>>,
-    pub(crate) rooms: SmallVec<[RoomId; 2]>,
+    pub(crate) rooms: SmallVec<RoomId, 2>,
     /// Rooms with a pending join, each with the request token.
     pub(crate) joining: Vec<(RoomId, u64)>,
     /// The recovery state, if the socket is recoverable.
@@ -99,7 +99,7 @@ pub(crate) struct Connection {
     pub(crate) sid: Sid,
     pub(crate) session: Engine,
     pub(crate) decoder: Decoder,
-    pub(crate) sockets: SmallVec<[Socket; 1]>,
+    pub(crate) sockets: SmallVec<Socket, 1>,
     pub(crate) wire: Option<Wire>,
     /// Allocated by the first poll or upgrade, and freed once a WebSocket is the transport.
     pub(crate) polling: Option<Box<Polling>>,

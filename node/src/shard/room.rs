@@ -122,7 +122,7 @@ impl Room {
         self.streams.iter().map(|(_, stream)| stream)
     }
 
-    pub(crate) fn encodings(&self) -> SmallVec<[Encoding; 4]> {
+    pub(crate) fn encodings(&self) -> SmallVec<Encoding, 4> {
         self.streams.iter().map(|(encoding, _)| *encoding).collect()
     }
 
@@ -355,13 +355,13 @@ impl Rooms {
 
     /// Those of a socket's rooms that hold frames for it. Every join calls this, so for a socket in many rooms it
     /// searches the rooms with undelivered frames instead.
-    pub(crate) fn holding_for(&self, member: &ConnKey, namespace: &str, own: &[RoomId]) -> SmallVec<[RoomId; 4]> {
+    pub(crate) fn holding_for(&self, member: &ConnKey, namespace: &str, own: &[RoomId]) -> SmallVec<RoomId, 4> {
         let holds = |id: &RoomId| self.holds_for(*id, member);
         if own.len() <= self.behind.len() + self.dirty_recoverable.len() + self.held.len() {
             return own.iter().copied().filter(holds).collect();
         }
         let pending = self.behind.iter().map(|stream| stream.room).chain(self.dirty_recoverable.iter().copied());
-        let mut rooms: SmallVec<[RoomId; 4]> =
+        let mut rooms: SmallVec<RoomId, 4> =
             pending.chain(self.held.iter().map(|(_, id)| *id)).filter(holds).collect();
         rooms.retain(|id| self.get(*id).is_some_and(|room| room.key.namespace() == namespace));
         rooms.sort_unstable();

@@ -89,7 +89,7 @@ pub(crate) struct TailEntry {
     /// The frame as encoded for the replica, and the term that this encoding names.
     pub(crate) encoded: Bytes,
     pub(crate) encoded_in: TermId,
-    pub(crate) waiting: SmallVec<[Waiter; 1]>,
+    pub(crate) waiting: SmallVec<Waiter, 1>,
 }
 
 impl TailEntry {

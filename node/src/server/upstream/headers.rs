@@ -116,10 +116,10 @@ pub(super) fn replace_hop_by_hop(headers: &mut HeaderMap, is_websocket: bool) {
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
     }
-    let listed: SmallVec<[&str; 2]> = items(headers, header::CONNECTION).collect();
+    let listed: SmallVec<&str, 2> = items(headers, header::CONNECTION).collect();
     let is_listed = |name: &str| name != "host" && listed.iter().any(|item| item.eq_ignore_ascii_case(name));
     let names = headers.keys().filter(|name| HOP_BY_HOP.contains(&name.as_str()) || is_listed(name.as_str()));
-    let names: SmallVec<[HeaderName; 4]> = names.cloned().collect();
+    let names: SmallVec<HeaderName, 4> = names.cloned().collect();
     drop(listed);
     for name in names {
         headers.remove(name);

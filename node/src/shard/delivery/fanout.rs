@@ -54,7 +54,7 @@ pub(crate) const COPY_BYTES_MAX: usize = 16 * 1024;
 const ROUND_BYTES: u64 = 256 * 1024;
 
 /// The byte ranges of a log that one member must not receive, ascending and disjoint.
-type Skipped = SmallVec<[Range<u64>; 2]>;
+type Skipped = SmallVec<Range<u64>, 2>;
 
 /// The state of one delivery pass over a stream's members.
 struct Serving {
@@ -212,7 +212,7 @@ impl Fanout<'_> {
             let Some(mut serving) = self.lend_log(stream) else { continue };
             let end = serving.log.end();
             let take = |member: &ConnKey| Some((*member, self.rooms.take_member(stream, member, end)?));
-            let behind: SmallVec<[(ConnKey, u64); 1]> = members.iter().filter_map(take).collect();
+            let behind: SmallVec<(ConnKey, u64), 1> = members.iter().filter_map(take).collect();
             // This can run once per packet, so its cost must not depend on what only other members have pending.
             let from = behind.iter().map(|(_, given)| *given).min().unwrap_or(end);
             serving.skips = self.skips_by_member(stream, from, |key| members.binary_search(key).is_ok());

@@ -15,7 +15,7 @@ use mesh::{
     wire::message::FLAG_VOLATILE,
 };
 use protocol::socketio::Args;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{
     Answers, BulkResult, Code, EmitError, History, Listener, Listing, Page, Pending, Present, Published, Refused,
@@ -354,22 +354,22 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     }
 
     /// Publishes to each room, or to the whole namespace. Returns the request tokens in room order.
-    fn publish_parts(&mut self, event: &str, args: &Args) -> Result<SmallVec<[u64; 1]>, EmitError> {
+    fn publish_parts(&mut self, event: &str, args: &Args) -> Result<SmallVec<u64, 1>, EmitError> {
         if self.audience.rooms.len() > Audience::rooms_max(args.weight()) {
             return Err(EmitError::TooManyRooms);
         }
         let event = envelope::EventName::new(event, self.numeric_event);
         let payload = envelope::payload(&self.audience.namespace, event, None, args);
         Ok(match std::mem::take(&mut self.audience.rooms).as_slice() {
-            [] => smallvec![self.publish_to(EVERYONE, &[], payload)],
-            [room] => smallvec![self.publish_to(room, &[], payload)],
+            [] => SmallVec::from([self.publish_to(EVERYONE, &[]), payload)],
+            [room] => SmallVec::from([self.publish_to(room, &[]), payload)],
             rooms => self.publish_to_many(rooms, &payload),
         })
     }
 
     /// Publishes one copy per room, each excluding the rooms before it. A socket id gets its own copy only if that
     /// socket is in none of the rooms.
-    fn publish_to_many(&mut self, all: &[ByteString], payload: &Bytes) -> SmallVec<[u64; 1]> {
+    fn publish_to_many(&mut self, all: &[ByteString], payload: &Bytes) -> SmallVec<u64, 1> {
         let is_socket: Vec<bool> = all.iter().map(|room| self.socket.is_socket_id(room)).collect();
         let rooms = all.iter().zip(&is_socket).filter(|(_, is_socket)| !**is_socket);
         let rooms: Vec<ByteString> = rooms.map(|(room, _)| room.clone()).collect();
@@ -380,7 +380,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
             earlier += usize::from(!is_socket);
             self.publish_to(room, &without, payload.clone())
         };
-        let parts: SmallVec<[u64; 1]> = all.iter().zip(is_socket).map(publish).collect();
+        let parts: SmallVec<u64, 1> = all.iter().zip(is_socket).map(publish).collect();
         if overlap.is_packed() {
             self.socket.gateway.merge_outbound(&parts, &rooms);
         }

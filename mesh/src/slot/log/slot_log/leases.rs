@@ -7,11 +7,11 @@ use smallvec::SmallVec;
 use super::SlotLog;
 use crate::{NodeId, room::RoomKey};
 
-pub(crate) type Nodes = SmallVec<[NodeId; 4]>;
+pub(crate) type Nodes = SmallVec<NodeId, 4>;
 
 /// The nodes that may send a room's volatile messages directly to its subscribers, each with the expiry time of its
 /// lease.
-type LeaseHolders = SmallVec<[(NodeId, Instant); 2]>;
+type LeaseHolders = SmallVec<(NodeId, Instant), 2>;
 
 /// On the owner: the lease that lets other nodes send one room's volatile messages directly to its subscribers.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ pub(crate) struct SlotRoom {
     pub(super) last_assigned: u64,
     pub(crate) log: RoomLog,
     /// Other nodes with members.
-    pub(crate) nodes: SmallVec<[NodeId; 4]>,
+    pub(crate) nodes: SmallVec<NodeId, 4>,
     /// Shards of this node with members.
     pub(crate) shards: Shards,
     /// Local members received the frames up to this offset from the previous owner, so those are not delivered again.

@@ -59,7 +59,7 @@ struct EncodedTurn {
 type EncodedTurns = HashMap<Positions, EncodedTurn>;
 
 /// Ascending indexes of the queued events that one member must not receive.
-type Skipped = SmallVec<[usize; 2]>;
+type Skipped = SmallVec<usize, 2>;
 
 /// Delivers a batch of a room's queued events to the recoverable members that it names.
 pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: turn, members }: &Batch) {
