@@ -26,6 +26,7 @@
 //! | `reports` | The workers' reports on connected sessions, for the loss of a machine |
 //! | `replay` | The names of the events that are stored for a replay |
 //! | `rooms` | The names under which the node knows the workers' rooms |
+//! | `room_types` | The difference between the rooms 7 and "7" |
 //! | `user` | The user that a worker names for a socket |
 //! | `route`, `rendezvous` | The keys of `workers.route_by`, and the worker for each |
 //! | `census` | Which workers have those keys, on all nodes |
@@ -68,6 +69,7 @@ pub(crate) mod reports;
 mod resend;
 pub(crate) mod retained;
 pub(crate) mod room_index;
+pub(crate) mod room_types;
 pub(crate) mod rooms;
 pub(crate) mod route;
 pub(crate) mod tails;

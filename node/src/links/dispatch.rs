@@ -189,8 +189,7 @@ impl<'a> Dispatcher<'a> {
         {
             journal.advance(hello.source(), position);
             self.context.workers.reports().note_resent(hello.source(), &socket, previous, position);
-            let target =
-                Target { namespace: packet.namespace().clone(), rooms: vec![socket], except: Vec::new(), local: false };
+            let target = Target { namespace: packet.namespace().clone(), rooms: vec![socket], ..Target::default() };
             let broadcast = Broadcast { target, volatile: false, position, packet };
             self.batches.push_shared(&Shared::Broadcast(Arc::new(broadcast)));
             self.batches.add_bytes(COMMAND_BYTES + bytes);

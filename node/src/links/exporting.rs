@@ -51,7 +51,7 @@ pub(super) fn export(context: &Context, worker: &str, command: &Command) {
 
 fn export_server_event(context: &Context, receiver: &str, arguments: &Bytes) {
     if let Some(namespace) = receiver.strip_prefix(REDIS_RECEIVER) {
-        let target = Target { namespace: namespace.into(), rooms: Vec::new(), except: Vec::new(), local: false };
+        let target = Target { namespace: namespace.into(), ..Target::default() };
         send(context, Operation { id: String::new(), target, effect: Effect::ServerEvent(arguments.clone()) });
     }
 }

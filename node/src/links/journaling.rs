@@ -73,8 +73,6 @@ fn entry_of(command: &Command) -> Option<(&str, Entry)> {
     };
     // An event that a worker has selected by its name may never be stored in its room.
     let is_marker = matches!(command, Command::Publish(Publish { is_for_replay: false, .. }));
-    Some((
-        &target.namespace,
-        Entry { local: target.local, is_marker, ..Entry::new(&target.rooms, &target.except, effect) },
-    ))
+    let entry = Entry::new(&target.rooms, &target.except, effect);
+    Some((&target.namespace, Entry { types: target.types.clone(), local: target.local, is_marker, ..entry }))
 }

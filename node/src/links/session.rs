@@ -218,6 +218,8 @@ fn welcome(context: &Context, hello: &Hello) -> Value {
             "redis": context.outbound.is_some(),
             "timings": true,
             "reports": true,
+            "seen": true,
+            "types": true,
             "ping_ms": liveness::ping_interval(context, hello).as_millis(),
             "carries": context.carries_links_of(hello),
             "history": settings.config.workers.history,

@@ -16,6 +16,7 @@ use super::{
     packet::Packet,
     profile::Profile,
     reports::Report,
+    room_types::{RoomType, Types},
     rooms,
     route::RouteKey,
     timings::Timings,
@@ -201,6 +202,10 @@ pub(crate) struct Hello {
     pub(crate) tolerant: bool,
     /// The worker receives `INTEREST`.
     pub(crate) interest: bool,
+    /// The worker confirms each `JOINED` and `LEFT` with `SEEN`.
+    pub(crate) seen: bool,
+    /// The frames for the worker's sockets have the types of rooms.
+    pub(crate) types: bool,
     /// The worker replies to `PROBE`. The node refuses any other, because its package is older than 0.7.0.
     pub(crate) probes: bool,
     /// The last publish before this link.
@@ -298,6 +303,7 @@ pub(crate) enum Action {
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
     AwaitReplay { room: RoomKey, early: Vec<Packet> },
     Settled,
+    Seen,
     Close,
     Drain,
     Save { namespace: ByteString, state: Bytes },
@@ -319,6 +325,7 @@ impl Action {
             Action::Write { .. }
             | Action::AwaitReplay { .. }
             | Action::Settled
+            | Action::Seen
             | Action::Close
             | Action::Drain
             | Action::Save { .. }
@@ -353,6 +360,10 @@ pub(crate) enum Change {
 }
 
 impl Change {
+    pub(crate) fn joins(&self) -> bool {
+        matches!(self, Change::Join(_))
+    }
+
     pub(crate) fn rooms(&self) -> &[ByteString] {
         match self {
             Change::Join(rooms) | Change::Leave(rooms) => rooms,
@@ -361,13 +372,14 @@ impl Change {
 }
 
 /// The sockets in any of `rooms`, or in the whole namespace if there is none, that are in no room of `except`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Target {
     pub(crate) namespace: ByteString,
     pub(crate) rooms: Vec<ByteString>,
     pub(crate) except: Vec<ByteString>,
     /// Only the sender's own sockets are selected.
     pub(crate) local: bool,
+    pub(crate) types: Types,
 }
 
 /// A packet for many sockets.
@@ -427,4 +439,7 @@ pub(crate) struct Range {
     pub(crate) before: Option<u64>,
     /// The joining client receives a notice with the position of each event.
     pub(crate) positions: bool,
+    /// The type of the room that is joined.
+    #[serde(rename = "type")]
+    pub(crate) kind: Option<RoomType>,
 }

@@ -24,6 +24,7 @@ use super::{
     journal::Park,
     packet::{Kind, Packet},
     reports::Report,
+    room_types::Types,
     rooms::room_or_namespace,
     route::RouteKey,
     user::{self, User},
@@ -102,7 +103,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 87..=89 | 92 | 99..=101 | 112 | 122 | 123 => {
+        68..=72 | 87..=89 | 92 | 99..=101 | 112 | 122..=124 => {
             Command::Connection(fields.conn()?, action(kind, fields)?)
         }
         73 => {
@@ -202,6 +203,7 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
             Action::AwaitReplay { room, early: fields.list(event)? }
         }
         123 => Action::Settled,
+        124 => Action::Seen,
         _ => Action::Close,
     })
 }
@@ -270,9 +272,10 @@ fn verdict(accept: bool, response: Response) -> Result<Verdict, FieldError> {
 
 /// Reads a target, and the byte of flags that follows it in every frame.
 fn target(fields: &mut Fields) -> Result<(Target, u8), FieldError> {
-    let (namespace, rooms, except) = (fields.namespace()?, fields.list(Fields::str)?, fields.list(Fields::str)?);
+    let (namespace, rooms, mut except) = (fields.namespace()?, fields.list(Fields::str)?, fields.list(Fields::str)?);
     let flags = fields.u8()?;
-    Ok((Target { namespace, rooms, except, local: flags & LOCAL != 0 }, flags))
+    let types = Types::take(&mut except, flags);
+    Ok((Target { namespace, rooms, except, local: flags & LOCAL != 0, types }, flags))
 }
 
 fn event(fields: &mut Fields) -> Result<Packet, FieldError> {
@@ -294,10 +297,11 @@ fn edit(fields: &mut Fields, replaces: bool) -> Result<Edit, FieldError> {
 
 fn publish(fields: &mut Fields) -> Result<Publish, FieldError> {
     let (request, number, namespace, room) = (fields.u32()?, fields.u64()?, fields.namespace()?, fields.str()?);
-    let (except, flags) = (fields.list(Fields::str)?, fields.u8()?);
+    let (mut except, flags) = (fields.list(Fields::str)?, fields.u8()?);
     let is_for_replay = flags & FOR_REPLAY != 0;
     let rooms = if is_for_replay && room.is_empty() { Vec::new() } else { vec![room.clone()] };
-    let target = Target { namespace, rooms, except, local: false };
+    let types = Types::take(&mut except, flags);
+    let target = Target { namespace, rooms, except, local: false, types };
     let broadcast = Broadcast { target, volatile: false, position: 0, packet: event_after_seq(fields)? };
     let submit = (flags & (SUBMIT | RESUBMIT) != 0).then_some(request);
     Ok(Publish { number, room, submit, is_marker: flags & RESUBMIT == 0, is_for_replay, broadcast })

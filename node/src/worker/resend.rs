@@ -30,8 +30,8 @@ pub(super) fn encode(position: u64, command: &Command, out: &mut Vec<u8>) {
         Command::Publish(Publish {
             number, room, is_for_replay, broadcast: Broadcast { target, packet, .. }, ..
         }) => {
-            frame.kind(PUBLISH).u32(0).u64(*number).str(&target.namespace).str(room).names(&target.except);
-            frame.0.push(if *is_for_replay { FOR_REPLAY } else { 0 });
+            frame.kind(PUBLISH).u32(0).u64(*number).str(&target.namespace).str(room);
+            put_except(frame, target, if *is_for_replay { FOR_REPLAY } else { 0 }, true);
             put_packet(frame.u64(SEQ), packet);
         }
         Command::Bulk(Bulk { target, action: BulkAction::Membership(change), .. }) => {
@@ -57,8 +57,14 @@ fn put_frame(out: &mut Vec<u8>, put_fields: impl FnOnce(&mut Writer<'_>)) {
 }
 
 fn put_target(frame: &mut Writer<'_>, target: &Target, flags: u8) {
-    frame.str(&target.namespace).names(&target.rooms).names(&target.except);
-    frame.0.push(if target.local { flags | LOCAL } else { flags });
+    frame.str(&target.namespace).names(&target.rooms);
+    put_except(frame, target, if target.local { flags | LOCAL } else { flags }, false);
+}
+
+fn put_except(frame: &mut Writer<'_>, target: &Target, flags: u8, has_type_flags: bool) {
+    let mut except = target.except.clone();
+    let type_flags = target.types.put(&mut except, has_type_flags);
+    frame.names(&except).0.push(flags | type_flags);
 }
 
 fn put_packet(frame: &mut Writer<'_>, packet: &Packet) {

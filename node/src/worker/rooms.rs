@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use mesh::room::RoomKey;
 
-use super::user;
+use super::{room_types, user};
 
 const ESCAPE: char = '\u{2}';
 
@@ -15,6 +15,11 @@ const ESCAPE: char = '\u{2}';
 pub(crate) fn escape(name: &str) -> Cow<'_, str> {
     let is_internal = name.chars().next().is_none_or(char::is_control) || user::is_room(name);
     if is_internal { format!("{ESCAPE}{name}").into() } else { name.into() }
+}
+
+/// Whether a socket's room is one that workers and listings do not see.
+pub(crate) fn is_hidden(name: &str) -> bool {
+    user::is_room(name) || room_types::is_mark(name)
 }
 
 /// The worker's name for a room of the node.

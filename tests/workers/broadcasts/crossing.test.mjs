@@ -5,24 +5,40 @@ import { describe, test } from "node:test";
 import * as harness from "../../support/workers/harness.mjs";
 
 const { connectTo, eventually, received } = harness;
+const ROOMS = ["team", "chat:team"];
 
 describe("a socket's worker and its node agree on its rooms", () => {
   const nodes = harness.sharedNodes(1);
 
-  for (const [other, own, isMember] of [["socketsLeave", "join", true], ["socketsJoin", "leave", false]]) {
-    test(`after a ${own} that crosses a ${other} without an effect`, async () => {
-      const [worker, sender] = await harness.startTwoWorkers(nodes);
-      const [client, socket] = await connectTo(worker, nodes[0]);
-      if (!isMember) await socket.join("team");
-      sender.io.in(socket.id)[other]("team");
-      // This turn writes that operation. The pause lets the node apply it before either worker reads.
-      await new Promise(setImmediate);
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200);
-      await socket[own]("team");
-      worker.io.to("team").emit("news", "team");
-      worker.io.emit("news", "all");
-      await eventually(() => received(client, "news").includes("all"));
-      assert.equal(socket.rooms.has("team"), received(client, "news").includes("team"));
-    });
+  /** `other` gets another worker's selection of the socket, and `own` the socket and its worker. */
+  async function cross(rooms, other, own) {
+    const [worker, sender] = await harness.startTwoWorkers(nodes);
+    const [client, socket] = await connectTo(worker, nodes[0]);
+    await socket.join(rooms);
+    other(sender.io.in(socket.id));
+    // This turn writes that operation. The pause lets the node apply it before either worker reads.
+    await new Promise(setImmediate);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200);
+    await own(socket, worker);
+    // The reply follows the other's operation, and then the node's reports.
+    for (const { io } of [sender, worker]) await io.to("nobody").timeout(20_000).emitWithAck("applied");
+    for (const room of ROOMS) worker.io.to(room).emit("news", room);
+    worker.io.emit("news", "all");
+    await eventually(() => received(client, "news").includes("all"));
+    assert.deepEqual([...ROOMS.filter((room) => socket.rooms.has(room)), "all"], received(client, "news"));
   }
+
+  const [leave, join] = ["socketsLeave", "socketsJoin"].map((call) => (room) => (selected) => selected[call](room));
+  const CROSSINGS = {
+    "a join that crosses a socketsLeave without an effect": [[], leave("team"), (socket) => socket.join("team")],
+    "a leave that crosses a socketsJoin without an effect": [["team"], join("team"), (socket) => socket.leave("team")],
+    "a needless join that crosses a socketsLeave": [["team"], leave("team"), (socket) => socket.join("team")],
+    "a needless leave that crosses a socketsJoin": [[], join("team"), (socket) => socket.leave("team")],
+    "a needless socketsJoin of its own worker": [["team"], leave("team"), ({ nsp }) => nsp.socketsJoin("team")],
+    "a needless join with history": [["chat:team"], leave("chat:team"), (socket, { starling }) => starling.join(socket, "chat:team", { last: 1 })],
+    "a socketsLeave that selects by a room which it has lost": [["team", "a"], leave("a"), ({ nsp }) => nsp.in("a").socketsLeave("team")],
+    "a socketsJoin that selects by a room which it has lost": [["a"], leave("a"), ({ nsp }) => nsp.in("a").socketsJoin("team")],
+    "a socketsJoin that selects by a room which it has gained": [[], join("a"), ({ nsp }) => nsp.in("a").socketsJoin("team")],
+  };
+  for (const [name, crossing] of Object.entries(CROSSINGS)) test(`after ${name}`, () => cross(...crossing));
 });

@@ -21,7 +21,7 @@ export class Emitter<Events extends EventMap<Events> = DefaultEvents> extends Br
   constructor(options: EmitterOptions | Queue = {}, namespace = "/") {
     const queue = options instanceof Queue ? options : new Queue(options);
     const nsp = namespace.startsWith("/") ? namespace : `/${namespace}`;
-    super(queue, { namespace: nsp, rooms: [], except: [] }, 0);
+    super(queue, { namespace: nsp, rooms: new Set(), except: new Set() }, 0);
     this.nsp = nsp;
     this.#queue = queue;
   }

@@ -16,6 +16,7 @@ import type { ResponseFrame } from "./wire/inbound.js";
 import { frames } from "./wire/outbound.js";
 import { copyOf } from "./wire/packet.js";
 import { nameOf } from "./wire/room_names.js";
+import { typeOf } from "./wire/room_types.js";
 
 const NOTHING: JoinResult = Object.freeze({ count: 0, complete: false });
 /** How long a request is repeated while nodes fail over. */
@@ -42,7 +43,7 @@ export class History {
   async join(socket: Socket, room: string, range: JoinOptions): Promise<JoinResult> {
     const wanted = this.#validate(nameOf(room), range);
     const isRestored = this.#sessions.isRestoredIn(socket, nameOf(room));
-    const fields = { ...(isRestored ? { last: 0 } : wanted), positions: Boolean(range.positions) };
+    const fields = { ...(isRestored ? { last: 0 } : wanted), positions: Boolean(range.positions), type: typeOf(room) };
     if (isRestored && this.#sessions.mayEndAnyTime(socket)) {
       // The socket gets the room's events already, so the request can wait until the node has the socket.
       await admittedConnection(socket)?.link.sync();

@@ -4,6 +4,7 @@ import type { Server } from "socket.io";
 import * as defaultParser from "socket.io-parser";
 import { StarlingError } from "./errors.js";
 import { encoderOf, optionsOf, parserOf, setParser } from "./hosts/socket_io.js";
+import { type DateExtension, parserWithDates } from "./wire/dates.js";
 import { argumentsOf, encodePacket, hasHeader, type Packet } from "./wire/packet.js";
 
 type Event = Parameters<typeof encodePacket>[0];
@@ -22,10 +23,20 @@ const UNSUPPORTED =
   "the application has a custom parser, and Starling supports only the default format, also with a replacer and a " +
   "reviver, and MessagePack: remove the option parser from the server and its clients";
 
-/** Replaces a MessagePack parser with the default one, and throws for one with any other format. */
+/** Replaces a MessagePack parser with one for the default format, and throws for a parser with any other. */
 export function adoptParser(io: Server): void {
   if (hasUnknownFormat(io)) throw new StarlingError("unsupported", UNSUPPORTED);
-  if (!hasDefaultFormat(io)) setParser(io, defaultParser);
+  if (hasDefaultFormat(io)) return;
+  const extension = dateExtensionOf(io);
+  setParser(io, extension ? { ...defaultParser, ...parserWithDates(extension) } : defaultParser);
+}
+
+/** Undefined for a MessagePack parser that sends a date as its text. */
+function dateExtensionOf(io: Server): DateExtension | undefined {
+  const [encoded] = encoderOf(io).encode({ ...EMPTY, data: [new Date(0)] }) as [Uint8Array];
+  const hex = Buffer.from(encoded).toString("hex");
+  if (hex.endsWith("d7000000000000000000")) return "notepack";
+  return hex.endsWith("d6ff00000000") ? "timestamp" : undefined;
 }
 
 /** Whether the server's packets have neither the default format nor that of MessagePack. */

@@ -50,7 +50,8 @@ import type {
 import { atMost } from "./wait.js";
 import type { ConnectionFrame, Handshake, NodeSettings } from "./wire/inbound.js";
 import { frames, milliseconds } from "./wire/outbound.js";
-import { nameOf, roomsNamed } from "./wire/room_names.js";
+import { nameOf } from "./wire/room_names.js";
+import { roomsMeantBy } from "./wire/room_types.js";
 
 const ID_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 const BUFFER_BYTES = 256 * 1024 * 1024;
@@ -369,15 +370,17 @@ export class Worker implements Starling {
       case "closed":
         return this.#endings.closed(connection, frame.reason);
     }
+    // The node applies the socket's later joins and leaves after this change, also those of the adapter's listeners.
+    if ("rooms" in frame && connection.link.takesSeen) connection.link.send(frames.seen(connection.conn));
     const socket = connection.entry(frame.namespace)?.socket;
     if (!socket?.connected) return;
     if (frame.kind === "disconnected") {
       connection.exit(frame.namespace);
       closeSocket(socket, "server namespace disconnect");
     } else if (frame.kind === "joined") {
-      adapterOf(socket.nsp).joined(socket.id, new Set(roomsNamed(frame.rooms)));
+      adapterOf(socket.nsp).joinedAtNode(socket, frame.rooms);
     } else {
-      adapterOf(socket.nsp).left(socket.id, roomsNamed(frame.rooms));
+      adapterOf(socket.nsp).left(socket.id, roomsMeantBy(frame.rooms));
     }
   }
 }

@@ -18,6 +18,7 @@ use crate::{
         },
         socket_ref::SocketRef,
     },
+    worker::room_types::is_mark,
 };
 
 /// Up to this many rooms of a socket, comparing their names is faster than building a key and looking it up.
@@ -115,7 +116,7 @@ impl<'a> Members<'a> {
         let digests = Digests::among(except);
         let members = room.members().filter_map(|key| self.clients.socket_in(*key, room.key.namespace()));
         let excluded = members.filter(|member| self.is_in_digests(member, &digests)).map(|member| member.socket);
-        except.iter().filter(|name| !is_digest(name)).cloned().chain(excluded).collect()
+        except.iter().filter(|name| !is_digest(name) || is_mark(name)).cloned().chain(excluded).collect()
     }
 
     fn is_in_digests(self, socket: &SocketRef, digests: &Digests<'_>) -> bool {

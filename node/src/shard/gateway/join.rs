@@ -35,9 +35,10 @@ use crate::{
         room::{Encoding, JoinOptions, JoinParams, RoomId},
         socket_ref::SocketRef,
         trace::Tracer,
-        workers::sockets::tracker::Tracker,
+        workers::sockets::{changes::Changes, tracker::Tracker},
     },
     trace::Kind,
+    worker::room_types::is_mark,
 };
 
 impl Gateway {
@@ -71,7 +72,9 @@ impl Gateway {
         let is_member = self.rooms.find(room).is_some_and(|id| socket.rooms.contains(&id));
         // The namespace's room and the user's room do not count.
         let implicit = 1 + usize::from(socket.identity.as_deref().and_then(Identity::room).is_some());
-        if !is_member && socket.rooms.len() + socket.joining.len() >= limit + implicit {
+        let count = socket.rooms.len() + socket.joining.len();
+        let marks = || self.members().room_names(socket_ref).into_iter().filter(|name| is_mark(name)).count();
+        if !is_member && count >= limit + implicit && count - marks() >= limit + implicit {
             return Err(Refused::new(Code::LimitReached, format!("a socket may be in {limit} rooms")));
         }
         Ok(())
@@ -129,10 +132,11 @@ impl Gateway {
                         .note_subscribed(id, Position { lineage: history.lineage, n: history.head });
                 }
                 if !cancelled {
-                    self.add_member(&socket_ref, id, options);
                     if let Some(room) = self.rooms.get(id).filter(|_| self.workers.is_enabled()) {
-                        self.workers.connections.notify_joined(&socket_ref, &[room.key.room().into()]);
+                        let room = room.key.clone();
+                        Changes::new(self, &socket_ref, clock::now()).note_external(room, true);
                     }
+                    self.add_member(&socket_ref, id, options);
                     let fence = Fence { lineage: history.lineage, n: history.head };
                     self.records().record_join(&socket_ref, id, Some(fence), clock::now());
                 }
@@ -157,7 +161,7 @@ impl Gateway {
             room.insert(socket_ref.key, encoding)
         };
         self.workers.note_member(&room.key, socket_ref.key);
-        if is_new && !room.is_namespace() {
+        if is_new && !room.is_namespace() && !is_mark(room.key.room()) {
             self.tally.memberships += 1;
             self.webhooks.membership(Webhook::Joined, &room.key, &socket_ref.socket);
             Tracer::new(&self.env, &mut self.clients).membership(Kind::Join, socket_ref, &room.key);
@@ -234,7 +238,11 @@ impl Gateway {
 
     /// Removes a socket from a room, and cancels its pending joins of that room.
     pub(super) fn leave(&mut self, socket_ref: &SocketRef, room: &str, now: Instant) {
-        let Some(id) = self.rooms.find(&RoomKey::new(&socket_ref.namespace, room)) else { return };
+        let key = RoomKey::new(&socket_ref.namespace, room);
+        let Some(id) = self.rooms.find(&key) else { return };
+        if self.workers.is_enabled() && self.members().is_in(socket_ref, room) {
+            Changes::new(self, socket_ref, now).note_external(key, false);
+        }
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         let joining: Vec<u64> =
             socket.joining.iter().filter(|(room, _)| *room == id).map(|(_, token)| *token).collect();
@@ -243,9 +251,6 @@ impl Gateway {
         self.records().record_leave(socket_ref, id, now);
         if member.is_some() {
             self.remove_member(socket_ref, id, now);
-            if self.workers.is_enabled() {
-                self.workers.connections.notify_left(socket_ref, &[room.into()]);
-            }
         }
     }
 
@@ -268,7 +273,7 @@ impl Gateway {
             self.presence().withdraw(id, socket_ref.socket.clone());
         }
         let Some(room) = self.rooms.get_mut(id) else { return };
-        if room.remove(&socket_ref.key) && !room.is_namespace() {
+        if room.remove(&socket_ref.key) && !room.is_namespace() && !is_mark(room.key.room()) {
             self.tally.memberships -= 1;
             self.webhooks.membership(Webhook::Left, &room.key, &socket_ref.socket);
             Tracer::new(&self.env, &mut self.clients).membership(Kind::Leave, socket_ref, &room.key);

@@ -5,6 +5,7 @@
 //! | `peers` | The workers' links, as this shard has seen them begin and end |
 //! | `handshakes` | The handshakes that wait for a worker's decision |
 //! | `connections` | Which worker owns each connection |
+//! | `unseen` | The changes of rooms that a connection's worker has not read yet |
 //! | `recent_leaves` | The namespaces that clients have just left |
 //! | `returns` | Which sockets belong to a client that has reconnected |
 //! | `resume` | The connections that move between workers |
@@ -19,3 +20,4 @@ pub(super) mod recent_leaves;
 pub(super) mod resume;
 pub(super) mod returns;
 pub(crate) mod sessions;
+pub(super) mod unseen;

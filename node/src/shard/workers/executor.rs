@@ -24,6 +24,7 @@ use super::{
     recovery::restorer::Restorer,
     sockets::{
         cancellation::cancel,
+        changes::{self, Changes},
         closing::{self, close},
         identity,
         membership::Membership,
@@ -109,15 +110,19 @@ impl<G: Host> Executor<'_, G> {
                 Restorer::new(self.gateway, self.now).handle_verified(&SocketRef { key, namespace, socket }, user);
             }
             Action::Decline { namespace } => Restorer::new(self.gateway, self.now).decline(key, &namespace),
+            // The join has crossed a report, which decides.
+            Action::AwaitReplay { room, .. }
+                if self.gateway.workers().connections.unseen().at_worker(key, &room).is_some() => {}
             Action::AwaitReplay { room, early } => Replayer::new(self.gateway, &room, self.now).announce(key, &early),
             Action::Settled => self.gateway.workers_mut().waits.note_settled(key, self.now),
+            Action::Seen => self.gateway.workers_mut().connections.unseen_mut().confirm(key),
             Action::Drain => self.gateway.delivery().await_drain(key),
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
             Action::Parked { namespace } => closing::handle_parked(self.gateway, key, &namespace, self.now),
             Action::Membership { namespace, change } => {
                 if let Some(socket) = socket_in(&namespace) {
-                    Membership::new(self.gateway, self.now).apply(&socket, &change);
+                    Changes::new(self.gateway, &socket, self.now).apply(&change);
                     Tracker::new(self.gateway, self.now).count_change(&socket);
                 }
             }
@@ -274,18 +279,19 @@ impl<G: Host> Executor<'_, G> {
     }
 
     fn bulk(&mut self, Bulk { target, action, .. }: &Bulk) {
-        for key in self.gateway.selector().select(target, self.link.id()) {
+        let keys = match action {
+            BulkAction::Membership(_) => changes::select(self.gateway, target, self.link.id()),
+            BulkAction::Disconnect { .. } => self.gateway.selector().select(target, self.link.id()),
+        };
+        for key in keys {
             let Some(socket) = self.gateway.clients().socket_in(key, &target.namespace) else { continue };
             let connections = &self.gateway.workers().connections;
             let is_own =
                 connections.belongs_to(key, self.link.id()) && connections.is_at_worker(key, &target.namespace);
             match action {
                 BulkAction::Membership(change) => {
-                    if !is_own {
-                        Membership::new(self.gateway, self.now).notify_worker(&socket, change);
-                    }
                     replayer::explain_bulk(self.gateway, &socket, change);
-                    Membership::new(self.gateway, self.now).apply(&socket, change);
+                    Changes::new(self.gateway, &socket, self.now).apply_bulk(target, change, is_own);
                 }
                 // The sender disconnects its own sockets, unless it has just released them.
                 BulkAction::Disconnect { .. } if is_own && !connections.is_moving(key) => {}

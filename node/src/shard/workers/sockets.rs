@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `admission` | Creates the sockets that a worker admits |
 //! | `identity` | Names the user of a socket |
+//! | `changes` | Keeps the rooms of a socket equal to those in its worker's tables |
 //! | `membership` | Joins and leaves, with and without history |
 //! | `catch_up` | Sends a new member what was published before its subscription |
 //! | `continuity` | Closes the connections that may have missed events |
@@ -18,6 +19,7 @@
 pub(super) mod admission;
 pub(super) mod cancellation;
 mod catch_up;
+pub(crate) mod changes;
 pub(crate) mod closing;
 pub(crate) mod continuity;
 pub(super) mod identity;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     formats::{base64_bytes, positions::Positions},
     runtime::clock,
-    worker::rooms,
+    worker::{room_types::Types, rooms},
 };
 
 /// The source of operations that have no position: those of the HTTP API and of the Redis bridge. Their time
@@ -31,6 +31,8 @@ pub(crate) struct Entry {
     /// The node's names of the selected rooms. For `Emit` and `Park` this is the socket's id.
     pub(crate) rooms: Vec<String>,
     pub(crate) except: Vec<String>,
+    #[serde(default, skip_serializing_if = "Types::is_empty")]
+    pub(crate) types: Types,
     /// Only the source's own sockets are selected.
     pub(crate) local: bool,
     /// It is the marker of a message to a history room. Only the node that has received it knows that.
@@ -80,8 +82,8 @@ impl Entry {
     /// An unnumbered operation that has just arrived. Without `rooms` it selects the whole namespace.
     pub(crate) fn new(rooms: &[ByteString], except: &[ByteString], effect: Effect) -> Entry {
         let (rooms, time_us) = (if rooms.is_empty() { vec![String::new()] } else { names(rooms) }, clock::wall_us());
-        let except = names(except);
-        Entry { source: UNNUMBERED, position: time_us, time_us, rooms, except, local: false, is_marker: false, effect }
+        let (except, types, local, is_marker) = (names(except), Types::default(), false, false);
+        Entry { source: UNNUMBERED, position: time_us, time_us, rooms, except, types, local, is_marker, effect }
     }
 
     /// An estimate of the memory that the entry takes.
@@ -93,7 +95,7 @@ impl Entry {
             Effect::Disconnect => 0,
             Effect::Park(park) => park.state.len(),
         };
-        2 * size_of::<Entry>() + of_names(&self.rooms) + of_names(&self.except) + effect
+        2 * size_of::<Entry>() + of_names(&self.rooms) + of_names(&self.except) + self.types.bytes() + effect
     }
 }
 

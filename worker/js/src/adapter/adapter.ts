@@ -10,6 +10,7 @@ import type { Packet as SocketPacket } from "socket.io-parser";
 import { admittedConnection, Connection, connectionOf } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
 import { announceJoin } from "../engine/late_joins.js";
+import { forgetUntyped, isTyped, markUntyped, namesFor } from "../engine/untyped_rooms.js";
 import { type Report, StarlingError } from "../errors.js";
 import { notifyOutgoing, peerReceiverOf, writePacket } from "../hosts/socket_io.js";
 import type { Cluster } from "../link/cluster.js";
@@ -17,7 +18,8 @@ import { type Link, rethrow } from "../link/link.js";
 import type { Codec } from "../parser.js";
 import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
-import { isProcessOnly, namesOf, roomsNamed } from "../wire/room_names.js";
+import { isProcessOnly, namesOf } from "../wire/room_names.js";
+import { parseTypedName, roomsMeantBy, targetOf, twinOf, typedNameOf, typeOf } from "../wire/room_types.js";
 import type { Broadcaster } from "./broadcaster.js";
 import type { LastCalls } from "./last_calls.js";
 import { LazyPromise } from "./lazy.js";
@@ -25,9 +27,10 @@ import type { Migration } from "./migration.js";
 import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
 import type { Peers } from "./peers.js";
 import { unwatched } from "./room_reads.js";
-import { flagsOf, spellingsOf, targetOf } from "./rooms.js";
+import { flagsOf, spellingsOf } from "./rooms.js";
 
-type Query = Target & { roomsOnly?: boolean };
+/** `typed` repeats the names with their types, which a worker of 0.7.0 neither sends nor reads. */
+type Query = Target & { typed?: Pick<Target, "rooms" | "except">; roomsOnly?: boolean };
 
 export interface Services {
   id: string;
@@ -105,11 +108,24 @@ export class StarlingAdapter extends Adapter {
     void unwatched(() => super.addAll(id, rooms));
   }
 
+  /** Records the joins of a JOINED. A name without a type changes nothing for a member of either type. */
+  joinedAtNode(socket: Socket, names: string[]): void {
+    for (const { room, isUntyped } of names.map(parseTypedName)) {
+      if (isUntyped && (socket.rooms.has(room) || socket.rooms.has(twinOf(room)))) continue;
+      if (isUntyped) markUntyped(socket, room);
+      this.joined(socket.id, new Set([room]));
+    }
+  }
+
   /** Records a leave that the node already has. */
   left(id: string, rooms: Room[]): void {
     const socket = this.nsp.sockets.get(id);
     if (socket) for (const room of namesOf(rooms)) this.#services.sessions.left(socket, room);
-    for (const room of spellingsOf(rooms)) void unwatched(() => super.del(id, room));
+    for (const room of rooms) {
+      const keys = (socket ? isTyped(socket, room) : typeOf(room)) ? [room] : spellingsOf([room]);
+      if (socket) forgetUntyped(socket, room);
+      for (const key of keys) void unwatched(() => super.del(id, key));
+    }
   }
 
   override broadcast(packet: SocketPacket, options: BroadcastOptions): void {
@@ -170,13 +186,13 @@ export class StarlingAdapter extends Adapter {
 
   override addSockets(options: BroadcastOptions, rooms: Room[]): void {
     options = this.#scoped(options);
-    this.#sendBulk(frames.bulkJoin(targetOf(this.nsp.name, options), flagsOf(options) & LOCAL, namesOf(rooms)));
+    this.#sendBulk(frames.bulkJoin(targetOf(this.nsp.name, options, rooms), flagsOf(options) & LOCAL, namesOf(rooms)));
     for (const socket of this.select(options)) if (socket.connected) this.joined(socket.id, new Set(rooms));
   }
 
   override delSockets(options: BroadcastOptions, rooms: Room[]): void {
     options = this.#scoped(options);
-    this.#sendBulk(frames.bulkLeave(targetOf(this.nsp.name, options), flagsOf(options) & LOCAL, namesOf(rooms)));
+    this.#sendBulk(frames.bulkLeave(targetOf(this.nsp.name, options, rooms), flagsOf(options) & LOCAL, namesOf(rooms)));
     for (const socket of this.select(options)) this.left(socket.id, rooms);
   }
 
@@ -193,7 +209,9 @@ export class StarlingAdapter extends Adapter {
     const local: unknown[] = this.select(options);
     if (options.flags?.local) return local;
     const noteResult = this.#services.lastCalls.beginFetch(options);
-    const remote = await this.#request("fetchSockets", targetOf(this.nsp.name, options), options.flags?.timeout);
+    const { namespace, rooms, except } = targetOf(this.nsp.name, options);
+    const typed = { rooms: [...options.rooms].map(typedNameOf), except: [...(options.except ?? [])].map(typedNameOf) };
+    const remote = await this.#request("fetchSockets", { namespace, rooms, except, typed }, options.flags?.timeout);
     noteResult(remote);
     return local.concat(remote);
   }
@@ -230,11 +248,19 @@ export class StarlingAdapter extends Adapter {
 
   /** This worker's connected sockets that the options address. */
   select({ rooms, except }: { rooms: Iterable<Room>; except?: Iterable<Room> }): Socket[] {
-    const membersOf = (keys: Set<Room>) =>
-      unwatched(() => new Set([...keys].flatMap((room) => [...(this.rooms.get(room) ?? [])])));
-    const [wanted, excluded] = [spellingsOf(rooms), membersOf(spellingsOf(except))];
-    const ids = wanted.size > 0 ? membersOf(wanted) : this.nsp.sockets.keys();
+    const [wanted, excluded] = [[...rooms], this.#membersOf([...(except ?? [])])];
+    const ids = wanted.length > 0 ? this.#membersOf(wanted) : this.nsp.sockets.keys();
     return [...ids].flatMap((id) => (excluded.has(id) ? [] : (this.nsp.sockets.get(id) ?? [])));
+  }
+
+  #membersOf(rooms: Room[]): Set<string> {
+    const idsIn = (key: Room) => unwatched(() => [...(this.rooms.get(key) ?? [])]);
+    const isUntypedIn = (room: Room, socket: Socket | undefined) => socket && !isTyped(socket, room);
+    const idsOf = (room: Room) =>
+      typeOf(room)
+        ? idsIn(room).concat(idsIn(twinOf(room)).filter((id) => isUntypedIn(room, this.nsp.sockets.get(id))))
+        : [...spellingsOf([room])].flatMap(idsIn);
+    return new Set(rooms.flatMap(idsOf));
   }
 
   #scoped(options: BroadcastOptions): BroadcastOptions {
@@ -272,13 +298,13 @@ export class StarlingAdapter extends Adapter {
     if (!socket) return;
     const connection = admittedConnection(socket);
     if (connection && !sessions.mayEndAnyTime(socket)) {
-      connection.link.sendChange(frames[change](connection.conn, this.nsp.name, namesOf(rooms)));
+      connection.link.sendChange(frames[change](connection.conn, this.nsp.name, namesFor(socket, rooms)));
       sessions.held.countChange(socket);
       sessions.saver.saveAfterHandlers(socket);
     } else if (sessions.held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
       // Unlike JOIN and LEAVE, these change the rooms of the session if its node no longer has the socket.
       const bulk = change === "join" ? frames.bulkJoin : frames.bulkLeave;
-      this.#sendBulk(bulk({ namespace: this.nsp.name, rooms: [id], except: [] }, 0, namesOf(rooms)));
+      this.#sendBulk(bulk(targetOf(this.nsp.name, { rooms: [id] }, [...rooms]), 0, namesOf(rooms)));
     }
   }
 
@@ -319,7 +345,8 @@ export function servePeers(peers: Peers, namespaces: Map<string, Namespace>): vo
     if (!namespace) return respond?.([]);
     const adapter = adapterOf(namespace);
     if (target.roomsOnly) return respond?.([{ rooms: unwatched(() => [...adapter.rooms.keys()]) }]);
-    respond?.(adapter.select({ rooms: roomsNamed(target.rooms), except: roomsNamed(target.except) }).map(detailsOf));
+    const { rooms, except } = target.typed ?? target;
+    respond?.(adapter.select({ rooms: roomsMeantBy(rooms), except: roomsMeantBy(except) }).map(detailsOf));
   });
   peers.on<{ namespace: string; args: unknown[] }>("serverSideEmit", ({ namespace: name, args }, respond) => {
     const namespace = namespaces.get(name);

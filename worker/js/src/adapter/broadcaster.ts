@@ -52,14 +52,14 @@ export class Broadcaster {
   }
 
   broadcast(target: Target, flags: number, packet: Packet, event?: unknown): void {
-    const { namespace, rooms, except } = target;
+    const { rooms } = target;
     const isForReplay = this.rules.isForReplay(event, target);
     const isStored = flags === 0 && (isForReplay || (rooms.length === 1 && this.rules.hasHistory(rooms[0]!)));
     if (this.isIsolated) flags |= LOCAL;
     this.checkLinked();
     if (isStored) {
       const number = this.#cluster.positions.nextShared();
-      this.#publish({ number, namespace, room: rooms[0] ?? "", except, packet, isForReplay });
+      this.#publish({ number, target, packet, isForReplay });
     } else if (flags & VOLATILE) {
       this.#cluster.sendToAll(frames.broadcast(target, flags, packet), true, rooms);
     } else {
@@ -151,13 +151,14 @@ export class Broadcaster {
     return link;
   }
 
-  #settle({ number, namespace, room }: Publication, failure: string | undefined): void {
+  #settle({ number, target }: Publication, failure: string | undefined): void {
     this.#unconfirmed.delete(number);
     if (this.#waiters.length > 0) {
       const [oldest = Infinity] = this.#unconfirmed.keys();
       while (this.#waiters[0] && this.#waiters[0].upTo < oldest) this.#waiters.shift()!.resolve();
     }
     if (failure === undefined) return;
+    const [namespace, room = ""] = [target.namespace, ...target.rooms];
     const message = `the history of room ${JSON.stringify(room)} of ${namespace} may lack an event: ${failure}`;
     const error = new StarlingError("publish_failed", message);
     for (const receipt of this.#receipts) if (receipt.after < number && number <= receipt.upTo) receipt.failure = error;

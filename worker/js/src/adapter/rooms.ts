@@ -1,8 +1,8 @@
 // Converts the rooms and flags of socket.io's operations for the nodes, and matches names against patterns.
 
 import type { BroadcastOptions, Room } from "socket.io-adapter";
-import { LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
-import { nameOf, namesOf, roomsNamed } from "../wire/room_names.js";
+import { LOCAL, VOLATILE } from "../wire/outbound.js";
+import { nameOf, roomsNamed } from "../wire/room_names.js";
 
 /** Every key under which the worker's tables may hold these rooms. */
 export function spellingsOf(rooms: Iterable<Room> | undefined): Set<Room> {
@@ -14,10 +14,6 @@ export function spellingsOf(rooms: Iterable<Room> | undefined): Set<Room> {
     if (String(Number(name)) === name) spellings.add(Number(name));
   }
   return spellings as Set<Room>;
-}
-
-export function targetOf(namespace: string, { rooms, except }: BroadcastOptions): Target {
-  return { namespace, rooms: namesOf(rooms), except: namesOf(except) };
 }
 
 export function flagsOf({ flags }: BroadcastOptions): number {

@@ -2,9 +2,11 @@
 
 import { PacketType } from "socket.io-parser";
 import { StarlingError } from "../errors.js";
+import { parserWithDates } from "../wire/dates.js";
 import { frames, type Target, VOLATILE } from "../wire/outbound.js";
 import { encodePacket } from "../wire/packet.js";
-import { isProcessOnly, nameOf } from "../wire/room_names.js";
+import { isProcessOnly, namesOf } from "../wire/room_names.js";
+import { targetOf } from "../wire/room_types.js";
 import type { Queue } from "./queue.js";
 
 type Rooms = string | number | readonly (string | number)[];
@@ -20,9 +22,16 @@ const RESERVED: unknown[] = [
   "removeListener",
 ];
 
-function namesOf(rooms: Rooms, known: readonly string[] = []): string[] {
-  return [...new Set([...known, ...[rooms].flat().map(nameOf)])];
+/** As with the Redis emitter, a MessagePack client receives a date as one. */
+const encoder = new (parserWithDates("notepack").Encoder)();
+
+interface Selection {
+  namespace: string;
+  rooms: ReadonlySet<unknown>;
+  except: ReadonlySet<unknown>;
 }
+
+const listOf = (rooms: Rooms): unknown[] => [rooms].flat();
 
 export function refuseCallback(args: unknown[]): void {
   if (typeof args.at(-1) !== "function") return;
@@ -31,17 +40,17 @@ export function refuseCallback(args: unknown[]): void {
 
 export class BroadcastOperator<Events extends EventMap<Events> = DefaultEvents> {
   readonly #queue: Queue;
-  readonly #target: Target;
+  readonly #selection: Selection;
   readonly #flags: number;
 
-  constructor(queue: Queue, target: Target, flags: number) {
+  constructor(queue: Queue, selection: Selection, flags: number) {
     this.#queue = queue;
-    this.#target = target;
+    this.#selection = selection;
     this.#flags = flags;
   }
 
   to(rooms: Rooms): BroadcastOperator<Events> {
-    return this.#with({ rooms: namesOf(rooms, this.#target.rooms) });
+    return this.#with({ rooms: new Set([...this.#selection.rooms, ...listOf(rooms)]) });
   }
 
   in(rooms: Rooms): BroadcastOperator<Events> {
@@ -49,7 +58,7 @@ export class BroadcastOperator<Events extends EventMap<Events> = DefaultEvents> 
   }
 
   except(rooms: Rooms): BroadcastOperator<Events> {
-    return this.#with({ except: namesOf(rooms, this.#target.except) });
+    return this.#with({ except: new Set([...this.#selection.except, ...listOf(rooms)]) });
   }
 
   /** The event is not stored, and is dropped for a client that is behind. */
@@ -70,24 +79,29 @@ export class BroadcastOperator<Events extends EventMap<Events> = DefaultEvents> 
       throw new StarlingError("invalid_argument", "an event's name must be a string or a number");
     }
     refuseCallback(args);
-    const packet = encodePacket({ type: PacketType.EVENT, nsp: this.#target.namespace, data: [event, ...args] });
-    if (!isProcessOnly(this.#target.rooms)) this.#queue.push(frames.broadcast(this.#target, this.#flags, packet));
+    const target = this.#target();
+    const packet = encodePacket({ type: PacketType.EVENT, nsp: target.namespace, data: [event, ...args] }, encoder);
+    if (!isProcessOnly(target.rooms)) this.#queue.push(frames.broadcast(target, this.#flags, packet));
     return true;
   }
 
   socketsJoin(rooms: Rooms): void {
-    this.#queue.push(frames.bulkJoin(this.#target, 0, namesOf(rooms)));
+    this.#queue.push(frames.bulkJoin(this.#target(listOf(rooms)), 0, namesOf(listOf(rooms))));
   }
 
   socketsLeave(rooms: Rooms): void {
-    this.#queue.push(frames.bulkLeave(this.#target, 0, namesOf(rooms)));
+    this.#queue.push(frames.bulkLeave(this.#target(listOf(rooms)), 0, namesOf(listOf(rooms))));
   }
 
   disconnectSockets(close = false): void {
-    this.#queue.push(frames.bulkDisconnect(this.#target, close));
+    this.#queue.push(frames.bulkDisconnect(this.#target(), close));
   }
 
-  #with(change: Partial<Target>, flags = this.#flags): BroadcastOperator<Events> {
-    return new BroadcastOperator(this.#queue, { ...this.#target, ...change }, flags);
+  #target(changed?: unknown[]): Target {
+    return targetOf(this.#selection.namespace, this.#selection, changed);
+  }
+
+  #with(change: Partial<Selection>, flags = this.#flags): BroadcastOperator<Events> {
+    return new BroadcastOperator(this.#queue, { ...this.#selection, ...change }, flags);
   }
 }

@@ -12,8 +12,8 @@ import type { Handshake, Restoration } from "../wire/inbound.js";
 import { frames, VOLATILE } from "../wire/outbound.js";
 import * as packets from "../wire/packet.js";
 import { type EngineRequest, RequestHead, withQuery } from "./request.js";
+import { namesFor } from "./untyped_rooms.js";
 import { Work } from "./work.js";
-import { namesOf } from "../wire/room_names.js";
 
 /** The connection's membership of one namespace. */
 export interface Entry {
@@ -315,9 +315,10 @@ export class Connection extends CompactEmitter {
     // The client left or entered the namespace again while its middleware ran, which the protocol does not allow.
     if (!entry?.socket) return this.close();
     entry.admitted = true;
-    const rooms = namesOf(entry.socket.rooms).filter((room) => room !== entry.id);
+    const rooms = [...entry.socket.rooms].filter((room) => room !== entry.id);
     entry.beforeAdmit?.(entry.socket, rooms);
-    this.link.sendChange(frames.admit(this.conn, entry.namespace, entry.flags, rooms, packet));
+    const names = namesFor(entry.socket, rooms);
+    this.link.sendChange(frames.admit(this.conn, entry.namespace, entry.flags, names, packet));
   }
 }
 

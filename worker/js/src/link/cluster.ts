@@ -382,6 +382,8 @@ export class Cluster {
       this.#handler.status(link, frame);
     } else if (frame.kind === "welcome") {
       link.name = frame.body.name;
+      link.takesSeen = Boolean(frame.body.settings.seen);
+      link.hasTypes = Boolean(frame.body.settings.types);
       if (frame.body.settings.carries && !link.isCarried && !this.home) link.startCarrying();
       this.#fanout = new Fanout(this.links);
       this.#handler.welcome(link, frame.body.settings);

@@ -65,6 +65,9 @@ export class Link {
   name: string;
   /** Whether the node is shutting down. */
   draining = false;
+  /** Whether the node takes SEEN, and the types of rooms. One of 0.7.0 does not. */
+  takesSeen = false;
+  hasTypes = false;
   /** Present if sockets outlive the link without a session, so that their events must be kept for the next link. */
   sendEmit: ((frame: Buffer) => void) | undefined;
   /** Present if the link has ended and another to the same node is expected. It may never resolve. */

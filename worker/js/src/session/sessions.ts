@@ -7,6 +7,7 @@ import type { Namespace, Socket } from "socket.io";
 import { admittedConnection, Connection, connectionOf, type Entry } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
 import { announceJoin } from "../engine/late_joins.js";
+import { markUntyped } from "../engine/untyped_rooms.js";
 import { BEFORE_MOVE, type Group } from "../engine/work.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import {
@@ -22,6 +23,8 @@ import { Identities, type Identity } from "../presence/identities.js";
 import { takeRandom } from "../random.js";
 import type { Restoration } from "../wire/inbound.js";
 import { frames, SESSION } from "../wire/outbound.js";
+import { namesOf } from "../wire/room_names.js";
+import { parseTypedName } from "../wire/room_types.js";
 import { cleanUp } from "./forwarding.js";
 import { HeldSessions } from "./held.js";
 import { hookSockets } from "./hooks.js";
@@ -29,7 +32,6 @@ import { Properties } from "./properties.js";
 import { Saver } from "./saver.js";
 import { decodeState, type State } from "./state.js";
 import { runTrial } from "./trial.js";
-import { namesOf, roomsNamed } from "../wire/room_names.js";
 
 /** How long a resumed socket's input waits for `connection` handlers that add their listeners after an `await`. */
 const CONNECTION_HANDLERS_MS = 5000;
@@ -306,7 +308,7 @@ export class Sessions {
   }
 
   readonly #announceRooms = (socket: Socket, rooms: string[]): void => {
-    for (const room of [undefined, ...rooms])
+    for (const room of [undefined, ...new Set(namesOf(rooms))])
       if (this.#options.rules.replays(room)) announceJoin(connectionOf(socket), socket.nsp.name, room);
   };
 
@@ -360,7 +362,11 @@ function applyState(socket: Socket, nodeId: string, from: Restoration, state: St
   setRecovered(socket, recovered);
   socket.data = data;
   if (!recovered) Object.assign(socket.handshake, { issued, time: String(new Date(issued)) });
-  const rooms = roomsNamed([id, ...from.rooms]).map((room) => numbers.find((number) => String(number) === room) ?? room);
+  const rooms = [id, ...from.rooms].map(parseTypedName).map(({ room, isUntyped }) => {
+    if (!isUntyped) return room;
+    markUntyped(socket, room);
+    return numbers.find((number) => String(number) === room) ?? room;
+  });
   void socket.join(rooms as string[]);
 }
 

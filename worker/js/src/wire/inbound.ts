@@ -17,6 +17,10 @@ export interface NodeSettings {
   recovery_window_ms?: number;
   /** The interval of the node's PING on this link. */
   ping_ms: number;
+  /** Whether the node takes SEEN. */
+  seen?: boolean;
+  /** Whether the node tells the room 7 from the room "7". */
+  types?: boolean;
   /** Whether the node carries this worker's links to other nodes. */
   carries?: boolean;
 }

@@ -8,6 +8,8 @@ export const LOCAL = 2;
 export const SUBMIT = 4;
 export const RESUBMIT = 8;
 export const FOR_REPLAY = 16;
+/** The flags that stand for these types of a target. With a further exception, a node of 0.7.0 would replay no event. */
+const TYPE_FLAGS: Record<string, number> = { n: 32, t: 64 };
 /** The flag of `admit` for a session that the cluster holds. */
 export const SESSION = 2;
 /** The flag of `toAll` for frames that the home node applies too. */
@@ -26,6 +28,8 @@ export interface Target {
   namespace: string;
   rooms: readonly string[];
   except: readonly string[];
+  /** Which of the names are numbers, and which are their texts. */
+  types?: string;
 }
 
 export interface Hello {
@@ -90,11 +94,9 @@ export interface SessionReport {
 
 export interface Publication {
   number: number;
-  namespace: string;
-  room: string;
-  except: readonly string[];
+  /** It has one room or, with `isForReplay`, may have none. */
+  target: Target;
   packet: Packet;
-  /** With this, an empty room stands for the whole namespace. */
   isForReplay: boolean;
 }
 
@@ -109,15 +111,21 @@ export type Headers = [string, string][];
 
 const w = new Writer();
 
-function targeted(writer: Writer, { namespace, rooms, except }: Target): Writer {
-  return writer.str(namespace).strings(rooms).strings(except);
+/** Writes the exceptions of a target, and the flags that follow them in every frame. */
+function excepting(writer: Writer, { except, types }: Target, flags: number, hasTypeFlags = true): Writer {
+  const flag = types && hasTypeFlags ? TYPE_FLAGS[types] : undefined;
+  return writer.strings(types && !flag ? [...except, `\0types ${types}`] : except).u8(flags | (flag ?? 0));
+}
+
+function targeted(writer: Writer, target: Target, flags: number, hasTypeFlags = true): Writer {
+  return excepting(writer.str(target.namespace).strings(target.rooms), target, flags, hasTypeFlags);
 }
 
 export const frames = {
   hello: (hello: Hello & LinkHistory) =>
     w
       .begin(65)
-      .json({ ...hello, ...CONSTANT_KEYS })
+      .json({ ...hello, ...CONSTANT_KEYS, seen: true, types: true })
       .finish(),
   accept: (conn: number, headers: Headers, findings?: Findings) =>
     w.begin(66).u64(conn).json({ headers, findings }).finish(),
@@ -132,23 +140,24 @@ export const frames = {
     w.begin(71).u64(conn).str(namespace).strings(rooms).finish(),
   close: (conn: number) => w.begin(72).u64(conn).finish(),
   broadcast: (target: Target, flags: number, packet: Packet) =>
-    targeted(w.begin(73), target).u8(flags).u64(NO_SEQ).packet(packet).finish(),
+    targeted(w.begin(73), target, flags).u64(NO_SEQ).packet(packet).finish(),
   broadcastAck: (request: number, timeout: number, target: Target, flags: number, packet: Packet) =>
-    targeted(w.begin(74).u32(request).u32(timeout), target).u8(flags).packet(packet).finish(),
+    targeted(w.begin(74).u32(request).u32(timeout), target, flags).packet(packet).finish(),
   bulkJoin: (target: Target, flags: number, rooms: readonly string[]) =>
-    targeted(w.begin(75), target).u8(flags).strings(rooms).finish(),
+    targeted(w.begin(75), target, flags).strings(rooms).finish(),
   bulkLeave: (target: Target, flags: number, rooms: readonly string[]) =>
-    targeted(w.begin(76), target).u8(flags).strings(rooms).finish(),
-  bulkDisconnect: (target: Target, close: boolean) => targeted(w.begin(77), target).u8(Number(close)).finish(),
-  publish(request: number, flags: number, { number, namespace, room, except, packet, isForReplay }: Publication) {
-    w.begin(78).u32(request).u64(number).str(namespace).str(room).strings(except);
-    if (isForReplay) flags |= FOR_REPLAY;
-    return w.u8(flags).u64(NO_SEQ).packet(packet).finish();
+    targeted(w.begin(76), target, flags).strings(rooms).finish(),
+  bulkDisconnect: (target: Target, close: boolean) => targeted(w.begin(77), target, Number(close), false).finish(),
+  publish(request: number, flags: number, { number, target, packet, isForReplay }: Publication) {
+    const [room = ""] = target.rooms;
+    w.begin(78).u32(request).u64(number).str(target.namespace).str(room);
+    return excepting(w, target, isForReplay ? flags | FOR_REPLAY : flags).u64(NO_SEQ).packet(packet).finish();
   },
   joinHistory: (request: number, conn: number, namespace: string, room: string, range: object) =>
     w.begin(79).u32(request).u64(conn).str(namespace).str(room).json(range).finish(),
   awaitReplay: (conn: number, namespace: string, room: string) =>
     w.begin(122).u64(conn).str(namespace).str(room).u32(0).finish(),
+  seen: (conn: number) => w.begin(124).u64(conn).finish(),
   settled: (conn: number) => w.begin(123).u64(conn).finish(),
   read: (request: number, namespace: string, room: string, range: object) =>
     w.begin(80).u32(request).str(namespace).str(room).json(range).finish(),

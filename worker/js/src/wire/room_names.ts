@@ -1,22 +1,22 @@
 // The names of rooms on the nodes. Any value can be a room of socket.io, but a node knows only strings.
 //
-// A value with a text of its own has that name, so 7 and "7" are one room. `undefined`, `null` and objects without such
-// a text get names that no string of a client has. Only `null` has the same name in every process, because only that
-// value survives the way through an adapter.
+// A value with a text of its own has that name, so 7 and "7" differ only in their types. `undefined`, `null` and objects
+// without such a text get names that no string of a client has. Only `null` has the same name in every process, because
+// only that value survives the way through an adapter.
 
 import { randomUUID } from "node:crypto";
 
 const UNDEFINED = `\0undefined ${randomUUID()}`;
 const OBJECT = `\0object ${randomUUID()} `;
 const NULL = "\0null";
-/** A string of this form gets one more NUL. */
-const LIKE_NULL = /^\0+null$/;
+/** A string that resembles `NULL`, or an entry that states types, gets one more NUL. */
+const RESERVED = /^\0+(null$|types? )/;
 const DEFAULT_TEXT = /^\[object .*\]$/;
 
 const objectNames = new WeakMap<object, string>();
 
 export function nameOf(room: unknown): string {
-  if (typeof room === "string") return room.charCodeAt(0) === 0 && LIKE_NULL.test(room) ? `\0${room}` : room;
+  if (typeof room === "string") return room.charCodeAt(0) === 0 && RESERVED.test(room) ? `\0${room}` : room;
   if (room === undefined) return UNDEFINED;
   if (room === null) return NULL;
   if (typeof room !== "object") return String(room);
@@ -45,7 +45,7 @@ export function isProcessOnly(names: readonly string[]): boolean {
 function roomNamed(name: string): unknown {
   if (name === UNDEFINED) return undefined;
   if (name === NULL) return null;
-  return LIKE_NULL.test(name) ? name.slice(1) : name;
+  return RESERVED.test(name) ? name.slice(1) : name;
 }
 
 function ownTextOf(room: object): string | undefined {

@@ -479,7 +479,7 @@ class Worker:
         return []
 
     def _welcome(self, link: Link, details: Json) -> None:
-        link.node = details["node"]
+        link.node, link.takes_seen = details["node"], bool(details["settings"].get("seen"))
         self._dialing.on_welcome(link, details["settings"])
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.

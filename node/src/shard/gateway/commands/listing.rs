@@ -17,7 +17,7 @@ use crate::{
         room::Rooms,
         socket_ref::SocketRef,
     },
-    worker::user,
+    worker::rooms::is_hidden,
 };
 
 /// Describes the sockets with the lowest ids above `after`.
@@ -59,7 +59,7 @@ pub(in crate::shard::gateway) fn rooms(
     for socket in selected.iter().filter_map(|socket_ref| clients.socket(socket_ref)) {
         let own = socket.rooms.iter().filter_map(|id| rooms.get(*id));
         let own = own.filter(|room| !room.is_namespace() && room.key.namespace() == &*socket.namespace);
-        for name in own.map(|room| room.key.room()).filter(|name| *name > &**after && !user::is_room(name)) {
+        for name in own.map(|room| room.key.room()).filter(|name| *name > &**after && !is_hidden(name)) {
             *members.entry(name).or_default() += 1;
         }
     }
@@ -71,7 +71,7 @@ pub(in crate::shard::gateway) fn rooms(
 fn socket_info(rooms: &Rooms, socket: &Socket, connection: Option<ConnectionInfo>) -> SocketInfo {
     let rooms = socket.rooms.iter().filter_map(|room| rooms.get(*room));
     let rooms =
-        rooms.filter(|room| !room.is_namespace() && *room.key.room() != *socket.id && !user::is_room(room.key.room()));
+        rooms.filter(|room| !room.is_namespace() && *room.key.room() != *socket.id && !is_hidden(room.key.room()));
     let identity = socket.identity.as_deref();
     SocketInfo {
         id: socket.id.to_string(),

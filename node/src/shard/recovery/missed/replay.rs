@@ -20,7 +20,10 @@ use crate::{
         },
         room::{JoinOptions, overlap::Digests},
     },
-    worker::journal::{Effect, Entry, UNNUMBERED},
+    worker::{
+        journal::{Effect, Entry, UNNUMBERED},
+        room_types::{self, Member, Part},
+    },
 };
 
 /// An event to send to the client.
@@ -132,8 +135,8 @@ impl Run<'_> {
                 self.send(edited.unwrap_or(frames), frame, source);
             }
             Effect::Disconnect => return Err(RecoveryResult::Ended),
-            Effect::Join(rooms) => return self.change(entry, rooms, &[]),
-            Effect::Leave(rooms) => return self.change(entry, &[], rooms),
+            Effect::Join(rooms) => return self.change(entry, rooms, true),
+            Effect::Leave(rooms) => return self.change(entry, rooms, false),
         }
         Ok(())
     }
@@ -191,7 +194,9 @@ impl Run<'_> {
         }
     }
 
-    fn change(&mut self, entry: &Entry, join: &[String], leave: &[String]) -> Result<(), RecoveryResult> {
+    fn change(&mut self, entry: &Entry, rooms: &[String], joins: bool) -> Result<(), RecoveryResult> {
+        let is_in = |name: &str| self.replay.rooms.contains_key(name);
+        let (join, leave) = &room_types::effects(entry.types.of(Part::Changed, rooms), joins, is_in);
         let (last, mut next) = (&self.claimed.last, Checkpoint::default());
         for name in join {
             if self.claimed.departures.contains_key(name) {
@@ -229,8 +234,7 @@ impl Run<'_> {
         };
         // Each worker delivers a broadcast of the application's adapter to its own sockets, without a position.
         (!entry.local || entry.source == UNNUMBERED || self.replay.trail.checkpoints()[at].owner == entry.source)
-            && entry.rooms.iter().any(|room| self.was_in(room, at))
-            && !entry.except.iter().any(|room| self.was_in(room, at))
+            && entry.types.selects(&entry.rooms, &entry.except, |room| Member::of(room, |name| self.was_in(name, at)))
     }
 
     /// The index of the last checkpoint before an operation.

@@ -26,6 +26,7 @@ use super::{
         transitions::{Portable, Stage, Waiting},
     },
     returns::Returns,
+    unseen::{Reported, Unseen},
 };
 use crate::{
     formats::{conn_key::ConnKey, maps::OwnMap},
@@ -41,6 +42,8 @@ use crate::{
         ConnId,
         event::Event,
         link::{Link, LinkId},
+        room_types::typed_name,
+        rooms::unescape,
         route::RouteKey,
     },
 };
@@ -131,6 +134,7 @@ pub(crate) struct Connections {
     moves: Moves,
     origins: Origins,
     claims: Claims<Deferred>,
+    unseen: Unseen,
     /// When each wait for a `PARK` ends, earliest first.
     parking: VecDeque<(Instant, ConnKey)>,
 }
@@ -261,6 +265,7 @@ impl Connections {
             && self.keys.remove(id).is_some()
         {
             claimed.clear();
+            self.unseen.remove(key);
             self.claims.cancel(*id);
             link.remove_connection();
             self.moves.set(key, Phase::Held, now);
@@ -372,6 +377,7 @@ impl Connections {
         self.notify_closed(key, reason);
         self.cancel_claims(key);
         self.moves.end(key);
+        self.unseen.remove(key);
         self.origins.close(key, reason_text(reason));
         if let Some(Owned { id, link, .. }) = self.owned.remove(&key)
             && self.keys.remove(&id).is_some()
@@ -429,31 +435,46 @@ impl Connections {
         }
     }
 
-    /// Reports a join that the socket's worker did not request.
-    pub(crate) fn notify_joined(&self, socket: &SocketRef, rooms: &[ByteString]) {
-        self.notify_socket(socket, |conn| Event::Joined { conn, namespace: &socket.namespace, rooms });
+    /// Reports either joins or leaves that the socket's worker did not request.
+    pub(crate) fn notify_rooms(&mut self, socket: &SocketRef, report: Vec<Reported>) {
+        let (key, namespace) = (socket.key, &*socket.namespace);
+        let owned = self.notified(key).filter(|_| self.is_at_worker(key, namespace));
+        let Some((&Owned { id: conn, ref link, .. }, first)) = owned.zip(report.first()) else { return };
+        let rooms = &Vec::from_iter(report.iter().map(|it| typed_name(unescape(it.room.room()), it.step.kind)));
+        let joins = first.step.joins;
+        link.queue(if joins {
+            Event::Joined { conn, namespace, rooms }
+        } else {
+            Event::Left { conn, namespace, rooms }
+        });
+        if link.hello().seen {
+            self.unseen.insert(key, report);
+        }
     }
 
-    /// Reports a leave that the socket's worker did not request.
-    pub(crate) fn notify_left(&self, socket: &SocketRef, rooms: &[ByteString]) {
-        self.notify_socket(socket, |conn| Event::Left { conn, namespace: &socket.namespace, rooms });
+    pub(crate) fn unseen(&self) -> &Unseen {
+        &self.unseen
+    }
+
+    pub(crate) fn unseen_mut(&mut self) -> &mut Unseen {
+        &mut self.unseen
     }
 
     /// Reports a disconnect that the socket's worker did not request.
     pub(crate) fn notify_disconnected(&self, socket: &SocketRef) {
-        self.notify_socket(socket, |conn| Event::Disconnected { conn, namespace: &socket.namespace });
-    }
-
-    fn notify_socket<'a>(&self, socket: &SocketRef, event: impl FnOnce(ConnId) -> Event<'a>) {
         if self.is_at_worker(socket.key, &socket.namespace) {
-            self.notify(socket.key, event);
+            self.notify(socket.key, |conn| Event::Disconnected { conn, namespace: &socket.namespace });
         }
     }
 
     /// Queues a frame for the connection's worker.
     pub(crate) fn notify<'a>(&self, key: ConnKey, event: impl FnOnce(ConnId) -> Event<'a>) {
-        if let Some(owned) = self.assigned(key).filter(|owned| !matches!(owned.ending, Some(Ending::Parking(_)))) {
+        if let Some(owned) = self.notified(key) {
             owned.link.queue(event(owned.id));
         }
+    }
+
+    fn notified(&self, key: ConnKey) -> Option<&Owned> {
+        self.assigned(key).filter(|owned| !matches!(owned.ending, Some(Ending::Parking(_))))
     }
 }

@@ -11,9 +11,16 @@ pub(crate) use crate::worker::rooms::room_key;
 use crate::{
     formats::conn_key::ConnKey,
     shard::{
-        audience::EVERYONE, connection::clients::Clients, room::Rooms, workers::clients::connections::Connections,
+        audience::EVERYONE,
+        connection::clients::Clients,
+        room::{Room, Rooms},
+        workers::clients::connections::Connections,
     },
-    worker::{command::Target, link::LinkId},
+    worker::{
+        command::Target,
+        link::LinkId,
+        room_types::{Part, RoomType},
+    },
 };
 
 /// A set of connections in a reproducible order.
@@ -62,9 +69,27 @@ impl<'a> Selector<'a> {
         past.map(|socket| socket.id.clone()).collect()
     }
 
-    /// The members of a target's excepted rooms.
+    /// The members of a room that an operation of this type does not concern.
+    fn foreign(self, namespace: &str, name: &str, kind: Option<RoomType>) -> Option<&'a Room> {
+        self.rooms.get(self.rooms.find(&RoomKey::new(namespace, &kind?.foreign_mark(name)))?)
+    }
+
+    /// The members of the rooms in one list of a target.
+    fn named(self, target: &'a Target, part: Part, names: &'a [ByteString]) -> impl Iterator<Item = ConnKey> {
+        target.types.of(part, names).flat_map(move |(name, kind)| {
+            let foreign = self.foreign(&target.namespace, name, kind);
+            let members = self.members(&room_key(&target.namespace, name));
+            members.filter(move |key| foreign.is_none_or(|room| !room.contains(key)))
+        })
+    }
+
+    /// The members of a target's excepted rooms, and those that have its only room with the other type.
     pub(crate) fn excluded(self, target: &Target) -> Keys {
-        target.except.iter().flat_map(|name| self.members(&room_key(&target.namespace, name))).collect()
+        let only = target.types.of(Part::Rooms, &target.rooms).next().filter(|_| target.rooms.len() == 1);
+        let foreign = only.and_then(|(name, kind)| self.foreign(&target.namespace, name, kind));
+        let mut excluded: Keys = self.named(target, Part::Except, &target.except).collect();
+        foreign.into_iter().for_each(|room| excluded.extend(room.members().copied()));
+        excluded
     }
 
     /// The connections that a target of the worker `sender` selects.
@@ -72,6 +97,9 @@ impl<'a> Selector<'a> {
         let excluded = self.excluded(target);
         let is_selected =
             |key: &ConnKey| !excluded.contains(key) && (!target.local || self.connections.belongs_to(*key, sender));
-        audience(target).iter().flat_map(|room| self.members(room)).filter(is_selected).collect()
+        if target.rooms.is_empty() {
+            return self.members(&RoomKey::new(&target.namespace, EVERYONE)).filter(is_selected).collect();
+        }
+        self.named(target, Part::Rooms, &target.rooms).filter(is_selected).collect()
     }
 }

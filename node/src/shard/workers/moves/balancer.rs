@@ -19,7 +19,7 @@ use crate::{
                 placement::{self, Surplus},
             },
             host::Host,
-            sockets::admission::rooms_of,
+            sockets::admission::rooms_for,
         },
     },
     worker::{
@@ -114,7 +114,8 @@ impl<'a, G: Host> Balancer<'a, G> {
                 self.gateway.workers_mut().balance.remove(conn);
                 return link.queue(Event::Closed(conn, "transport close"));
             };
-            let (namespace, rooms, connect) = (&socket.namespace, &rooms_of(self.gateway, socket), &connect.encode());
+            let (namespace, rooms, connect) =
+                (&socket.namespace, &rooms_for(self.gateway, socket, link), &connect.encode());
             let restore = Restore { namespace, socket: &socket.socket, claim: 0, rooms, state: &state, connect };
             link.queue(Event::Restore(conn, &restore));
         }

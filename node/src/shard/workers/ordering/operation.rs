@@ -5,6 +5,7 @@ use std::{
     time::Instant,
 };
 
+use bytestring::ByteString;
 use mesh::room::RoomKey;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -30,6 +31,7 @@ use crate::{
         batch::{JointReply, Lease, Share, Shared},
         command::{Action, Admit, BulkAction, Publish, Target},
         link::LinkId,
+        room_types::parse_name,
     },
 };
 
@@ -155,6 +157,10 @@ fn of_target(target: &Target) -> Footprint {
     Footprint { audience: selection::audience(target), reads, ..Footprint::default() }
 }
 
+fn typed_keys(namespace: &str, names: &[ByteString]) -> impl Iterator<Item = RoomKey> {
+    names.iter().map(|name| room_key(namespace, parse_name(name).0))
+}
+
 /// The rooms that an action adds its socket to or removes it from. A disconnect names none: it conflicts with every
 /// operation that could select the socket through the connection.
 fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Vec<RoomKey> {
@@ -162,10 +168,12 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         Action::Admit(Admit { namespace, rooms, .. }) => {
             let reserved = connections.get(key).into_iter().flat_map(|owned| &owned.reserved);
             let implicit = reserved.map(|socket| &*socket.socket).chain([EVERYONE]);
-            implicit.map(|name| RoomKey::new(namespace, name)).chain(room_keys(namespace, rooms)).collect()
+            implicit.map(|name| RoomKey::new(namespace, name)).chain(typed_keys(namespace, rooms)).collect()
         }
-        Action::Membership { namespace, change } => room_keys(namespace, change.rooms()),
+        Action::Membership { namespace, change } => typed_keys(namespace, change.rooms()).collect(),
         Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
+        // It changes whom the worker's bulk operations on these rooms select.
+        Action::Seen => connections.unseen().oldest(key).to_vec(),
         Action::Write { .. }
         | Action::AwaitReplay { .. }
         | Action::Settled

@@ -29,7 +29,9 @@ use crate::{
         command::{Publish, Range},
         event::{Event, Item},
         link::Link,
-        publish_id, retained, rooms,
+        publish_id, retained,
+        room_types::Part,
+        rooms,
     },
 };
 
@@ -97,6 +99,8 @@ pub(crate) fn message(env: &Env, link: &Link, publish: &Publish) -> Result<Optio
     let (mut except, mut packed): (Vec<_>, Vec<_>) = names.partition(|name| env.context.names.room(name).is_ok());
     packed.extend(except.drain(except.len().min(NAMED_MAX)..));
     except.extend(packed.chunks(Audience::ROOMS_MAX).map(overlap::digest));
+    let foreign = target.types.of(Part::Rooms, &target.rooms).find_map(|(name, kind)| Some(kind?.foreign_mark(name)));
+    except.splice(..0, foreign.map(ByteString::from));
     Ok(Some(slot::Publish {
         room: value_log_of(env, || publish.room_key(), publish.broadcast.packet.frames())
             .unwrap_or_else(|| RoomKey::new(&target.namespace, &publish.room)),

@@ -183,7 +183,9 @@ impl<'a, G: Host> Restorer<'a, G> {
         match prepared.and_then(|()| self.replay(attempt)) {
             Ok(replay) => {
                 let Workers { connections, sessions, .. } = self.gateway.workers_mut();
-                let rooms = |id: &str| admission::for_worker(replay.rooms.keys().map(String::as_str), id);
+                let has_types = connections.get(socket.key).is_some_and(|owned| owned.link.hello().types);
+                let names = Vec::from_iter(replay.rooms.keys().map(String::as_str));
+                let rooms = |id: &str| admission::for_worker(&names, id, has_types);
                 if let Some(restore) = sessions.attempts.get_mut(socket).and_then(|it| it.offer(&replay, rooms)) {
                     connections.notify(socket.key, |conn| Event::Restore(conn, &restore));
                 }

@@ -7,7 +7,7 @@ use std::{collections::HashSet, time::Instant};
 use bytestring::ByteString;
 use protocol::engine::session::CloseReason;
 
-use super::{closing::close, membership::Membership, tracker::Tracker};
+use super::{changes::Changes, closing::close, membership::Membership, tracker::Tracker};
 use crate::{
     config::Recovery,
     formats::marked_pid,
@@ -25,7 +25,8 @@ use crate::{
         command::{Admit, Change},
         link::Link,
         packet::Packet,
-        rooms, user,
+        room_types::{Member, typed_name},
+        rooms,
     },
 };
 
@@ -97,43 +98,45 @@ impl<'a, G: Host> Admission<'a, G> {
             tracker.open(socket, session);
             tracker.note_owner(socket, link.hello().source());
         }
-        let mut membership = Membership::new(self.gateway, self.now);
-        membership.enter_namespace(socket);
-        membership.apply(socket, &Change::Join(admit.rooms));
+        Membership::new(self.gateway, self.now).enter_namespace(socket);
+        Changes::new(self.gateway, socket, self.now).apply(&Change::Join(admit.rooms));
     }
 
     /// Merges two sets of changes to the rooms that a worker was `offered`: its middleware's, which gave `listed`, and
     /// those that other workers and the HTTP API made meanwhile.
     pub(crate) fn reconcile(&mut self, socket: &SocketRef, offered: &[ByteString], listed: &[ByteString]) {
-        let mut membership = Membership::new(self.gateway, self.now);
-        membership.apply(socket, &Change::Join(without(listed, offered)));
-        membership.apply(socket, &Change::Leave(without(offered, listed)));
+        let mut changes = Changes::new(self.gateway, socket, self.now);
+        changes.adapt_to_worker();
+        changes.apply(&Change::Leave(without(offered, listed)));
+        changes.apply(&Change::Join(without(listed, offered)));
         let (actual, connections) = (rooms_of(self.gateway, socket), &self.gateway.workers().connections);
         let (joined, mut left) = (without(&actual, listed), without(listed, &actual));
         left.retain(|room| *room != socket.socket);
         if connections.get(socket.key).is_some_and(|owned| owned.outside_own_room.contains(&socket.namespace)) {
             left.push(socket.socket.clone());
         }
-        if !joined.is_empty() {
-            connections.notify_joined(socket, &joined);
-        }
-        if !left.is_empty() {
-            connections.notify_left(socket, &left);
-        }
+        let mut changes = Changes::new(self.gateway, socket, self.now);
+        changes.report_missing(&Change::Leave(left), listed);
+        changes.report_missing(&Change::Join(joined), listed);
     }
 }
 
 /// A socket's rooms as its worker lists them.
 pub(crate) fn rooms_of(gateway: &impl Host, socket: &SocketRef) -> Vec<ByteString> {
-    for_worker(gateway.members().room_names(socket).into_iter(), &socket.socket)
+    gateway.workers().link_of(socket.key).map(|link| rooms_for(gateway, socket, link)).unwrap_or_default()
 }
 
-/// The worker's names for the rooms of the socket `id`, without those that it is in implicitly.
-pub(crate) fn for_worker<'a>(names: impl Iterator<Item = &'a str>, id: &str) -> Vec<ByteString> {
-    names
-        .filter(|name| *name != EVERYONE && *name != id && !user::is_room(name))
-        .map(|name| rooms::unescape(name).into())
-        .collect()
+/// A socket's rooms as the worker of `link` would list them.
+pub(crate) fn rooms_for(gateway: &impl Host, socket: &SocketRef, link: &Link) -> Vec<ByteString> {
+    for_worker(&gateway.members().room_names(socket), &socket.socket, link.hello().types)
+}
+
+/// A worker's names for the rooms of the socket `id`, without those that it is in implicitly.
+pub(crate) fn for_worker(names: &[&str], id: &str, has_types: bool) -> Vec<ByteString> {
+    let all: HashSet<&str> = names.iter().copied().collect();
+    let member = |name| if has_types { Member::of(name, |name| all.contains(name)) } else { Member::Untyped };
+    let listed = names.iter().copied().filter(|name| *name != EVERYONE && *name != id && !rooms::is_hidden(name));
+    listed.flat_map(|name| member(name).kinds().iter().map(|kind| typed_name(rooms::unescape(name), *kind))).collect()
 }
 
 fn without(rooms: &[ByteString], others: &[ByteString]) -> Vec<ByteString> {

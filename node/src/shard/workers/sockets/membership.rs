@@ -31,7 +31,7 @@ use crate::{
         room::{JoinOptions, RoomId},
         socket_ref::SocketRef,
         workers::{
-            delivery::{Message, selection::room_key},
+            delivery::Message,
             host::Host,
             ordering::{
                 storage,
@@ -40,8 +40,9 @@ use crate::{
         },
     },
     worker::{
-        command::{Change, Range},
+        command::Range,
         event::Event,
+        room_types::{Member, Step, is_mark},
     },
 };
 
@@ -54,44 +55,49 @@ pub(crate) struct Membership<'a, G> {
     now: Instant,
 }
 
+/// How the node has a socket in a room.
+pub(super) fn member(gateway: &impl Host, socket: &SocketRef, room: &RoomKey) -> Member {
+    if socket.socket == room.room() {
+        return gateway.selector().namesake(room).map_or(Member::No, |_| Member::Untyped);
+    }
+    Member::of(room.room(), |name| gateway.members().is_in(socket, name))
+}
+
 impl<'a, G: Host> Membership<'a, G> {
     pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Membership<'a, G> {
         Membership { gateway, now }
     }
 
-    pub(crate) fn apply(&mut self, socket: &SocketRef, change: &Change) {
-        let joins = matches!(change, Change::Join(_));
-        for name in change.rooms() {
-            if *name == socket.socket {
-                self.mark_own_room(socket, joins);
-                if joins && !self.has_session(socket) {
-                    continue;
-                }
-            }
-            if joins {
-                self.join(socket, &room_key(&socket.namespace, name));
-            } else {
-                self.leave(socket, &room_key(&socket.namespace, name));
-            }
+    /// A membership now, and after a change of the socket's worker. The worker's unseen reports count as later changes.
+    pub(super) fn resolve_own(&mut self, socket: &SocketRef, room: &RoomKey, step: Step) -> (Member, Member) {
+        let before = member(self.gateway, socket, room);
+        let crossed = self.gateway.workers_mut().connections.unseen_mut().precede(socket.key, room, step);
+        (before, crossed.unwrap_or_else(|| before.after(step)))
+    }
+
+    /// Changes a membership that is `before`.
+    pub(super) fn set(&mut self, socket: &SocketRef, room: &RoomKey, before: Member, after: Member) {
+        let (is_in, is_own_room) = (after != Member::No, socket.socket == room.room());
+        if is_own_room {
+            self.mark_own_room(socket, is_in);
+        }
+        self.replace_mark(socket, room, before, after);
+        if !is_in {
+            self.leave(socket, room);
+        } else if !is_own_room || self.has_session(socket) {
+            self.join(socket, room);
         }
     }
 
-    /// Reports a change of another sender to the socket's worker, before it is applied.
-    ///
-    /// A room that the change does not affect is left out. The worker may be sending the opposite change, which this
-    /// node applies later, so the report would leave the two with different rooms.
-    pub(crate) fn notify_worker(&self, socket: &SocketRef, change: &Change) {
-        let (rooms, joins) = (self.gateway.rooms(), matches!(change, Change::Join(_)));
-        let is_in = |name: &str| {
-            let room = rooms.find(&room_key(&socket.namespace, name)).and_then(|id| rooms.get(id));
-            room.is_some_and(|room| room.contains(&socket.key))
-        };
-        let is_affected = |name: &&ByteString| **name == socket.socket || is_in(name) != joins;
-        let affected: Vec<ByteString> = change.rooms().iter().filter(is_affected).cloned().collect();
-        match change {
-            _ if affected.is_empty() => {}
-            Change::Join(_) => self.gateway.workers().connections.notify_joined(socket, &affected),
-            Change::Leave(_) => self.gateway.workers().connections.notify_left(socket, &affected),
+    pub(super) fn replace_mark(&mut self, socket: &SocketRef, room: &RoomKey, before: Member, after: Member) {
+        if before == after {
+            return;
+        }
+        if let Some(mark) = before.mark(room.room()) {
+            self.leave(socket, &RoomKey::new(&socket.namespace, &mark));
+        }
+        if let Some(mark) = after.mark(room.room()) {
+            self.add_member(socket, &RoomKey::new(&socket.namespace, &mark), false);
         }
     }
 
@@ -269,8 +275,7 @@ impl<'a, G: Host> Membership<'a, G> {
             }
             Purpose::Probe(join) => self.complete_probe(room, join, &history),
             Purpose::Join(join)
-                if join
-                    .needs_older(history.frames.len(), self.visible(&join.socket, &history.frames[..past]).len()) =>
+                if join.needs_older(history.frames.len(), self.visible(&join, &history.frames[..past]).len()) =>
             {
                 self.join_with_history(room, HistoryJoin { look_back: join.look_back.saturating_mul(4), ..join });
             }
@@ -294,9 +299,14 @@ impl<'a, G: Host> Membership<'a, G> {
     }
 
     /// The messages that are neither removed nor except a room of the socket. A sender that joins again gets its own.
-    fn visible(&self, socket: &SocketRef, frames: &[Arc<Frame>]) -> Vec<Arc<Frame>> {
+    fn visible(&self, HistoryJoin { socket, range, .. }: &HistoryJoin, frames: &[Arc<Frame>]) -> Vec<Arc<Frame>> {
         let members = self.gateway.members();
-        let hides = |name: &ByteString| *name != socket.socket && members.is_excluded(socket, from_ref(name));
+        let hides = |name: &ByteString| {
+            if is_mark(name) {
+                return range.kind.is_some_and(|kind| kind.is_excepted_by(name));
+            }
+            *name != socket.socket && members.is_excluded(socket, from_ref(name))
+        };
         frames.iter().filter(|it| !it.is_removed() && !it.except.iter().any(hides)).cloned().collect()
     }
 
@@ -315,10 +325,19 @@ impl<'a, G: Host> Membership<'a, G> {
     /// Joins without history, because the worker already lists the socket as a member, and reports the failure.
     fn fail(&mut self, room: &RoomKey, join: &HistoryJoin, why: &Refused) {
         if self.gateway.clients().socket(&join.socket).is_some() {
-            self.send_history(&join.socket, room, &[], join.range.positions);
+            if self.admits(room, join) {
+                self.send_history(&join.socket, room, &[], join.range.positions);
+            }
             Tracker::new(self.gateway, self.now).count_change(&join.socket);
         }
         join.link.send_error(join.request, why.code.as_str(), &why.message);
+    }
+
+    /// Gives a join with history its type. Returns false if a removal has crossed the join.
+    fn admits(&mut self, room: &RoomKey, HistoryJoin { socket, range, .. }: &HistoryJoin) -> bool {
+        let (before, after) = self.resolve_own(socket, room, Step { joins: true, kind: range.kind });
+        self.replace_mark(socket, room, before, after);
+        after.matches(range.kind)
     }
 
     /// Makes a socket a member, and sends it old messages of the room.
@@ -338,15 +357,18 @@ impl<'a, G: Host> Membership<'a, G> {
             return link.send_error(*request, "not_found", "the socket has disconnected");
         }
         let wanted = if range.since.is_some() { usize::MAX } else { range.last.unwrap_or(0) as usize };
-        let messages = self.visible(socket, &history.frames[..past]);
+        let (messages, is_admitted) = (self.visible(join, &history.frames[..past]), self.admits(room, join));
+        let wanted = if is_admitted { wanted } else { 0 };
         let frames = &messages[messages.len().saturating_sub(wanted)..];
         // A member that requests no history already receives every message.
-        if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
+        if wanted > 0 || (is_admitted && !self.gateway.members().is_in(socket, room.room())) {
             self.gateway.workers_mut().newcomers.remove(room, socket.key);
             let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
             self.gateway.workers_mut().order.sequencer_mut().add_joiner(room, socket.key, seen, self.now);
         }
-        self.send_history(socket, room, frames, range.positions);
+        if is_admitted {
+            self.send_history(socket, room, frames, range.positions);
+        }
         Tracker::new(self.gateway, self.now).count_change(socket);
         let head =
             epochs::public_position(self.gateway.env(), room, Position { lineage: history.lineage, n: history.head });

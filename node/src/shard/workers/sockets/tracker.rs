@@ -27,7 +27,7 @@ use crate::{
             ordering::subscription::{Purpose, Subscription},
         },
     },
-    worker::{packet::Packet, reports::SocketHash},
+    worker::{packet::Packet, reports::SocketHash, room_types::is_mark},
 };
 
 /// The time between two sessions of a shard that are all renewed at once.
@@ -250,6 +250,7 @@ impl<'a, G: Host> Tracker<'a, G> {
     fn refresh_position(&mut self, id: RoomId) {
         let uptime = self.gateway.env().uptime_seconds(self.now);
         if let Some(room) = self.gateway.rooms_mut().get_mut(id)
+            && !is_mark(room.key.room())
             && room.head.poll_request(uptime)
         {
             let room = room.key.clone();

@@ -56,6 +56,7 @@ class Link:
         self.resumes = options.resume
         self.recovers = options.recover
         self.draining = False
+        self.takes_seen = False
         self.has_had_clients = False
         self.interest = Interest()
         self.inbox: deque[incoming.Frame] = deque()

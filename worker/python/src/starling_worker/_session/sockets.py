@@ -245,6 +245,8 @@ class Sockets:
 
     def apply(self, connection: Connection, change: Membership) -> None:
         """Records a join or leave that another worker or the HTTP API has made on the node."""
+        if connection.link.takes_seen:
+            connection.link.send(outgoing.seen(connection.conn))
         socket = connection.sockets.get(change.namespace)
         if socket is None:
             return

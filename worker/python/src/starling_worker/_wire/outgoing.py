@@ -40,7 +40,7 @@ _REPORT = struct.Struct(">QBQQI")
 
 
 def hello(details: Json) -> bytes:
-    return frame(65, document(details))
+    return frame(65, document(details | {"seen": True}))
 
 
 def dial(link: int, node: int, max_buffer: int) -> bytes:
@@ -128,6 +128,10 @@ def join_history(request: int, conn: int, namespace: str, room: str, query: Json
 
 def await_replay(conn: int, namespace: str, room: str, early: Collection[Packet]) -> bytes:
     return frame(122, u64(conn), text(namespace), text(room), u32(len(early)), *map(packet, early))
+
+
+def seen(conn: int) -> bytes:
+    return frame(124, u64(conn))
 
 
 def settled(conn: int) -> bytes:

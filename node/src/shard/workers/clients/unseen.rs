@@ -1,0 +1,92 @@
+//! The `JOINED` and `LEFT` frames that a connection's worker has not confirmed with `SEEN`.
+//!
+//! The worker applies such a report after the joins and leaves that it has sent meanwhile, although those reach the node
+//! later. The node takes the worker's order, which is also that of a stock server, so both end with the same rooms.
+//!
+//! Invariant: each report is on its way to the worker, or its `SEEN` is on the way back. So the link's bounds apply.
+
+use std::collections::VecDeque;
+
+use mesh::room::RoomKey;
+
+use crate::{
+    formats::{
+        conn_key::ConnKey,
+        maps::{HashMap, OwnMap},
+    },
+    worker::room_types::{Member, Step},
+};
+
+/// One room of a report.
+pub(crate) struct Reported {
+    pub(crate) room: RoomKey,
+    pub(crate) step: Step,
+    /// The membership in the worker's tables once it has read all earlier reports.
+    pub(crate) before: Member,
+}
+
+struct Room {
+    at_worker: Member,
+    steps: VecDeque<Step>,
+}
+
+#[derive(Default)]
+struct Reports {
+    /// The rooms of each report, oldest first.
+    order: VecDeque<Vec<RoomKey>>,
+    rooms: HashMap<RoomKey, Room>,
+}
+
+/// The unconfirmed reports of a shard's connections.
+#[derive(Default)]
+pub(crate) struct Unseen(OwnMap<ConnKey, Reports>);
+
+impl Unseen {
+    pub(super) fn insert(&mut self, key: ConnKey, report: Vec<Reported>) {
+        let Reports { order, rooms } = self.0.entry(key).or_default();
+        order.push_back(report.iter().map(|it| it.room.clone()).collect());
+        for Reported { room, step, before } in report {
+            rooms.entry(room).or_insert(Room { at_worker: before, steps: VecDeque::new() }).steps.push_back(step);
+        }
+    }
+
+    /// Handles a `SEEN`.
+    pub(crate) fn confirm(&mut self, key: ConnKey) {
+        let Some(Reports { order, rooms }) = self.0.get_mut(&key) else { return };
+        for name in order.pop_front().unwrap_or_default() {
+            let Some(Room { at_worker, steps }) = rooms.get_mut(&name) else { continue };
+            *at_worker = steps.pop_front().into_iter().fold(*at_worker, Member::after);
+            if steps.is_empty() {
+                rooms.remove(&name);
+            }
+        }
+        if order.is_empty() {
+            self.remove(key);
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: ConnKey) {
+        self.0.remove(&key);
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = ConnKey> {
+        self.0.keys().copied()
+    }
+
+    /// The rooms of the report that the next `SEEN` confirms.
+    pub(crate) fn oldest(&self, key: ConnKey) -> &[RoomKey] {
+        self.0.get(&key).and_then(|reports| reports.order.front()).map_or(&[], Vec::as_slice)
+    }
+
+    /// The membership in the worker's tables, if the room has an unconfirmed report.
+    pub(crate) fn at_worker(&self, key: ConnKey, room: &RoomKey) -> Option<Member> {
+        Some(self.0.get(&key)?.rooms.get(room)?.at_worker)
+    }
+
+    /// Puts a change of the worker before the room's unconfirmed reports, if it has any. Returns what they lead to.
+    pub(crate) fn precede(&mut self, key: ConnKey, room: &RoomKey, step: Step) -> Option<Member> {
+        let Room { at_worker, steps } = self.0.get_mut(&key)?.rooms.get_mut(room)?;
+        *at_worker = at_worker.after(step);
+        Some(steps.iter().copied().fold(*at_worker, Member::after))
+    }
+}

@@ -1,0 +1,134 @@
+//! Decides what a join or a leave makes of a socket's membership, and reports those of other senders to its worker.
+//!
+//! Invariant: once a worker has read its link, and the node has read the worker's, both list the same rooms for a socket.
+
+use std::time::Instant;
+
+use bytestring::ByteString;
+use mesh::room::RoomKey;
+
+use super::membership::{Membership, member};
+use crate::{
+    shard::{
+        socket_ref::SocketRef,
+        workers::{
+            clients::unseen::Reported,
+            delivery::selection::{Keys, room_key},
+            host::Host,
+        },
+    },
+    worker::{
+        command::{Change, Target},
+        link::LinkId,
+        room_types::{self, Member, Part, RoomType, Step},
+    },
+};
+
+/// A view for changing the rooms of one socket.
+pub(crate) struct Changes<'a, G> {
+    gateway: &'a mut G,
+    socket: &'a SocketRef,
+    /// Whether its worker tells the room 7 from the room "7".
+    has_types: bool,
+    now: Instant,
+}
+
+impl<'a, G: Host> Changes<'a, G> {
+    pub(crate) fn new(gateway: &'a mut G, socket: &'a SocketRef, now: Instant) -> Changes<'a, G> {
+        let has_types = gateway.workers().link_of(socket.key).is_some_and(|link| link.hello().types);
+        Changes { gateway, socket, has_types, now }
+    }
+
+    /// Applies a change from the frames of the socket's worker for this socket.
+    pub(crate) fn apply(&mut self, change: &Change) {
+        for name in change.rooms() {
+            let (name, kind) = self.parse(name);
+            self.apply_own(name, Step { joins: change.joins(), kind });
+        }
+    }
+
+    /// Applies a bulk operation. `is_own` means that its sender has the socket, and has changed its own tables.
+    pub(crate) fn apply_bulk(&mut self, target: &Target, change: &Change, is_own: bool) {
+        let mut report = Vec::new();
+        for (name, kind) in target.types.of(Part::Changed, change.rooms()) {
+            let step = Step { joins: change.joins(), kind: kind.filter(|_| self.has_types) };
+            if is_own {
+                self.apply_own(name, step);
+            } else {
+                let room = room_key(&self.socket.namespace, name);
+                let before = member(self.gateway, self.socket, &room);
+                Membership::new(self.gateway, self.now).set(self.socket, &room, before, before.after(step));
+                report.push(Reported { room, step, before });
+            }
+        }
+        self.report(report);
+    }
+
+    /// Must precede a join or leave of the HTTP API, which has no type.
+    pub(crate) fn note_external(&mut self, room: RoomKey, joins: bool) {
+        let (step, before) = (Step { joins, kind: None }, member(self.gateway, self.socket, &room));
+        Membership::new(self.gateway, self.now).replace_mark(self.socket, &room, before, before.after(step));
+        self.report(vec![Reported { room, step, before }]);
+    }
+
+    /// Reports joins or leaves that the node has, and that a worker's tables with the rooms `listed` lack.
+    pub(super) fn report_missing(&mut self, missing: &Change, listed: &[ByteString]) {
+        let listed = Vec::from_iter(listed.iter().map(|name| self.parse(name)));
+        let report = missing.rooms().iter().map(|name| self.parse(name)).map(|(name, kind)| {
+            let kinds = listed.iter().filter(|(other, _)| *other == name).map(|(_, kind)| *kind);
+            let implicit = if self.socket.socket == name { Member::Untyped } else { Member::No };
+            let before = kinds.fold(implicit, |member, kind| member.after(Step { joins: true, kind }));
+            Reported {
+                room: room_key(&self.socket.namespace, name),
+                step: Step { joins: missing.joins(), kind },
+                before,
+            }
+        });
+        let report = report.collect();
+        self.gateway.workers_mut().connections.notify_rooms(self.socket, report);
+    }
+
+    /// Removes the types of the socket's memberships, if it has moved to a worker that knows none.
+    pub(super) fn adapt_to_worker(&mut self) {
+        let names = self.gateway.members().room_names(self.socket).into_iter();
+        let marks = names.filter(|name| !self.has_types && room_types::is_mark(name));
+        for mark in Vec::from_iter(marks.map(|name| RoomKey::new(&self.socket.namespace, name))) {
+            Membership::new(self.gateway, self.now).leave(self.socket, &mark);
+        }
+    }
+
+    fn parse<'n>(&self, name: &'n str) -> (&'n str, Option<RoomType>) {
+        if self.has_types { room_types::parse_name(name) } else { (name, None) }
+    }
+
+    fn apply_own(&mut self, name: &str, step: Step) {
+        let room = room_key(&self.socket.namespace, name);
+        let mut membership = Membership::new(self.gateway, self.now);
+        let (before, after) = membership.resolve_own(self.socket, &room, step);
+        membership.set(self.socket, &room, before, after);
+    }
+
+    /// Leaves out the rooms that have not changed. The worker may be sending the opposite change, which then counts.
+    fn report(&mut self, mut report: Vec<Reported>) {
+        report.retain(|it| it.before.after(it.step) != it.before);
+        self.gateway.workers_mut().connections.notify_rooms(self.socket, report);
+    }
+}
+
+/// The connections that a bulk join or leave selects. For its sender's sockets, the sender's tables decide.
+pub(crate) fn select(gateway: &impl Host, target: &Target, sender: LinkId) -> Keys {
+    let (mut keys, connections) = (gateway.selector().select(target, sender), &gateway.workers().connections);
+    let own = connections.unseen().keys().filter(|key| connections.belongs_to(*key, sender));
+    for socket in own.filter_map(|key| gateway.clients().socket_in(key, &target.namespace)) {
+        let at_worker = |name: &str| {
+            let room = room_key(&target.namespace, name);
+            connections.unseen().at_worker(socket.key, &room).unwrap_or_else(|| member(gateway, &socket, &room))
+        };
+        if target.types.selects(&target.rooms, &target.except, at_worker) {
+            keys.insert(socket.key);
+        } else {
+            keys.swap_remove(&socket.key);
+        }
+    }
+    keys
+}

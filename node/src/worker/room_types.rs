@@ -1,0 +1,234 @@
+//! The rooms 7 and "7" of a Node.js worker, which have one name, one history and one member list on the nodes.
+//!
+//! A membership and an operation each have a type or none. One without a type, as from the HTTP API, matches both. A
+//! member with a type is also in a hidden room, its *mark*, so that sessions and recoveries need no other state for it.
+//!
+//! Invariant: a socket has at most one mark for a name, and only while it is in the room of that name.
+
+use std::{borrow::Cow, collections::BTreeMap, iter::repeat};
+
+use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
+
+/// The beginnings of marks. They have the form of the mesh's tags, so a node of 0.7.0 ignores one among the exceptions of a
+/// stored message. They must not change, because they are stored.
+const ONLY_NUMBER: &str = "\0N.";
+const ONLY_TEXT: &str = "\0T.";
+const BOTH: &str = "\0B.";
+/// The beginnings of a name with a type, in the frames for one socket.
+const AS_NUMBER: &str = "\0type n ";
+const AS_TEXT: &str = "\0type t ";
+/// The beginning of the last exception of a target, if that holds its [`Types`].
+const TRAILER: &str = "\0types ";
+/// The flags that replace the trailers `n` and `t`. A node of 0.7.0 stores no event with a trailer for a replay.
+const NUMBER_FLAG: u8 = 32;
+const TEXT_FLAG: u8 = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RoomType {
+    Number,
+    Text,
+}
+
+impl RoomType {
+    /// The mark of the members of `room` that an operation of this type does not concern.
+    pub(crate) fn foreign_mark(self, room: &str) -> String {
+        [if self == RoomType::Number { ONLY_TEXT } else { ONLY_NUMBER }, room].concat()
+    }
+
+    /// Whether this exception shows that a stored message is for the other type.
+    pub(crate) fn is_excepted_by(self, name: &str) -> bool {
+        name.starts_with(if self == RoomType::Number { ONLY_NUMBER } else { ONLY_TEXT })
+    }
+}
+
+pub(crate) fn is_mark(name: &str) -> bool {
+    name.starts_with('\0') && [ONLY_NUMBER, ONLY_TEXT, BOTH].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether JavaScript may have a number with this text. The type of any other room is ignored.
+fn may_be_number(name: &str) -> bool {
+    matches!(name.as_bytes().first(), Some(b'0'..=b'9' | b'-')) || matches!(name, "Infinity" | "NaN")
+}
+
+/// Splits a name from the frames for one socket.
+pub(crate) fn parse_name(name: &str) -> (&str, Option<RoomType>) {
+    let typed = |prefix, kind| Some((name.strip_prefix(prefix).filter(|rest| may_be_number(rest))?, Some(kind)));
+    typed(AS_NUMBER, RoomType::Number).or_else(|| typed(AS_TEXT, RoomType::Text)).unwrap_or((name, None))
+}
+
+/// Reverses [`parse_name`].
+pub(crate) fn typed_name(name: &str, kind: Option<RoomType>) -> ByteString {
+    [kind.map_or("", |kind| if kind == RoomType::Number { AS_NUMBER } else { AS_TEXT }), name].concat().into()
+}
+
+/// A join or a leave of one room.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Step {
+    pub(crate) joins: bool,
+    pub(crate) kind: Option<RoomType>,
+}
+
+/// How a socket is in the room of a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Member {
+    No,
+    /// It stays without a type until it leaves, which a leave of either type makes it do.
+    Untyped,
+    Only(RoomType),
+    Both,
+}
+
+impl Member {
+    /// `is_in` has the socket's rooms, with its marks.
+    pub(crate) fn of(name: &str, is_in: impl Fn(&str) -> bool) -> Member {
+        if !is_in(name) {
+            return Member::No;
+        }
+        let typed = [Member::Only(RoomType::Text), Member::Only(RoomType::Number), Member::Both];
+        typed.into_iter().find(|it| it.mark(name).is_some_and(|mark| is_in(&mark))).unwrap_or(Member::Untyped)
+    }
+
+    /// Whether an operation of this type concerns it.
+    pub(crate) fn matches(self, kind: Option<RoomType>) -> bool {
+        match self {
+            Member::No => false,
+            Member::Only(own) => kind.is_none_or(|kind| kind == own),
+            Member::Untyped | Member::Both => true,
+        }
+    }
+
+    pub(crate) fn after(self, Step { joins, kind }: Step) -> Member {
+        match (self, joins, kind) {
+            (_, _, _) if self.matches(kind) == joins => self,
+            (Member::No, true, _) => kind.map_or(Member::Untyped, Member::Only),
+            (_, true, _) => Member::Both,
+            (Member::Both, false, Some(RoomType::Number)) => Member::Only(RoomType::Text),
+            (Member::Both, false, Some(RoomType::Text)) => Member::Only(RoomType::Number),
+            (_, false, _) => Member::No,
+        }
+    }
+
+    pub(crate) fn mark(self, name: &str) -> Option<String> {
+        let prefix = match self {
+            Member::No | Member::Untyped => return None,
+            Member::Only(RoomType::Number) => ONLY_NUMBER,
+            Member::Only(RoomType::Text) => ONLY_TEXT,
+            Member::Both => BOTH,
+        };
+        may_be_number(name).then(|| [prefix, name].concat())
+    }
+
+    /// The types of the joins that lead to it.
+    pub(crate) fn kinds(self) -> &'static [Option<RoomType>] {
+        match self {
+            Member::No => &[],
+            Member::Untyped => &[None],
+            Member::Only(RoomType::Number) => &[Some(RoomType::Number)],
+            Member::Only(RoomType::Text) => &[Some(RoomType::Text)],
+            Member::Both => &[Some(RoomType::Number), Some(RoomType::Text)],
+        }
+    }
+}
+
+/// The rooms and marks that a socket joins, and those that it leaves, in a bulk operation.
+pub(crate) fn effects<'a>(
+    rooms: impl Iterator<Item = (&'a str, Option<RoomType>)>,
+    joins: bool,
+    is_in: impl Fn(&str) -> bool,
+) -> (Vec<String>, Vec<String>) {
+    let mut members = BTreeMap::new();
+    for (name, kind) in rooms {
+        let [_, after] = members.entry(name).or_insert_with(|| [Member::of(name, &is_in); 2]);
+        *after = after.after(Step { joins, kind });
+    }
+    let (mut joined, mut left) = (Vec::new(), Vec::new());
+    for (name, [before, after]) in members {
+        joined.extend(joins.then(|| name.to_owned()));
+        left.extend((after == Member::No).then(|| name.to_owned()));
+        if before != after {
+            joined.extend(after.mark(name));
+            left.extend(before.mark(name));
+        }
+    }
+    (joined, left)
+}
+
+/// One of the lists of names in an operation.
+#[derive(Clone, Copy)]
+pub(crate) enum Part {
+    Rooms,
+    Except,
+    /// The rooms of a bulk join or leave.
+    Changed,
+}
+
+/// The types of an operation's names: `n`, `t` or `-` for each, with a comma between two [`Part`]s. It may end early.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Types(Cow<'static, str>);
+
+impl Types {
+    /// Reads the flags of a target, or else removes the trailer from its exceptions.
+    pub(super) fn take(except: &mut Vec<ByteString>, flags: u8) -> Types {
+        if flags & (NUMBER_FLAG | TEXT_FLAG) != 0 {
+            return Types(Cow::Borrowed(if flags & NUMBER_FLAG == 0 { "t" } else { "n" }));
+        }
+        let trailer = except.pop_if(|last| last.starts_with(TRAILER));
+        trailer.map_or_else(Types::default, |trailer| Types(trailer[TRAILER.len()..].to_owned().into()))
+    }
+
+    /// Reverses [`Types::take`], and returns the flags.
+    pub(super) fn put(&self, except: &mut Vec<ByteString>, has_flags: bool) -> u8 {
+        match &*self.0 {
+            "" => {}
+            "n" if has_flags => return NUMBER_FLAG,
+            "t" if has_flags => return TEXT_FLAG,
+            types => except.push([TRAILER, types].concat().into()),
+        }
+        0
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Pairs the names of one list with their types.
+    pub(crate) fn of<'a, N: AsRef<str>>(
+        &'a self,
+        part: Part,
+        names: &'a [N],
+    ) -> impl Iterator<Item = (&'a str, Option<RoomType>)> {
+        let letters = if self.is_empty() { "" } else { self.0.split(',').nth(part as usize).unwrap_or_default() };
+        names.iter().map(N::as_ref).zip(letters.bytes().chain(repeat(b'-'))).map(|(name, letter)| match letter {
+            b'n' if may_be_number(name) => (name, Some(RoomType::Number)),
+            b't' if may_be_number(name) => (name, Some(RoomType::Text)),
+            _ => (name, None),
+        })
+    }
+
+    /// Whether an operation on `rooms`, or without any on all sockets, selects the socket that `member` describes.
+    pub(crate) fn selects<N: AsRef<str>>(&self, rooms: &[N], except: &[N], member: impl Fn(&str) -> Member) -> bool {
+        let is_in_any = |part, names| self.of(part, names).any(|(name, kind)| member(name).matches(kind));
+        (rooms.is_empty() || is_in_any(Part::Rooms, rooms)) && !is_in_any(Part::Except, except)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn types_survive_their_encoding_with_and_without_flags() {
+        for (types, has_flags, entries) in [("", true, 1), ("n", true, 1), ("t", false, 2), ("-n,t,n", true, 2)] {
+            let mut except = vec![ByteString::from("a")];
+            let flags = Types(types.into()).put(&mut except, has_flags);
+            assert_eq!(except.len(), entries, "{types}");
+            assert_eq!((&*Types::take(&mut except, flags).0, except.len()), (types, 1));
+        }
+    }
+}

@@ -1,0 +1,29 @@
+// The memberships that a node holds without a type, so that they count for the room 7 and the room "7" alike.
+//
+// Invariant: such a membership stays without a type until it ends, as it does on the node.
+
+import type { Socket } from "socket.io";
+import { nameOf } from "../wire/room_names.js";
+import { typedNameOf, typeOf } from "../wire/room_types.js";
+
+const namesBySocket = new WeakMap<Socket, Set<string>>();
+
+export function markUntyped(socket: Socket, room: unknown): void {
+  namesBySocket.set(socket, (namesBySocket.get(socket) ?? new Set<string>()).add(nameOf(room)));
+}
+
+export function forgetUntyped(socket: Socket, room: unknown): void {
+  namesBySocket.get(socket)?.delete(nameOf(room));
+}
+
+/** Whether the socket's node tells this room from its twin. A node of 0.7.0 never does. */
+export function isTyped(socket: Socket, room: unknown): boolean {
+  if (typeOf(room) === undefined) return false;
+  const { link } = socket.conn as { link?: { hasTypes: boolean } };
+  return link?.hasTypes !== false && !namesBySocket.get(socket)?.has(nameOf(room));
+}
+
+/** The names of rooms in a frame for the socket's node. */
+export function namesFor(socket: Socket, rooms: Iterable<unknown>): string[] {
+  return Array.from(rooms, (room) => (isTyped(socket, room) ? typedNameOf(room) : nameOf(room)));
+}

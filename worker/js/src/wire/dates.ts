@@ -1,0 +1,46 @@
+// Carries the dates of MessagePack clients in the default parser's encoding.
+//
+// A date is its ISO text with the final Z written as an escape, which `JSON.stringify` never does. Any other reader of
+// JSON gets the usual string. The case of the escape selects one of the two extensions that MessagePack has for dates.
+
+import { randomUUID } from "node:crypto";
+import { isDate } from "node:util/types";
+import { Decoder, Encoder, type Packet } from "socket.io-parser";
+
+/** `notepack` is the extension of socket.io-msgpack-parser 3, and `timestamp` that of the specification. */
+const ENDINGS = { notepack: '\\u005a"', timestamp: '\\u005A"' };
+const DATE = /("[-+]?\d{4,6}-\d\d-\d\dT[\d:.]{12,18})\\u005[aA]"/g;
+/** Follows a date's text while it passes through JSON. */
+const MARK = randomUUID();
+
+export type DateExtension = keyof typeof ENDINGS;
+
+const marking = new Encoder(function (this: Record<string, unknown>, key: string, value: unknown) {
+  return typeof value === "string" && isDate(this[key]) ? value + MARK : value;
+});
+
+/** A parser of socket.io whose packets keep their dates. */
+export function parserWithDates(extension: DateExtension): { Encoder: typeof Encoder; Decoder: typeof Decoder } {
+  class DateEncoder extends Encoder {
+    override encode(packet: Packet): unknown[] {
+      // socket.io-parser replaces the data of a binary packet.
+      const parts = super.encode({ ...packet }) as [string, ...unknown[]];
+      if (!parts[0].includes('Z"')) return parts;
+      const [text, ...attachments] = marking.encode({ ...packet }) as typeof parts;
+      return [text.replaceAll(`Z${MARK}"`, ENDINGS[extension]).replaceAll(MARK, ""), ...attachments];
+    }
+  }
+  return { Encoder: DateEncoder, Decoder: DateDecoder };
+}
+
+class DateDecoder extends Decoder {
+  constructor() {
+    super((_key: string, value: unknown) =>
+      typeof value === "string" && value.endsWith(MARK) ? new Date(value.slice(0, -MARK.length)) : value,
+    );
+  }
+
+  override add(data: unknown): void {
+    super.add(typeof data === "string" && data.includes("\\u005") ? data.replace(DATE, `$1Z${MARK}"`) : data);
+  }
+}
