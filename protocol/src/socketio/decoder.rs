@@ -38,6 +38,7 @@ impl DecoderLimits {
 /// Decodes the messages of one session, in their order.
 pub struct Decoder {
     limits: DecoderLimits,
+    dates: msgpack::Dates,
     /// The client's packet format; `None` until the first message arrives.
     parser: Option<Parser>,
     /// The incomplete binary packet. Boxed because it is large and rarely present.
@@ -69,7 +70,12 @@ struct Assembly {
 impl Decoder {
     /// Creates a decoder that selects its parser from the first message: JSON for text, msgpack for binary.
     pub fn new(limits: DecoderLimits) -> Decoder {
-        Decoder { limits, parser: None, assembly: None, legacy: None }
+        Decoder { limits, dates: msgpack::Dates::Text, parser: None, assembly: None, legacy: None }
+    }
+
+    /// As [`Decoder::new`], but a msgpack date stays recognizable in the JSON text: its final `Z` is written as an escape.
+    pub fn marking_dates(limits: DecoderLimits) -> Decoder {
+        Decoder { dates: msgpack::Dates::Marked, ..Decoder::new(limits) }
     }
 
     /// Creates a decoder for a session whose parser is known.
@@ -104,7 +110,7 @@ impl Decoder {
             (Parser::MsgPack, Message::Binary(data)) if data.len() > self.limits.bytes => {
                 Err(DecodeError::TooLarge { limit: self.limits.bytes })
             }
-            (Parser::MsgPack, Message::Binary(data)) => msgpack::parse(&data, &self.limits).map(Some),
+            (Parser::MsgPack, Message::Binary(data)) => msgpack::parse(&data, &self.limits, self.dates).map(Some),
             (Parser::MsgPack, Message::Text(_)) => Err(DecodeError::TextInMsgPack),
         }
     }

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 
+import msgpack
 import socketio
 from harness import TIMEOUT, WORKER_KEY, linked, until
 from starling_worker import use_starling
@@ -18,9 +19,11 @@ async def asgi_server(cluster, **options):
 
 async def test_msgpack_serializer_and_asgi_scope(cluster, urls):
     async with asgi_server(cluster, serializer="msgpack") as sio:
+        seen = []
 
         @sio.event
         def echo(sid, data):
+            seen.append(data)
             environ = sio.get_environ(sid)
             return data, environ["asgi.scope"]["type"], environ["extra"]
 
@@ -28,6 +31,9 @@ async def test_msgpack_serializer_and_asgi_scope(cluster, urls):
         await client.connect(urls[1], transports=["websocket"], wait_timeout=TIMEOUT)
         try:
             assert await client.call("echo", {"a": b"\xff"}, timeout=TIMEOUT) == ({"a": b"\xff"}, "websocket", 1)
+            dates = [msgpack.Timestamp(-1, 5), msgpack.Timestamp(10**9), msgpack.ExtType(0, (10**12 + 1).to_bytes(8))]
+            value = [*dates, "2001-09-09T01:46:40.000Z", b"a"]
+            assert (await client.call("echo", value, timeout=TIMEOUT))[0] == value == seen[-1]
         finally:
             await client.disconnect()
 

@@ -87,6 +87,25 @@ describe("setting up a server", () => {
     assert.deepEqual(codes(worker), []);
   });
 
+  test("MessagePack dates keep their type, and a date's text stays a string", async () => {
+    const worker = await startWorker(nodes, echo, { server: { parser: msgpack } });
+    const [ann, bob] = [await connect(nodes[0], { parser: msgpack }), await connect(nodes[0])];
+    const dates = [new Date(1_700_000_000_123), new Date(-1e14)];
+    const value = { dates, text: dates[0].toISOString() };
+    const [, , [seen]] = await Promise.all([
+      ann.emitWithAck("echo", value).then((reply) => assert.deepEqual(reply, value)),
+      ann.emitWithAck("echo", [Buffer.from([1]), value]).then((reply) => assert.deepEqual(reply[1], value)),
+      next(worker.io.sockets.sockets.get(ann.id), "echo"),
+    ]);
+    assert.deepEqual(seen, value);
+    const emitter = new Emitter({ url: nodes[0].admin });
+    for (const sender of [worker.io, emitter]) {
+      const [[packed], [plain]] = await Promise.all([next(ann, "news"), next(bob, "news"), sender.emit("news", value)]);
+      assert.deepEqual([packed, plain], [value, JSON.parse(JSON.stringify(value))]);
+    }
+    await emitter.close();
+  });
+
   test("a parser with another format is refused", async () => {
     class JsonEncoder extends Encoder {
       encode = (packet) => [JSON.stringify(packet)];

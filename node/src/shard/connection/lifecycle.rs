@@ -44,6 +44,9 @@ pub(crate) fn open(
             let (decoder, connect) = Decoder::for_old(&query, settings.client_decoder());
             (decoder, Some(connect))
         }
+        (Layer::SocketIo, _) if settings.config.workers.enabled => {
+            (Decoder::marking_dates(settings.client_decoder()), None)
+        }
         (Layer::SocketIo | Layer::EngineIo, _) => (Decoder::new(settings.client_decoder()), None),
     };
     let mut session = Session::new(settings.session.clone(), transport, &sid, now);

@@ -196,7 +196,7 @@ fn event(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLimits) -> Re
         match reader.key()? {
             Key::Text("type") => kind = Some(reader.token()?),
             Key::Text("nsp") => nsp = namespace(message, reader.token()?, limits)?,
-            Key::Text("data") => data = to_json::read(message, reader, limits)?,
+            Key::Text("data") => data = to_json::read(message, reader, limits, super::Dates::Text)?,
             Key::Text(_) | Key::Number(_) => reader.skip()?,
         }
     }

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::{DEPTH_MAX, write};
+use super::{DEPTH_MAX, date::Date, write};
 use crate::socketio::json::{self, Cursor, Placeholder, Shape};
 
 /// Appends `text` as a msgpack value. Writes nil if the text is not JSON, is nested too deeply or refers to a missing
@@ -40,8 +40,11 @@ impl Writer<'_> {
         match self.cursor.peek() {
             Some(b'[' | b'{') => self.container(),
             Some(b'"') => {
-                let text = json::unescape_lossy(self.cursor.scalar());
-                write::text(self.out, &text);
+                let string = self.cursor.scalar();
+                match Date::from_json(string) {
+                    Some(date) => write::date(self.out, date),
+                    None => write::text(self.out, &json::unescape_lossy(string)),
+                }
             }
             Some(_) | None => match self.cursor.scalar() {
                 "true" => write::bool(self.out, true),

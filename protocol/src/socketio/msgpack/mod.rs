@@ -17,6 +17,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 
 pub use self::broadcast::{Broadcast, Question};
+pub(super) use self::date::Dates;
 use self::read::{Key, Reader, Token};
 use super::{Args, DecodeError, DecoderLimits, Packet, codec, json::DEPTH_MAX};
 
@@ -54,7 +55,7 @@ pub enum MsgPackError {
 
 /// Parses one packet. Binary arguments are slices of `message`. For a repeated key the last value wins. An `id` or
 /// `data` of `undefined` or `nil` counts as absent, because some clients write those.
-pub(super) fn parse(message: &Bytes, limits: &DecoderLimits) -> Result<Packet, DecodeError> {
+pub(super) fn parse(message: &Bytes, limits: &DecoderLimits, dates: Dates) -> Result<Packet, DecodeError> {
     let mut reader = Reader::new(message);
     let Token::Map(entries) = reader.token()? else { return Err(MsgPackError::NotAMap.into()) };
     let (mut kind, mut nsp, mut id, mut data) = (None, None, None, None);
@@ -63,7 +64,7 @@ pub(super) fn parse(message: &Bytes, limits: &DecoderLimits) -> Result<Packet, D
             Key::Text("type") => kind = Some(packet_type(reader.token()?)?),
             Key::Text("nsp") => nsp = Some(namespace(message, reader.token()?, limits)?),
             Key::Text("id") => id = ack_id(reader.token()?)?,
-            Key::Text("data") => data = Some(to_json::read(message, &mut reader, limits)?),
+            Key::Text("data") => data = Some(to_json::read(message, &mut reader, limits, dates)?),
             Key::Text(_) | Key::Number(_) => reader.skip()?,
         }
     }

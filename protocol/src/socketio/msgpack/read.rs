@@ -8,12 +8,12 @@
 
 use rmp::{Marker, decode};
 
-use super::MsgPackError;
+use super::{MsgPackError, date::Date};
 
 /// The extension type that notepack 2.2 uses for all its extensions.
-const NOTEPACK: u8 = 0;
+pub(super) const NOTEPACK: u8 = 0;
 /// The timestamp extension type: −1 in the msgpack specification.
-const TIMESTAMP: u8 = 0xFF;
+pub(super) const TIMESTAMP: u8 = 0xFF;
 
 /// A scalar value, or the header of an array or map.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,8 +28,7 @@ pub(super) enum Token<'a> {
     Text(&'a str),
     /// `bin`, and JavaScript's `ArrayBuffer`.
     Binary(&'a [u8]),
-    /// Milliseconds since 1970.
-    Date(i64),
+    Date(Date),
     /// An array header with the number of values that follow.
     Array(u64),
     /// A map header with the number of key-value pairs that follow.
@@ -139,7 +138,9 @@ impl<'a> Reader<'a> {
         match (head.typeid.cast_unsigned(), self.take(head.size)?) {
             (NOTEPACK, data) if !is_fixed => Ok(Token::Binary(data)),
             (NOTEPACK, [_]) => Ok(Token::Nil),
-            (NOTEPACK, &[a, b, c, d, e, f, g, h]) => Ok(Token::Date(i64::from_be_bytes([a, b, c, d, e, f, g, h]))),
+            (NOTEPACK, &[a, b, c, d, e, f, g, h]) => {
+                Ok(Token::Date(Date::Notepack(i64::from_be_bytes([a, b, c, d, e, f, g, h]))))
+            }
             (TIMESTAMP, data) => timestamp(data),
             (kind, _) => Err(MsgPackError::UnknownExtension { kind }),
         }
@@ -161,9 +162,9 @@ fn timestamp(data: &[u8]) -> Result<Token<'static>, MsgPackError> {
     let number = |bytes: &[u8]| bytes.iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
     let (seconds, nanoseconds) = match data.len() {
         4 => (number(data).cast_signed(), 0),
-        8 => ((number(data) & ((1 << 34) - 1)).cast_signed(), (number(data) >> 34).cast_signed()),
-        12 => (number(&data[4..]).cast_signed(), number(&data[..4]).cast_signed()),
+        8 => ((number(data) & ((1 << 34) - 1)).cast_signed(), number(data) >> 34),
+        12 => (number(&data[4..]).cast_signed(), number(&data[..4])),
         _ => return Err(MsgPackError::UnknownExtension { kind: TIMESTAMP }),
     };
-    Ok(Token::Date(seconds.saturating_mul(1_000).saturating_add(nanoseconds / 1_000_000)))
+    Ok(Token::Date(Date::Timestamp { seconds, nanoseconds: u32::try_from(nanoseconds).unwrap_or(u32::MAX) }))
 }

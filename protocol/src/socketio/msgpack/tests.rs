@@ -16,6 +16,10 @@ pub(super) fn bytes(hex: &str) -> Bytes {
     hex.as_bytes().chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
 }
 
+fn parse(message: &Bytes, limits: &DecoderLimits) -> Result<Packet, DecodeError> {
+    super::parse(message, limits, Dates::Text)
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -334,9 +338,33 @@ fn dates_are_those_of_javascript() {
     ];
     for (milliseconds, text) in cases {
         assert_eq!(date::iso(milliseconds).as_deref(), Some(text));
+        let date = date::Date::Notepack(milliseconds);
+        assert_eq!(date::Date::from_json(&date.to_json(Dates::Marked).unwrap()), Some(date));
     }
     for none in [8_640_000_000_000_001, -8_640_000_000_000_001, i64::MIN, i64::MAX] {
         assert_eq!(date::iso(none), None);
+    }
+}
+
+#[test]
+fn a_marked_date_is_its_text_in_json_and_returns_in_its_extension() {
+    let cases = [
+        ("d700000000e8d4a51000", "2001-09-09T01:46:40.000Z"),
+        ("d6ff3b9aca00", "2001-09-09T01:46:40.000Z"),
+        ("d7ff000000043b9aca00", "2001-09-09T01:46:40.000000001Z"),
+        ("c70cff1dcd6500ffffffffffffffff", "1969-12-31T23:59:59.500Z"),
+    ];
+    for (date, text) in cases {
+        let wire = format!("84a47479706503a36e7370a12fa46461746191{date}a2696400");
+        let packet = super::parse(&bytes(&wire), &LIMITS, Dates::Marked).unwrap();
+        let Packet::Ack { args, .. } = &packet else { panic!("not the ack") };
+        assert_eq!(serde_json::from_str::<[String; 1]>(&args.json).unwrap(), [text]);
+        assert!(hex(&encode(&packet)).ends_with(&format!("91{date}")), "{date}");
+    }
+    for text in
+        ["2001-09-09T01:46:40.000Z", r"2001-13-09T01:46:40.000\u005a", r"2147483647-01-01T0:0:0.0\u005a", r"\u005A"]
+    {
+        assert_eq!(date::Date::from_json(&format!("\"{text}\"")), None, "{text}");
     }
 }
 

@@ -1,7 +1,8 @@
 //! Converts a msgpack value to JSON arguments, extracting binary values as attachments.
 //!
 //! Invariants:
-//! - The text matches `JSON.stringify` of the same value, except that integers keep all their digits.
+//! - The text matches `JSON.stringify` of the same value, except that integers keep all their digits, and that
+//!   dates may be marked.
 //! - If there are attachments, every placeholder was written by this module and not by the client.
 //! - The text and attachments stay within the limits, and the depth limit bounds the recursion.
 
@@ -11,16 +12,21 @@ use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::{
-    DEPTH_MAX, date,
+    DEPTH_MAX, Dates,
     read::{Key, Reader, Token},
 };
 use crate::socketio::{Args, DecodeError, DecoderLimits, JsonError};
 
 /// Reads one value from `reader`, which must be reading `message`. Attachments are slices of `message`.
-pub(super) fn read(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLimits) -> Result<Args, DecodeError> {
+pub(super) fn read(
+    message: &Bytes,
+    reader: &mut Reader<'_>,
+    limits: &DecoderLimits,
+    dates: Dates,
+) -> Result<Args, DecodeError> {
     let depth = limits.json_depth.min(DEPTH_MAX);
     let mut writer =
-        Writer { message, limits, depth, json: Vec::new(), attachments: Vec::new(), attached: 0, forged: false };
+        Writer { message, limits, dates, depth, json: Vec::new(), attachments: Vec::new(), attached: 0, forged: false };
     let token = reader.token()?;
     writer.value(reader, token, 0)?;
     if writer.forged && !writer.attachments.is_empty() {
@@ -34,6 +40,7 @@ pub(super) fn read(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLim
 struct Writer<'a> {
     message: &'a Bytes,
     limits: &'a DecoderLimits,
+    dates: Dates,
     /// The maximum nesting depth.
     depth: usize,
     json: Vec<u8>,
@@ -55,7 +62,7 @@ impl Writer<'_> {
             // NaN and infinity become null, as in JavaScript.
             Token::Float(value) => self.json(&value),
             Token::Text(text) => self.json(text),
-            Token::Date(milliseconds) => self.json(&date::iso(milliseconds)),
+            Token::Date(date) => self.put(date.to_json(self.dates).as_deref().unwrap_or("null")),
             // Binary values count as a level too, because their placeholder is an object.
             Token::Array(_) | Token::Map(_) | Token::Binary(_) if depth == self.depth => {
                 return Err(JsonError::TooDeep { limit: self.depth }.into());

@@ -5,6 +5,11 @@
 
 use rmp::encode;
 
+use super::{
+    date::Date,
+    read::{NOTEPACK, TIMESTAMP},
+};
+
 pub(super) fn nil(out: &mut Vec<u8>) {
     let Ok(()) = encode::write_nil(out);
 }
@@ -23,6 +28,24 @@ pub(super) fn text(out: &mut Vec<u8>, text: &str) {
 pub(super) fn binary(out: &mut Vec<u8>, data: &[u8]) {
     let Ok(_) = u32::try_from(data.len()) else { return nil(out) };
     let Ok(()) = encode::write_bin(out, data);
+}
+
+/// Appends a date in its extension.
+pub(super) fn date(out: &mut Vec<u8>, date: Date) {
+    let mut extension = |kind: u8, data: &[u8]| {
+        let Ok(_) = encode::write_ext_meta(out, u32::try_from(data.len()).unwrap_or_default(), kind.cast_signed());
+        out.extend_from_slice(data);
+    };
+    match date {
+        Date::Notepack(milliseconds) => extension(NOTEPACK, &milliseconds.to_be_bytes()),
+        Date::Timestamp { seconds, nanoseconds } if (0..1 << 34).contains(&seconds) => {
+            let packed = u64::from(nanoseconds) << 34 | seconds.cast_unsigned();
+            extension(TIMESTAMP, &packed.to_be_bytes()[if packed >> 32 == 0 { 4 } else { 0 }..]);
+        }
+        Date::Timestamp { seconds, nanoseconds } => {
+            extension(TIMESTAMP, &[&nanoseconds.to_be_bytes()[..], &seconds.to_be_bytes()].concat());
+        }
+    }
 }
 
 /// Appends the head of an array; that many values must follow.

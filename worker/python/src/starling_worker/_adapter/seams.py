@@ -12,6 +12,7 @@ from .._events.handlers import Handlers
 from .._events.timings import Timings
 from .._handshake.application import NO_INSTRUMENT, Application
 from .._handshake.arrivals import Arrivals
+from .._wire.dates import packet_class_for
 from .adapter import Adapter
 from .managers import AsyncManager, Manager, Parts
 
@@ -37,7 +38,7 @@ def install(
 
     is_async = server.is_asyncio_based()
     # A link carries the default encoding. The node converts it for MessagePack clients.
-    packet_class = socketio.packet.Packet if application.parser == "msgpack" else server.packet_class
+    packet_class = packet_class_for(server.packet_class) if application.parser == "msgpack" else server.packet_class
     changes = [
         *adapter.changes(parts),
         (server, "instrument", lambda *_, **__: log.warning(NO_INSTRUMENT)),

@@ -43,6 +43,7 @@ _SEAMS = (
     "manager.pre_disconnect",
     "manager.rooms",
 )
+_CODEC = ("encode", "decode", "ext_hook")
 
 
 @dataclass(frozen=True)
@@ -96,12 +97,13 @@ def _has(owner: object, path: str) -> bool:
 
 
 def _parser(packet_class: Any) -> str:
-    if any(base.__name__ == "MsgPackPacket" for base in packet_class.__mro__):
-        return "msgpack"
-    default = socketio.packet.Packet
-    if packet_class.encode is not default.encode or packet_class.decode is not default.decode:
-        raise StarlingError("unsupported", "Starling supports only the serializers 'default' and 'msgpack'")
-    return "default"
+    packed = [base for base in packet_class.__mro__ if base.__name__ == "MsgPackPacket"]
+    stock = packed[-1] if packed else socketio.packet.Packet
+    # The nodes convert no extension of the application's own.
+    if any(getattr(packet_class, name, None) is not getattr(stock, name, None) for name in _CODEC):
+        problem = "Starling supports only the serializers 'default' and 'msgpack', without an ext_hook"
+        raise StarlingError("unsupported", problem)
+    return "msgpack" if packed else "default"
 
 
 def check_monkey_patching(async_mode: str) -> None:
