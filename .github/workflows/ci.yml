@@ -38,7 +38,7 @@ jobs:
       - run: apt-get update && apt-get install --yes --no-install-recommends iproute2 python3-venv
       - uses: actions/setup-node@v7
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
@@ -63,14 +63,9 @@ jobs:
         name: Keep only the build for the cache
         run: find target -mindepth 1 -maxdepth 1 -type d ! -name debug -exec rm -rf {} +
 
-  # The job above has the oldest supported Node.js and Python. The worker packages use private members of their runtimes.
+  # The job above has the oldest supported Python. The worker package uses private members of its runtime.
   workers:
     if: ${{ !inputs.release-checks }}
-    strategy:
-      fail-fast: false
-      matrix:
-        node: [22, 24]
-        python: ["3.15"]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
@@ -79,10 +74,8 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:
-          node: ${{ matrix.node }}
-          python: ${{ matrix.python }}
+          python: "3.15"
       - uses: Swatinem/rust-cache@v2
         with:
-          # Both jobs build the same binaries.
-          save-if: ${{ github.ref == 'refs/heads/main' && strategy.job-index == 0 }}
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: cargo xtask test --quick --only worker-js --only worker-py --keep-going

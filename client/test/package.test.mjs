@@ -35,7 +35,7 @@ before(() => {
 });
 after(() => rmSync(project, { recursive: true, force: true }));
 
-for (const [module, resolution, ...files] of [["commonjs", "node10", "app.ts"], ["node16", "node16", "app.ts", "app.mts"]]) {
+for (const [module, resolution, ...files] of [["commonjs", "bundler", "app.ts"], ["node16", "node16", "app.ts", "app.mts"]]) {
   test(`it type-checks with module ${module}`, () => {
     const tsc = join(client, "node_modules/typescript/bin/tsc");
     node(tsc, "--noEmit", "--strict", "--skipLibCheck", "--target", "es2022", "--module", module, "--moduleResolution", resolution, ...files);

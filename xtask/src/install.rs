@@ -12,13 +12,12 @@ use std::process::{Command, Stdio};
 const NEXTEST: &str = "0.9.143";
 /// The conda-forge package with `kubectl`, which includes kustomize.
 const KUBECTL_PACKAGE: &str = "kubernetes-client>=1.30";
-/// The newest releases of the workers' runtimes, as conda-forge packages. Raise them when another one appears,
-/// together with the matrix in `.github/workflows/ci.yml`.
-const NEWEST: [&str; 2] = ["nodejs=26", "python=3.15"];
+/// The newest release of Python, as a conda-forge package. Raise it together with `.github/workflows/ci.yml`.
+const NEWEST_PYTHON: &str = "python=3.15";
 /// The Python packages that the workers' quick tests need.
 const QUICK_PACKAGES: [&str; 5] = ["pytest", "Flask-SocketIO", "aiohttp", "requests", "websocket-client"];
-/// The oldest Node.js whose built-in test runner supports the suites.
-const NODE_MAJOR_MIN: u32 = 20;
+/// The release of Node.js that the packages and the tests need.
+const NODE_MAJOR_MIN: u32 = 26;
 /// Folders that use the npm packages of another folder, through a link. A test that runs a worker in its own process
 /// must load the same copy of socket.io as the worker package.
 const SHARED_PACKAGES: [(&str, &str); 3] = [
@@ -56,7 +55,7 @@ pub(crate) fn everything(with_long_part: bool) -> Result<()> {
         nextest(),
     ];
     if with_long_part {
-        outcomes.extend([valgrind(), newest_runtimes().map(drop)]);
+        outcomes.extend([valgrind(), newest_python().map(drop)]);
     }
     let missing: Vec<String> =
         outcomes.into_iter().filter_map(Result::err).map(|error| format!("\n- {error:#}")).collect();
@@ -100,7 +99,7 @@ pub(crate) fn eslint() -> Result<PathBuf> {
 /// Installs a folder's npm packages from its lock file, unless the lock file is unchanged since the last install.
 pub(crate) fn npm_of(folder: &Path) -> Result<()> {
     let version = run::output(run::command("node").arg("--version"))
-        .context("Node.js is needed for the tests with the official client: install version 20 or newer")?;
+        .with_context(|| format!("the tests need Node.js: install version {NODE_MAJOR_MIN} or newer"))?;
     let major = version.trim().trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok());
     if major.is_none_or(|major| major < NODE_MAJOR_MIN) {
         bail!("Node.js {} is too old: install version {NODE_MAJOR_MIN} or newer", version.trim());
@@ -159,18 +158,18 @@ pub(crate) fn worker_python() -> Result<PathBuf> {
     environment("worker-venv", &run::root().join("worker/python/requirements-dev.txt"))
 }
 
-/// Installs the newest Node.js and Python for the workers' quick tests, and returns the folder with both programs.
-pub(crate) fn newest_runtimes() -> Result<PathBuf> {
-    let folder = run::target().join(NEWEST.join("-").replace('=', ""));
+/// Installs the newest Python for the workers' quick tests, and returns its interpreter.
+pub(crate) fn newest_python() -> Result<PathBuf> {
+    let folder = run::target().join(NEWEST_PYTHON.replace('=', ""));
     let pins = run::root().join("worker/python/requirements-dev.txt");
     once(&folder.join(".installed"), &pins, || {
         let micromamba = run::which(&["micromamba"])
-            .context("missing on this machine: micromamba, which installs the newest Node.js and Python")?;
-        conda(&micromamba, &folder, &NEWEST)?;
+            .context("missing on this machine: micromamba, which installs the newest Python")?;
+        conda(&micromamba, &folder, &[NEWEST_PYTHON])?;
         let mut pip = run::command(folder.join("bin/python"));
         run::check(pip.args(["-m", "pip", "install", "--quiet", "--constraint"]).arg(&pins).args(QUICK_PACKAGES))
     })?;
-    Ok(folder.join("bin"))
+    Ok(folder.join("bin/python"))
 }
 
 /// Creates the virtual environment of the Python examples, and returns its interpreter.

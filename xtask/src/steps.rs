@@ -154,7 +154,7 @@ const STEPS: &[Step] = &[
     step("e2e-python", "python-socketio on one and on three processes", Suite(suites::e2e_python)),
     step("worker-js", "socket.io applications run behind real nodes", Suite(suites::worker_js)),
     step("worker-py", "python-socketio applications run behind real nodes", Suite(suites::worker_py)),
-    step("worker-newest", "the workers' quick tests on the newest Node.js and Python", Whole(suites::worker_newest)),
+    step("worker-newest", "the workers' quick tests on the newest Python", Whole(suites::worker_newest)),
     step("docs", "the commands in README.md and docs/ succeed", Whole(docs::run)),
     step("installs", "the npm packages and the wheels install without Rust and run a chat", Suite(suites::installs)),
     step("promises", "revocation, token expiry and reload meet their documented time limits", Suite(suites::promises)),

@@ -1,9 +1,6 @@
 name: Set up
-description: Installs the Rust of rust-toolchain.toml, Node.js and Python. The defaults are the oldest supported versions.
+description: Installs the Rust of rust-toolchain.toml, Node.js and Python. The default is the oldest supported Python.
 inputs:
-  node:
-    description: The version of Node.js
-    default: "20"
   python:
     description: The version of Python
     default: "3.11"
@@ -14,7 +11,7 @@ runs:
       shell: bash
     - uses: actions/setup-node@v7
       with:
-        node-version: ${{ inputs.node }}
+        node-version: 26
     - uses: actions/setup-python@v7
       with:
         python-version: ${{ inputs.python }}

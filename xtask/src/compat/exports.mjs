@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { basename, join } from "node:path";
 
-const ts = createRequire(new URL("../../../client/", import.meta.url))("typescript");
+const ts = createRequire(new URL("../../../client/", import.meta.url))("@typescript/typescript6");
 // Other packages are not resolved, so that the result does not depend on what is installed.
 const OPTIONS = { module: ts.ModuleKind.NodeNext, target: ts.ScriptTarget.ES2022, types: [], noResolve: true };
 

@@ -46,15 +46,11 @@ pub(super) fn worker_js(files: &Files) -> Result<Count> {
     run_node(with_browser(&mut worker_node(files, &install::worker_python()?)?, files)?)
 }
 
-/// Repeats the quick tests of both worker packages, because they use private members of their runtimes.
+/// Repeats the workers' quick tests on the newest Python, because that package uses private members of its runtime.
 pub(super) fn worker_newest() -> Result<Count> {
-    let programs = install::newest_runtimes()?;
-    let python = programs.join("python");
-    // The search path selects the Node.js of the test runner, and of each application that a test starts.
-    let inherited = std::env::var_os("PATH").unwrap_or_default();
-    let path = std::env::join_paths(std::iter::once(programs).chain(std::env::split_paths(&inherited)))?;
+    let python = install::newest_python()?;
     let quick = |step| Files::of(step, &[Part::Quick], &[]);
-    let mut count = run_node(worker_node(&quick("worker-js")?, &python)?.env("PATH", path))?;
+    let mut count = run_node(&mut worker_node(&quick("worker-js")?, &python)?)?;
     count += run_pytest(&quick("worker-py")?, &python)?;
     Ok(count)
 }
@@ -95,7 +91,7 @@ fn run_pytest(files: &Files, python: &Path) -> Result<Count> {
 }
 
 fn worker_node(files: &Files, python: &Path) -> Result<Command> {
-    // Node.js 20 applies this limit to a whole file, and the comparisons with stock servers take minutes.
+    // The comparisons with stock servers take minutes.
     let mut node = node(files, &[TWO_FILES, "--test-timeout=900000"])?;
     node.current_dir(install::worker_js()?).env("WORKER_PYTHON", python);
     Ok(node)
